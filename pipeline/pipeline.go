@@ -39,8 +39,8 @@ type Pipeline struct {
 	batches batchReader
 	active  activeReads // lets Close cancel running reads
 
-	// undescribed is non-nil while the columns of streams are still unknown, which may last until Describe is called.
-	// It is the tables' allocator, which must be replaced if the columns turn out to have images to decode.
+	// undescribed serves two purposes. As a flag, it is non-nil while the columns of streams are still unknown.
+	// Its value is the tables' allocator, saved for describeStreams to pass to addImages once they are known.
 	undescribed *switchableAllocator
 	describing  sync.Mutex // held while Describe calls describeStreams
 }
@@ -169,13 +169,14 @@ func (s *switchableAllocator) Unlimited(batch.Allocator) bool {
 	return ok && a.Unlimited(s.Allocator)
 }
 
-// describe determines the columns of the batches. If a transform runs in another process (Streaming.Foreign),
-// this is deferred until Describe is called.
+// describe determines the columns of the batches. Without streams, they are known immediately. With streams,
+// describeStreams must run the transforms to find them. That happens now, unless a transform runs in another
+// process (Streaming.Foreign), in which case it waits for a call to the exported method Describe.
 func (p *Pipeline) describe(ctx context.Context, tableAlloc *switchableAllocator) error {
 	if !p.set.HasStreams() {
 		return p.addImages(tableAlloc)
 	}
-	p.undescribed = tableAlloc
+	p.undescribed = tableAlloc // mark the columns as unknown, and save the allocator for describeStreams
 	if p.hasForeignTransform() {
 		return nil
 	}
@@ -191,10 +192,10 @@ func (p *Pipeline) describeStreams(ctx context.Context) error {
 	if p.set.Packed() || p.reader.Columns == nil {
 		p.columns = p.reader.Columns
 		p.batches.kinds = kindsOf(p.columns)
-	} else if err := p.addImages(p.undescribed); err != nil {
+	} else if err := p.addImages(p.undescribed); err != nil { // pass the allocator that describe saved
 		return err
 	}
-	p.undescribed = nil
+	p.undescribed = nil // mark the columns as known
 	return nil
 }
 
@@ -247,7 +248,12 @@ func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Transform != nil {
 		p.batches.processors = append(p.batches.processors, processor{p.cfg.transform, &p.batches.times.transform})
 	}
-	// The prefetch depth is fixed if loaderConfig.Prefetch is set. Otherwise it starts at MinPrefetch, and may grow.
+	// The prefetch depth is the number of batches to read ahead. The loader accepts either a fixed depth
+	// (loaderConfig.Prefetch) or an initial depth that may grow (loaderConfig.MinPrefetch). There are three cases:
+	//   - The user chose a depth: it is fixed.
+	//   - The default depth, without streams: it may grow.
+	//   - The default depth, with streams: it is fixed.
+	// In each case, p.cfg.Prefetch records the initial depth for the rest of the pipeline.
 	loaderConfig := loader.Config{Workers: p.cfg.Workers, AutoWorkers: p.cfg.AutoWorkers, Prefetch: p.cfg.Prefetch, PrefetchBytes: p.cfg.PrefetchBytes}
 	if p.cfg.Prefetch == 0 { // the user has not chosen a depth
 		p.cfg.Prefetch = p.defaultPrefetch()
@@ -348,7 +354,9 @@ func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*
 		defer p.active.end(ctx)
 		p.Seek(first, skip)
 		batches := p.loader.Epochs(ctx, first, skip, end)
-		counted := p.batches.counter.Load().delivering(batches) // with streams, counts each batch for Consumed
+		// With streams, the counter counts each batch for Consumed. Without streams, the counter is nil;
+		// delivering accepts a nil receiver, and returns batches unchanged.
+		counted := p.batches.counter.Load().delivering(batches)
 		counted(yield)
 	}
 }
@@ -417,6 +425,7 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 		return 0, 0, err
 	}
 	// The counts for Consumed are checked now, but committed only once nothing else can fail.
+	// Without streams, the counter is nil; prepareResume accepts a nil receiver, and commitCounts then returns nil.
 	commitCounts, err := p.batches.counter.Load().prepareResume(c, nextPlan, position.Epoch, position.Step)
 	if err == nil {
 		err = p.adopt(nextPlan)

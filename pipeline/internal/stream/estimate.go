@@ -39,11 +39,14 @@ func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.Li
 	if lane < 0 {
 		return nil, nil
 	}
+	// The lane's last bookmark has two positions in the input files: the start of its shuffle window
+	// (mark.File and mark.Row) and the end (mark.Until). Use the start by default.
 	mark := marks[lane][len(marks[lane])-1]
 	at := bookmark.FileRow{File: mark.File, Row: mark.Row}
-	// at is the start of the lane's shuffle window. If the bookmark covers that whole window, and over half of
-	// its rows were delivered, the window's end (Until) is the better estimate.
-	// The bookmark covers mark.Rows rows, starting at row mark.Before. Training had reached row mark.Passed.
+
+	// Use the end instead if the bookmark covers the whole window, and over half of its rows were delivered.
+	// This test counts the lane's output rows, not rows in a file. For example, with Before = 100, Rows = 50 and
+	// Passed = 130, the bookmark covers output rows 100 to 149, of which 30 were delivered.
 	deliveredRows := mark.Passed - mark.Before
 	pastHalf := 2*deliveredRows > mark.Rows
 	if pastHalf && s.packsWholeWindows() && mark.HasWindowEnd() {
@@ -52,6 +55,8 @@ func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.Li
 
 	// Find the list of files that the lane was reading, and convert its position to bytes within that list.
 	numLanes := len(marks)
+	// current.Lanes and current.Lane normally equal numLanes and lane. But after a change in the number of lanes,
+	// this lane may still be finishing the files of an old lane. They are then the old count and that old lane.
 	current := o.stretchAt(marks[lane].Backlog(), numLanes, lane, mark.Position)
 	files := o.passFiles(current.Lanes, current.Lane, current.Pass)
 	// starts has the cumulative sizes: 0, 10, 40 for files of 10 and 30 bytes.

@@ -113,7 +113,8 @@ class MapReader:
         self._collate = self._recorder.collator(collate_fn)
         self._fetcher: Any = fetch._MapDatasetFetcher(spec.dataset, spec.batched, self._collate, spec.drop_last)
 
-        # Set up _read_by_row, which is allowed only where PyTorch would also read one row at a time.
+        # _read_by_row replaces PyTorch's fetcher in two cases: for an ImageFolder, to seed each sample, and in a
+        # worker, to track the current row. Both require that PyTorch would also read the rows one at a time.
         self._by_row = False  # whether to use it instead of PyTorch's fetcher
         self._seeds_samples = False  # whether each sample gets its own seed
         self._stacks_early = False  # whether to copy a sample's large arrays into the batch as soon as it is read
@@ -130,24 +131,28 @@ class MapReader:
         # Set up the fast paths that stack the samples themselves, instead of calling collate_fn.
         self._may_bypass_collate = has_default_collate and _has_only_stock_collators()
         self._gathers = False  # whether to try `gather`
-        if self._may_bypass_collate and not self._may_draw:  # only a plain TensorDataset is known not to draw
-            self._gathers = not spec.native.obstacle  # an obstacle is a reason why no fast path may be used
+        # `gather` requires a plain TensorDataset with default_collate, which is exactly when _may_draw is false.
+        if self._may_bypass_collate and not self._may_draw:
+            self._gathers = not spec.native.obstacle  # obstacle, if set, says why all fast paths are disabled
 
-        # Set up reading images in Go. An ImageFolder requires a seed per sample, which SHARDFEED_SEEDS=pytorch
-        # (spec.torch_seeds) does not provide. In that mode, the Recorder moves image operations to Go instead.
+        # Go reads the images of two kinds of Dataset: an ImageFolder, and one that stores its images in an array.
+        # With SHARDFEED_SEEDS=pytorch (spec.torch_seeds), an ImageFolder is excluded, because Go requires a seed per
+        # sample to read it. The Recorder can still move its image operations to Go.
         has_images = (has_image_folder(spec.dataset) and not spec.torch_seeds) or uses_array_reader(spec.dataset)
         self._images = ImageFolderReader(spec.dataset, self.runner) if has_images else None
 
         # When the Dataset replaces a bad row, the Holdout keeps it from choosing a row outside this loader's split.
         self._holdout = Holdout(spec.dataset, spec.sampled)
         self.read_ahead = Scheduler(spec.dataset, context, partial(_rows_of, batched=spec.batched), self._holdout)
-        self._last_number: int | None = None  # the number of the previous task
-        # The finder watches for the first batch that uses random numbers. If spec.compares is set, the main process
-        # compares that batch between iterations, to warn about seeding (see seed_warnings.py). A reader has at most one
-        # finder, which lives from its first task until the search or the first iteration ends.
-        self._finder: FirstBatchFinder | None = None
-        self._needs_finder = spec.compares and self._may_draw
-        # Without workers, the generators are shared with the training loop. This context restores them after a batch.
+
+        # To warn about seeding, the main process may compare one batch between iterations (if spec.compares is set).
+        # It uses the first batch that draws random numbers, which the "finder" identifies. See seed_warnings.py.
+        self._last_number: int | None = None  # the number of the last task that _update_finder saw
+        self._finder: FirstBatchFinder | None = None  # set only during the search
+        self._needs_finder = spec.compares and self._may_draw  # becomes false for good when the search ends
+
+        # Without workers, seeding a batch would disturb the training loop's random number generators. Each batch then
+        # runs inside this context manager, which restores their state afterward.
         self._restoring_seeds: Callable[[], AbstractContextManager[None]] | None = None
         if self._may_draw and not context.workers:
             self._restoring_seeds = keeping_sample_seed if spec.torch_seeds else keeping_seeds
@@ -174,11 +179,12 @@ class MapReader:
             self._images.begin_iteration()
         if self._needs_finder:
             self._update_finder(task)
-        finder = self._finder
+        finder = self._finder  # None unless we are still searching for the first batch that uses random numbers
         try:
             self.read_ahead.begin_batch(task)
             if generators is not None:
                 generators.begin_batch()
+            # Seed once for the whole batch, unless _begin_sample will seed each sample.
             if self._may_draw and not self._seeds_samples:
                 self._seed(_batch_seed_text(task))
             with self._recorder.batch(self._size_of(task)), self._holdout:
@@ -187,10 +193,11 @@ class MapReader:
                 None if finder is None else finder.end_batch(task.checksum, _batch_seed_text(task), batch)
             )
         except Exception as error:
+            # Name the row that was being read, if it is known, or else the batch.
             where = task.describe() if context.status[CURRENT_ROW] == NO_ROW else f"row {context.status[CURRENT_ROW]}"
             return Result(failure=Failure(error, where), native=self._recorder.report())
         finally:
-            read_ahead = self.read_ahead.end_batch()
+            read_ahead = self.read_ahead.end_batch()  # goes into the Result below
             augmenters.release()
             context.status[CURRENT_ROW] = NO_ROW
             context.stacker.partial_stacks.clear()
@@ -198,18 +205,22 @@ class MapReader:
             generators.look()  # sets generators.unseeded if the batch used a generator that we do not seed
         unseeded = "" if generators is None else generators.unseeded
         seconds = perf_counter() - began
-        # There is no failure or mark. Positional arguments are faster than keywords.
+        # The two Nones are the fields `failure` and `mark`. Positional arguments are faster than keywords.
         return Result(batch, None, seconds, unseeded, None, self._recorder.report(), first_random_batch, read_ahead)
 
     def _update_finder(self, task: BatchTask) -> None:
-        """Create the finder before this reader's first task, or discard it permanently once its search is over."""
+        """Start or end the search for the first batch that uses random numbers.
+
+        Only the reader whose first task is batch 0 searches. It stops when the finder is done or the next iteration
+        begins. Once this method leaves _finder as None, it is never called again.
+        """
         if not owns_generators():  # this thread may not seed the global generators, so there is nothing to compare
             self._finder = None
         elif self._last_number is None:  # this is the first task, so the generators still have PyTorch's seeds
             if task.number == 0:
                 self._finder = FirstBatchFinder()
-        elif self._finder is not None:
-            is_new_iteration = task.number <= self._last_number
+        elif self._finder is not None:  # a search is in progress
+            is_new_iteration = task.number <= self._last_number  # batch numbers restart in each iteration
             if self._finder.is_done or is_new_iteration:
                 self._finder = None
         self._last_number = task.number

@@ -6,14 +6,18 @@ possible, into memory that the training process can read. There are two cases:
   - A Stream's images have already been validated, so decoding can wait until their pixels are needed.
   - A Dataset's images are "unchecked". They are decoded immediately, because a failure makes the row a bad row.
 
-A Content holds one image's encoded bytes. Decoding adds the pixels to it.
+An image passes through up to three states:
 
-A "lazy" image is a Pillow image that has not yet taken the pixels from its Content, whether or not they are decoded.
-It takes them on first use.
+  1. Encoded: an object of the class Content has the image's encoded bytes.
+  2. Decoded: Go has added the pixels to the Content.
+  3. Ordinary: a Pillow image has taken the pixels from the Content.
+
+In states 1 and 2, user code sees a "lazy" image: a Pillow image that moves to state 3 when its pixels are first used.
+
+The user may have two transforms. The Stream's transform runs first, and an image is decoded for it only on use. The
+Loader's transform runs later, after all images of the batch are decoded, so that its threads and forks never call Go.
 
 Despite its name, rows.decode decodes no images. It unpickles a payload, and calls back to create each image.
-
-All images of a batch are decoded before the Loader's transform runs, so that its threads and forks never call Go.
 """
 
 from __future__ import annotations
@@ -52,12 +56,14 @@ class ImageDecoder:
         self._images: list[weakref.ref[Image]] = []  # the lazy images that finish must convert
 
     def undecoded(self, encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
-        """Return an image for a Stream's transform, which is decoded if it is used."""
+        """Return a lazy image for a Stream's transform. The image is decoded only if its pixels are used."""
         return lazy_images.lazy(Content(bytes(encoded), mode, size, self._decode))
 
     def stream_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Return the rows of a Stream's payload. Call finish after the batch."""
-        pending: list[Content] = []  # the images that have been unpickled but not decoded
+        # Accessing a row unpickles it, which calls image() below for each of its images. image() appends to `pending`.
+        # _BulkDecodedRows shares this same list: it decodes the images in it, and then empties it.
+        pending: list[Content] = []
 
         def image(encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
             content = Content(encoded, mode, size, self._decode)
@@ -124,8 +130,9 @@ class ImageDecoder:
 class _BulkDecodedRows(Sequence[Sample]):
     """Wraps rows that are accessed in order, so that all their images are decoded in a single call.
 
-    Accessing one of payload_rows appends its images to the list `pending`. The first time that happens, we also access
-    all later rows, and then decode the whole list.
+    `pending` is the list of images that await decoding. This class never appends to it. The callback in
+    ImageDecoder.stream_rows does, whenever we access a row that has images. After the first such row, we access all
+    later rows to collect their images too, and then decode the whole list.
     """
 
     def __init__(
@@ -142,7 +149,7 @@ class _BulkDecodedRows(Sequence[Sample]):
     def __getitem__(self, k: Any) -> Sample:
         if k in self._ahead:
             return self._ahead.pop(k)
-        row = self._rows[k]
+        row = self._rows[k]  # as a side effect, appends the row's images to self._pending
         if self._pending:
             for later in range(k + 1, len(self._rows)):
                 with suppress(Exception):  # a bad row raises its error again when the caller reaches it

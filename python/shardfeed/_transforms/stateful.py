@@ -112,10 +112,15 @@ class StateWatch:
         self._is_deep = False  # whether the current batch gets a deep scan
 
     def begin_batch(self, rows: int) -> None:
-        """Decide whether to scan a batch with this many rows, and take the baseline scan if one is needed."""
+        """Decide whether to watch (scan) the next batch, which has this many rows.
+
+        For each batch, call begin_batch, then after_call after each call of the transform, and finally end_batch.
+        """
         self._batches += 1
         self._rows_since_watched_batch += rows
-        self._is_deep = self._batches & (self._batches - 1) == 0  # a power of two
+        # Until the transform is known to be stateful, there are three reasons to watch a batch: it gets a deep scan,
+        # we are still scanning after every call, or enough rows have passed to justify the cost of another scan.
+        self._is_deep = self._batches & (self._batches - 1) == 0  # batches 1, 2, 4, 8 and so on
         scans_every_call = self._per_call_budget > 0
         has_enough_rows = self._rows_since_watched_batch >= _ROWS_PER_FINGERPRINT * len(self._fingerprints)
         is_due = self._is_deep or scans_every_call or has_enough_rows
@@ -125,7 +130,9 @@ class StateWatch:
         self._rows_since_watched_batch = 0
         if self._batches == 1:
             self._variables = _OwnVariables(self._transform)
-        if self._in_loop or self._batches == 1:  # otherwise the previous scan serves as the baseline
+        # Each scan is compared with a baseline, normally the previous scan. Take a fresh baseline if there is none yet,
+        # or if the training loop shares this process and may have changed the variables itself.
+        if self._in_loop or self._batches == 1:
             self._fingerprints = self._variables.fingerprints(self._is_deep)
             self._rows_since_scan = 0
 
@@ -134,7 +141,7 @@ class StateWatch:
         self._calls += 1
         self._rows_since_scan += rows
         if self._is_watching and self._per_call_budget > 0:
-            # The scan after the first call is deep, like the baseline, so that it sees initialization as one change.
+            # The first call often initializes variables. Scan deeply after it, to record all those changes at once.
             self._scan(is_deep=self._calls == 1)
 
     def end_batch(self) -> Finding:
@@ -165,15 +172,20 @@ class StateWatch:
             grows_with_rows = 1 < added_items <= max_growth
             if key in self._changed_once or grows_with_rows:
                 changed_twice.append(name)
-            if not isinstance(before[key], (bool, type(None))):  # a change of a flag or of None suggests initialization
+            # A changed variable is a suspect, unless it was None or a bool. Those usually change during initialization,
+            # as in `if tokenizer is None: tokenizer = load()`.
+            if not isinstance(before[key], (bool, type(None))):
                 suspects.append(name)
 
         if changed_twice:
             self.finding = Finding(is_certain=True, variable=changed_twice[0])
             self._is_watching = False
         elif self._calls == 1 and suspects:
+            # One call cannot distinguish state from initialization, so only name a suspect.
             self.finding = Finding(variable=suspects[0])
-        elif self._calls > 1 or not self.finding.variable:  # a suspect stands until there is a second call
+        elif self._calls > 1 or not self.finding.variable:
+            # Nothing has changed twice, so clear the transform. The condition excludes one case: if end_batch rescans
+            # after just one call, that call's suspect must remain.
             self.finding = Finding(is_cleared=True)
         self._changed_once.update(changed)
         if not is_deep:  # keep the results of the last deep scan for the next one

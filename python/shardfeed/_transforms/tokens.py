@@ -32,14 +32,19 @@ _DTYPE, _NDIM = attrgetter("dtype"), attrgetter("ndim")
 class Tokens:
     """Collects the per-token columns from a group of rows.
 
+    A per-token column has one value for each token, as "labels" does. A per-document column has one value for the
+    whole row, such as an image.
+
     Args:
-        names: The per-token columns, or None to use every list of numbers in the first row that has tokens.
-        tokens: The name of the token ID column, or "" for the default.
-        keys: The keys that every row must have, not counting `keep`. If the set is empty, the first row fills it.
-        keep: The per-document columns, such as images (kept.py).
-        optional: Per-token columns that a row may omit. It then gets an empty list, which Go fills with a default.
-        is_trial: Whether the rows are only used to detect the columns. If so, all optional columns are collected,
-            even those that aren't in `names`.
+        names: The names of the per-token columns, called the "listed" columns below. If None, the columns are
+            "detected" instead: they are the lists of numbers in the first row that has tokens.
+        tokens: The name of the column with the token IDs. If "", look for "input_ids" and then "tokens".
+        keys: The keys expected in each row, used to check that all rows agree. Per-document columns do not count.
+            If the set is empty, the first row's keys are added to it in place.
+        keep: The names of the per-document columns (see kept.py).
+        optional: The names of per-token columns that a row may omit. Go fills in a default for such a row.
+        is_trial: Whether this is a trial run, whose only purpose is to find the columns. A trial collects every
+            optional column, listed or not.
     """
 
     def __init__(
@@ -51,7 +56,8 @@ class Tokens:
         optional: Sequence[str] = (),
         is_trial: bool = False,
     ) -> None:
-        # The keys that contain arrays, but are in neither names nor keep. Go warns that the batches omit them.
+        # left_out is a result for the caller: the keys whose arrays are dropped, because neither `names` nor `keep`
+        # includes them. Go warns the user about these keys.
         self.left_out: list[str] = []
         self._listed_columns, self._token_key, self._row_keys = names, tokens, keys
         self._optional = optional
@@ -141,7 +147,9 @@ class Tokens:
                 f"{sorted(row, key=str)}. Return the same keys for every row. To make a key optional, add it to the "
                 "Stream's `fill` option (per-token values) or to pack(keep=...) (per-document values)."
             )
-        if self._listed_columns is not None:  # unlisted keys are not packed, so they may belong in left_out
+        # If the columns are listed, other keys are dropped. Queue each new such key in _undecided, so that _find_arrays
+        # can move it to left_out if it contains an array. dict.fromkeys removes duplicates and preserves the order.
+        if self._listed_columns is not None:
             known = {*self._listed_columns, *self._undecided, *self.left_out}
             self._undecided += [
                 name for name in dict.fromkeys([*row, *self._row_keys]) if isinstance(name, str) and name not in known
@@ -152,19 +160,21 @@ class Tokens:
     def _choose_columns(self, row: Mapping[Any, Sample]) -> None:
         """Create the per-token columns: those that the caller listed, or else the row's lists of numbers.
 
-        An empty document doesn't reveal its lists of numbers, so it leaves their detection to a later row.
+        If the columns must be detected but the document is empty, create none. The next row then tries again.
         """
-        # If token_key is "", the token column is unknown. A sole per-token column is then taken to be the tokens.
+        # 1. Find the names. token_key is "" if the caller named no token column and the row has no default name either.
         token_key = self._token_key or next((name for name in _TOKEN_NAMES if name in row), "")
         names = self._listed_columns or [
             name
             for name, value in row.items()
             if name == token_key or (isinstance(name, str) and _numeric_length(value))
         ]
+        # 2. Wait for a later row if this document is empty. _numeric_length is 0 for [], but None for a missing value.
         if self._listed_columns is None and _numeric_length(row.get(token_key)) == 0:
             return  # the token column is empty
         if not names and any(_numeric_length(value) == 0 for value in row.values()):
             return  # the token column is unknown, and all lists are empty
+        # 3. Check that the row has the required columns.
         if not names:
             kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
             raise TypeError(
@@ -177,13 +187,15 @@ class Tokens:
                 raise ValueError(
                     f"Sequence packing requires column {name!r}, but the transform returned only the keys {list(row)}."
                 )
+        # 4. Create the columns. If there is no token_key and only one column, that column has the token IDs.
         is_only_candidate = not token_key and len(names) == 1
         self._columns = [_TokenColumn(name, is_tokens=name == token_key or is_only_candidate) for name in names]
-        # A detected list whose length differs from the tokens' is not per-token, so later rows need not have a list.
+        # Detection may also find lists that are not per-token, such as 3 scores next to 100 tokens. Such a column gets
+        # is_needed=False, so that it is not an error if a later row has something other than a list there.
         if self._listed_columns is None and token_key:
             for column in self._columns:
                 column.is_needed = _numeric_length(row[column.name]) == _numeric_length(row[token_key])
-        if self._is_trial:
+        if self._is_trial:  # also collect the remaining optional columns, which later rows may have
             self._columns += [
                 _TokenColumn(name, is_tokens=False, is_needed=False) for name in self._optional if name not in names
             ]
