@@ -217,7 +217,7 @@ func TestRequeue(t *testing.T) {
 	// requeued fails, because its credential counts as revoked.
 	slurm("scontrol", "update", "job="+job, "StartTime=now+2")
 	out := wait("JobState=COMPLETED")
-	if !strings.Contains(out, "training was stopped on request, after update") || !strings.Contains(out, "resumed") {
+	if !strings.Contains(out, "training was stopped on request after update") || !strings.Contains(out, "resumed") {
 		t.Errorf("no checkpoint was saved, or the run has not resumed:\n%s", out)
 	}
 	got := map[[2]int]float64{}

@@ -148,5 +148,5 @@ func usedTwice(layer string) error {
 }
 
 // errUsedTwice does no harm without gradients.
-var errUsedTwice = errors.New("the same layer instance is used twice, but stores only its last input; " +
+var errUsedTwice = errors.New("the same layer instance is used twice, but stores only its last input for the backward pass; " +
 	"create a new layer for each use")

@@ -68,9 +68,9 @@ from .sampler_stack import SamplerStack, Snapshot
 _STATE_BYTES = 1 << 16
 
 UNCHECKED = (
-    "The IterableDataset was restored from its state_dict, but rows may be repeated or skipped: a batch read to "
-    "verify its position does not match the saved run. Check for changed data, unsaved random number generators, and "
-    "nondeterministic values such as timestamps."
+    "The IterableDataset was restored from its state_dict, but rows may be repeated or skipped: shardfeed read a "
+    "batch to check the position, and that batch does not match the saved run. Check for changed data, unsaved random "
+    "number generators, and nondeterministic values such as timestamps."
 )
 
 

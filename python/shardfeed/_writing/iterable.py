@@ -73,8 +73,8 @@ class SequentialRows:
             yield copy_row(row)
         if isinstance(rows, (map, filter, zip, enumerate)) and any(True for _ in rows):
             raise RuntimeError(
-                f"The iterator passed to write() ended prematurely after {count} rows, because your code raised "
-                "StopIteration. If it calls next(), pass a default value."
+                f"The iterator passed to write() ended prematurely after {count} rows, probably because your code "
+                "raised StopIteration. If it calls next(), pass a default value."
             )
         if self._length is not None and count < self._length:
             warn(

@@ -383,7 +383,7 @@ class Stamped(Endless):
     [
         (Unstorable, ["read the epoch's earlier batches again", "only numbers, strings, arrays and containers"]),
         (CountingLate, ["its first 2 batches are read again", "count each row before you yield it"]),
-        (Stamped, ["read to verify its position does not match", "such as timestamps"]),
+        (Stamped, ["position, and that batch does not match", "such as timestamps"]),
     ],
 )
 def test_an_iterable_dataset_with_a_faulty_state(kind, words):

@@ -99,7 +99,8 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	for i := range jobs {
 		transform, size, row := all.Transform[i], all.Sizes[i], all.Rows[i]
 		if transform < 0 || transform >= len(all.Transforms) || size < 0 || size > len(input) {
-			return nil, fmt.Errorf("feed: transform index or input size is out of range for image %d", i)
+			return nil, fmt.Errorf("feed: transform index or input size is out of range for image %d: "+
+				"a batch buffer of %d bytes has no row %d of %d bytes", i, len(output), row, rowSize)
 		}
 		jobs[i] = fileJob{transform: all.Transforms[transform], seed: all.Seeds[i], input: input[:size:size], isPath: all.Paths[i]}
 		input = input[size:]
@@ -107,7 +108,8 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 			continue
 		}
 		if rowSize <= 0 || row < 0 || row >= len(output)/rowSize {
-			return nil, fmt.Errorf("feed: output row is out of range for image %d", i)
+			return nil, fmt.Errorf("feed: output row is out of range for image %d: "+
+				"a batch buffer of %d bytes has no row %d of %d bytes", i, len(output), row, rowSize)
 		}
 		jobs[i].row = output[row*rowSize:][:rowSize:rowSize]
 		if start := row * rowSize; all.Fresh {

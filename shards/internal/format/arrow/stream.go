@@ -37,7 +37,7 @@ func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, e
 		return nil, 0, size, nil
 	}
 	if end = size - 10 - int64(binary.LittleEndian.Uint32(last)); string(last[4:]) != magic || end < 8 {
-		return nil, 0, 0, errors.New("the file has no footer, so it is truncated or its writer was not closed; " +
+		return nil, 0, 0, errors.New("the file has no footer or a corrupt one, so it is probably truncated or its writer was not closed; " +
 			"copy or write it again")
 	}
 	if binary.LittleEndian.Uint32(first[8:]) >= 32 { // a length, or what is before one; else the offset of the schema's table
