@@ -117,7 +117,7 @@ def test_late_token_types_need_fill(source):
 @pytest.mark.parametrize("options", [{}, {"fill": 1}])
 def test_other_columns_need_a_fill_that_names_them(source, kind, options):
     rows = documents("weights", has=lambda n: n % 4, step=0.5)
-    with pytest.raises(Exception, match=r"(in|set) fill |Stream's `fill`"):
+    with pytest.raises(Exception, match=r"(in|set) fill |with the fill option|Stream's `fill`"):
         batches(source(kind, rows, **options).pack(32))
     check(source(kind, rows, fill={"weights": 2.5}).pack(32), rows, "weights", 2.5)
 
