@@ -51,8 +51,8 @@ def check(rank, world):
     assert rows == second_epoch[8:48], rows
 
     train("six-steps", accumulation=1)
-    # A shift of less than one step only adds the rows that drop_last had dropped.
-    assert train("six-steps", accumulation=2, resume=6) == (whole[48:], [])
+    # A shift of less than one step neither skips nor repeats a row.
+    assert train("six-steps", accumulation=2, resume=6) == (second_epoch, [])
     rows, [warning] = train("six-steps", accumulation=2, resume=7)
     assert rows == second_epoch and "resume at epoch 1 and repeat" in warning
 
