@@ -123,7 +123,7 @@ func (p *peer) readAnswer() (a answer, err error) {
 	}
 	if json.Unmarshal(line, &a) != nil || a.Error == "" && a.Seconds <= 0 {
 		p.stop()
-		return a, fmt.Errorf("invalid response %.80q: expected a JSON object with a positive \"seconds\" field", line)
+		return a, fmt.Errorf("invalid response %.80q from the benchmark subprocess: expected a JSON object with a positive \"seconds\" field", line)
 	}
 	if a.Error != "" {
 		return a, errors.New(a.Error)

@@ -60,9 +60,9 @@ class GoBuildHook(BuildHookInterface):
         in_sdist = Path(self.root, "go")
         module = in_sdist if in_sdist.is_dir() else Path(self.root).parent
         if not (module / "go.mod").exists():
-            raise SystemExit(f"{module} has no go.mod: build the wheel in a clone of shardfeed, with: pip wheel ./python")
+            raise SystemExit(f"Cannot build the wheel because {module} has no go.mod. Run `pip wheel ./python` in a clone of shardfeed.")
         if shutil.which("go") is None:
-            raise SystemExit("shardfeed's wheel has a Go program in it, and there is no go command: install Go from go.dev, or your system's package golang")
+            raise SystemExit("Building shardfeed requires Go, but the go command was not found. Install Go from go.dev, or install your system's golang package.")
 
         # Without cgo the program needs no C compiler, and runs with any glibc.
         env = {"GOFLAGS": "-trimpath", **os.environ, "CGO_ENABLED": "0"}
@@ -88,9 +88,9 @@ class GoBuildHook(BuildHookInterface):
         target = json.loads(go("env", "-json", "GOOS", "GOARCH", "GOROOT"))
         system, machine = target["GOOS"], target["GOARCH"]
         if system == "windows":
-            raise SystemExit("shardfeed has no wheels for Windows: install it in WSL, the Windows Subsystem for Linux (wsl --install)")
+            raise SystemExit("shardfeed has no wheels for Windows. Install it in WSL, the Windows Subsystem for Linux (wsl --install).")
         if (system, machine) not in MACHINES:
-            raise SystemExit(f"shardfeed has no wheels for {system}/{machine}: set GOOS and GOARCH to one of {sorted(MACHINES)}")
+            raise SystemExit(f"shardfeed has no wheels for {system}/{machine}. Set GOOS and GOARCH to one of {sorted(MACHINES)}.")
 
         folder = Path(self.root, "shardfeed", "bin")
         linux_libraries = [SHARPYUV, *(library.file for library in LIBRARIES)]
@@ -112,7 +112,7 @@ class GoBuildHook(BuildHookInterface):
                         shutil.copy(file, folder / name)
                     text += f"\n=== {library.name}{library.credit}\n\n{license}\n"
                 except OSError as error:
-                    self.app.display_warning(f"The wheel has no {library.name}, so {library.images} are decoded slowly where it isn't installed: {error}")
+                    self.app.display_warning(f"{library.name} could not be included in the wheel, so {library.images} will be decoded more slowly on machines that lack this library. Cause: {error}")
         (folder / "LICENSES").write_text(text, encoding="utf-8")
 
         glibc = 17  # the program runs with any; no wheel needs less
@@ -139,7 +139,7 @@ def find(library: Library, program: Path) -> Tuple[Dict[str, Path], str]:
     for pattern in library.licenses:
         for file in Path("/usr/share").glob(pattern):
             return files, file.read_text(encoding="utf-8")
-    raise FileNotFoundError(f"the licence of {found['version']} is not in /usr/share")
+    raise FileNotFoundError(f"The license file for {found['version']} was not found in /usr/share.")
 
 
 def licenses(modules: str) -> str:

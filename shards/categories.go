@@ -80,7 +80,7 @@ func trainingSplit(path string, opts Options) (paths []string, train Options, su
 }
 
 var (
-	errNoTraining = errors.New("no training split was found")
+	errNoTraining = errors.New("the dataset has no training split")
 	heldOut       = lazy.Regexp(`(?i)(?:^|[^a-z])(` + strings.Join(heldOutWords(), "|") + `)(?:$|[^a-z])`)
 	partNumbers   = lazy.Regexp(`-\d+-of-\d+[^./]*`)
 )

@@ -162,7 +162,7 @@ func TestDamageWithoutTheSource(t *testing.T) {
 	checkRows(t, table, stepOf(2000))
 	for range 2 {
 		_, err := table.Read(t.Context(), stepOf(4000))
-		if err == nil || !strings.Contains(err.Error(), shard+" is corrupt") || !strings.Contains(err.Error(), "403") {
+		if err == nil || !strings.Contains(err.Error(), shard+": the cache file is corrupt") || !strings.Contains(err.Error(), "403") {
 			t.Errorf("the error is %v", err)
 		}
 	}

@@ -209,7 +209,7 @@ func TestMatrixOfOthers(t *testing.T) {
 		want     string
 	}{
 		{nil, map[string][]string{"a": {"b"}}, `batches would have 2 columns named "a"`},
-		{nil, map[string][]string{"x": nil, "y": nil}, `matrix "y" would be empty`},
+		{nil, map[string][]string{"x": nil, "y": nil}, `matrix "y" has no columns, because`},
 		{nil, map[string][]string{"x": {"c"}}, `the file has no column "c"`},
 		{[]string{"a", "x"}, map[string][]string{"x": {"a"}}, `column "a" is selected more than once`},
 	} {

@@ -88,7 +88,7 @@ type job struct {
 	errs    []error       // by row
 }
 
-var errExit = errors.New("Crop called runtime.Goexit instead of returning, so the image was not decoded")
+var errExit = errors.New("the Crop function called runtime.Goexit instead of returning, so the image was not decoded")
 
 // taken reports whether no row is left to take.
 func (j *job) taken() bool { return int(j.next.Load()) >= len(j.errs) }

@@ -143,7 +143,7 @@ func TestFetchFails(t *testing.T) {
 			}
 			return image.Rectangle{Max: from}
 		}},
-		"exit": {bad: ok, want: "sample 7: Crop called runtime.Goexit", crop: func(_, sample int, from, _ image.Point) image.Rectangle {
+		"exit": {bad: ok, want: "sample 7: the Crop function called runtime.Goexit", crop: func(_, sample int, from, _ image.Point) image.Rectangle {
 			if sample == 7 {
 				runtime.Goexit()
 			}

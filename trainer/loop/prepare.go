@@ -57,7 +57,7 @@ func (r *Run) checkRanks(g trainer.Group) error {
 	case rank == g.Rank() && world == g.Size():
 	case r.Order.Rank == 0 && world == 1: // to a sampler, that is the same as leaving both out
 		if g.Rank() == 0 {
-			r.Log.Warn("Run.Order.World is 1, but the samples will be split among all ranks; omit Run.Order.World",
+			r.Log.Warn("Run.Order.World is 1, but is ignored because the samples are always split among all ranks; omit Run.Order.World",
 				"ranks", g.Size())
 		}
 	default:

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrBusy is the error if another process has a lock.
-var ErrBusy = errors.New("locked by another process")
+var ErrBusy = errors.New("the lock is held by another process")
 
 // Dir is a temporary directory, hidden beside the target that it will become.
 // It is locked until the process ends, so that New can tell the remains of a

@@ -92,10 +92,10 @@ func makePrivate(dir string, uid int) error {
 		return err
 	}
 	if !info.IsDir() {
-		return errors.New("expected a directory, but found a file or a symbolic link")
+		return errors.New("the cache path is a file or a symbolic link, not a directory")
 	}
 	if owner(info) != uid {
-		return fmt.Errorf("the directory is owned by a different user (uid %d)", owner(info))
+		return fmt.Errorf("the cache directory is owned by a different user (uid %d)", owner(info))
 	}
 	if info.Mode().Perm() != 0o700 {
 		if err := os.Chmod(dir, 0o700); err != nil {
@@ -105,7 +105,7 @@ func makePrivate(dir string, uid int) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && owner(info) != uid {
-			return fmt.Errorf("directory entry %q is owned by a different user (uid %d)", e.Name(), owner(info))
+			return fmt.Errorf("cache entry %q is owned by a different user (uid %d)", e.Name(), owner(info))
 		}
 	}
 	return err

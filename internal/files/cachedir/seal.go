@@ -32,7 +32,7 @@ const (
 )
 
 // ErrDamaged is the error for a file of the cache that differs from what was written.
-var ErrDamaged = errors.New("is corrupt")
+var ErrDamaged = errors.New("the cache file is corrupt")
 
 // Tests replace these.
 var (
@@ -42,7 +42,7 @@ var (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func damaged(name string) error { return fmt.Errorf("%s %w", name, ErrDamaged) }
+func damaged(name string) error { return fmt.Errorf("%s: %w", name, ErrDamaged) }
 
 // seal is the content of a seal, with the current state of its files.
 type seal struct {

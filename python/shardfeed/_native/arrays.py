@@ -74,7 +74,7 @@ def _check_code(dataset: UserDataset, name: str) -> None:
         raise Refusal(f"{cls.__name__} defines a custom __getitem__ or __getitems__")
     for base in cls.__mro__[:-1]:
         if not _HOOKS.isdisjoint(vars(base)):
-            raise Refusal(f"the class {base.__name__} defines {min(_HOOKS.intersection(vars(base)))}")
+            raise Refusal(f"the Dataset class {base.__name__} overrides {min(_HOOKS.intersection(vars(base)))}")
     names = vars(sys.modules[module])
     converter = names.get("_Image_fromarray")
     if converter is not None and not originals.is_original(converter, "torchvision.utils", "", "_Image_fromarray"):

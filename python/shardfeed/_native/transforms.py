@@ -211,7 +211,7 @@ def _translate_one(transform: Transform, state: ImageState) -> Translated:
     try:
         if library == _V2 and not operations.accepts(transform, state):
             if name not in _CONVERSIONS:
-                raise Refusal("attribute _transformed_types is patched")
+                raise Refusal("the transform's attribute _transformed_types is patched")
             return {"Op": "Identity"}, state
         return translator(transform, library == _V2, state)
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError) as error:

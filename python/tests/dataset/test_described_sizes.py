@@ -69,7 +69,7 @@ def test_a_truncated_index(tmp_path, make):
     file, index = make(tmp_path)
     tokens_of(file, tokens=16, token_type="uint16")
     os.truncate(tmp_path / index, (tmp_path / index).stat().st_size - 3)
-    with pytest.warns(UserWarning, match=f"{index}: the index is truncated"):
+    with pytest.warns(UserWarning, match=f"{index}: the index file is truncated"):
         assert tokens_of(file, tokens=16, token_type="uint16") == list(range(160))
 
 

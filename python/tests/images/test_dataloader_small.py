@@ -151,7 +151,7 @@ def test_a_subclass_that_keeps_the_way_to_read_is_native(name):
         ({"__getitems__": lambda self, rows: [self[row] for row in reversed(rows)]}, "defines a custom __getitem__"),
         (
             {"targets": property(lambda self: torch.randperm(ROWS).tolist(), lambda self, value: None)},
-            "defines targets",
+            "overrides targets",
         ),
     ],
 )

@@ -123,7 +123,7 @@ func unmarshalField(data []byte, field reflect.Value) error {
 		return err
 	}
 	if items != nil && len(items) != array.Len() {
-		return fmt.Errorf("array has %d values, expected %d", len(items), array.Len())
+		return fmt.Errorf("the JSON array has %d values, expected %d", len(items), array.Len())
 	}
 	return nil
 }

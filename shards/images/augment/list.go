@@ -89,7 +89,7 @@ func (s *state) setSize(height, width int) error {
 // needPicture returns an error if the image is a tensor. torchvision computes other values for tensors.
 func (s *state) needPicture() error {
 	if s.Form != Picture {
-		return errors.New("the native implementation of this operation requires a Pillow image; " +
+		return errors.New("this image operation is only supported on Pillow images, not on tensors; " +
 			"move the operation before the conversion to a tensor")
 	}
 	return nil
@@ -98,7 +98,7 @@ func (s *state) needPicture() error {
 // needBytes returns an error if the image has floats.
 func (s *state) needBytes() error {
 	if s.Form == Floats {
-		return errors.New("this operation does not support floating-point images; move it before the conversion to floats")
+		return errors.New("this image operation does not support floating-point images; move it before the conversion to floats")
 	}
 	return nil
 }
@@ -106,7 +106,7 @@ func (s *state) needBytes() error {
 // needMovable returns an error if pixels can't move any more.
 func (s *state) needMovable() error {
 	if s.erased {
-		return errors.New("this operation cannot follow RandomErasing on a floating-point image; move it before RandomErasing")
+		return errors.New("this image operation cannot follow RandomErasing on a floating-point image; move it before RandomErasing")
 	}
 	return nil
 }

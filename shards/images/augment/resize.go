@@ -85,7 +85,7 @@ func (o Resize) check(s *state) error {
 	case o.Shorter == 0 && o.MaxSize == 0:
 		return s.setSize(o.Height, o.Width)
 	case o.Height != 0 || o.Width != 0:
-		return errors.New("cannot combine Shorter or MaxSize with Height or Width")
+		return errors.New("the resize options Shorter and MaxSize cannot be combined with Height or Width")
 	case o.MaxSize != 0 && o.MaxSize <= o.Shorter:
 		return fmt.Errorf("invalid MaxSize %d: must be greater than Shorter (%d)", o.MaxSize, o.Shorter)
 	}
@@ -123,7 +123,7 @@ func (o Resize) size(from image.Point) image.Point {
 // values differ by little, but later operations such as solarizing can make that much.
 func checkResizing(s *state, i Interpolation, v2 bool) error {
 	if s.Form == Bytes && i != Nearest && !v2 {
-		return errors.New("the native implementation of torchvision v1 interpolation requires a Pillow image; " +
+		return errors.New("torchvision v1's bilinear and bicubic resizing is only supported on Pillow images; " +
 			"resize before converting to a tensor, or use transforms.v2")
 	}
 	return cmp.Or(s.needBytes(), i.check())

@@ -52,7 +52,7 @@ func savedByDatasets(dir string) (names []string, err error) {
 					return err
 				}
 				if err := json.Unmarshal(file["filename"], &name); err != nil || name != filepath.Base(name) || name == ".." || name == "." {
-					return fmt.Errorf("malformed file name %s: must refer to a file in the same directory", file["filename"])
+					return fmt.Errorf("invalid data file name %s in the dataset's metadata: must be a file in the dataset's directory", file["filename"])
 				}
 				names = append(names, filepath.Join(dir, name))
 				return nil

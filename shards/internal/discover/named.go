@@ -41,7 +41,7 @@ func listNamed(ctx context.Context, name string, opts Options) ([]source.File, e
 	}
 	files, err = source.BesideAll(ctx, f, names)
 	if err != nil && (len(files) == 0 || !opts.Reading) { // or else keepLost decides
-		return nil, fmt.Errorf("%s: the listed shards must be in the same directory as this file: %w", f.Name, err)
+		return nil, fmt.Errorf("%s: the shards must be in the same directory as the file that lists them: %w", f.Name, err)
 	}
 	files = append(files, f)
 	for i := range files {

@@ -84,7 +84,7 @@ func (e *lineError) Error() string { return fmt.Sprintf("line %d: %v", e.line, e
 func (e *lineError) Unwrap() error { return e.err }
 
 // ErrChecksum is the error for data that differs from its checksum.
-var ErrChecksum = errors.New("checksum mismatch; copy the file again")
+var ErrChecksum = errors.New("checksum mismatch: the file is corrupt; copy the file again")
 
 // markingUnreadable returns the part with errors that unreadableFile has marked.
 func (p Part) markingUnreadable() Part {

@@ -100,7 +100,7 @@ func (v *View) check(groups int) error {
 	p, n := v.Parts, len(v.Parts.Groups)
 	switch {
 	case n == 0 || len(v.Columns) == 0 || len(v.Shards) == 0:
-		return fmt.Errorf("the index must list at least one data entry, column and shard, but lists %d, %d and %d",
+		return fmt.Errorf("the index is incomplete: it lists %d data entries, %d columns and %d shards, but needs at least one of each",
 			n, len(v.Columns), len(v.Shards))
 	case len(p.Rows) != n || len(p.Bytes) != n:
 		return fmt.Errorf("the index has %d row counts and %d byte counts, expected %d of each", len(p.Rows), len(p.Bytes), n)

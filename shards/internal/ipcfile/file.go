@@ -178,7 +178,7 @@ func Guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("malformed data: %v", p)
+			err = fmt.Errorf("malformed Arrow data: %v", p)
 			if _, ok := p.(interface{ Addr() uintptr }); ok {
 				err = errShrunk
 			}

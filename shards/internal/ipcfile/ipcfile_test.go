@@ -458,7 +458,7 @@ func TestRefused(t *testing.T) {
 			f.fields[0] = x
 		}, false, "a dimension is negative or too large"},
 		{"a newer type", func(f *forged) { f.fields[0] = fieldOf{name: "x", kind: 99} }, true, `column "x": unsupported: unknown Arrow type number 99`},
-		{"after a newer type", func(f *forged) { f.fields = []fieldOf{{name: "new", kind: 99}, intOf("x", 64, true)} }, true, `column "x": cannot locate columns that follow column "new": unsupported: unknown Arrow type number 99`},
+		{"after a newer type", func(f *forged) { f.fields = []fieldOf{{name: "new", kind: 99}, intOf("x", 64, true)} }, true, `column "x": cannot read the columns stored after column "new": unsupported: unknown Arrow type number 99`},
 		{"no type", func(f *forged) { f.fields[0].kind = 0 }, true, `column "x": unsupported: unknown Arrow type number 0`},
 		{"two of a name", func(f *forged) { f.fields = append(f.fields, f.fields[0]) }, true, `column "x": unsupported: duplicate column name`},
 		{"no such column", func(f *forged) { f.fields[0].name = "y" }, false, `the file has no column "x"; available columns: ["y"]`},
@@ -520,20 +520,20 @@ func TestRefused(t *testing.T) {
 		{"a dictionary instead of a record batch", func(f *forged) { f.kind = 4 }, false, "malformed Arrow file: expected a record batch, but got message type 4"},
 		{"a batch before the file", func(f *forged) {
 			f.block = func(_ int64, m int32, b int64) (int64, int32, int64) { return -8, m, b }
-		}, false, "malformed footer: record batch 0 (offset -8"},
+		}, false, "malformed Arrow footer: record batch 0 (offset -8"},
 		{"a batch after the end of the file", func(f *forged) {
 			f.block = func(_ int64, m int32, b int64) (int64, int32, int64) { return math.MaxInt64, m, b }
-		}, false, "malformed footer: record batch 0"},
+		}, false, "malformed Arrow footer: record batch 0"},
 		{"metadata of a negative length", func(f *forged) {
 			f.block = func(o int64, _ int32, b int64) (int64, int32, int64) { return o, -8, b }
-		}, false, "malformed footer: record batch 0"},
+		}, false, "malformed Arrow footer: record batch 0"},
 		{"metadata too short", func(f *forged) {
 			f.block = func(o int64, _ int32, b int64) (int64, int32, int64) { return o, 16, b }
 		}, false, "(8 bytes available)"},
-		{"a batch twice", func(f *forged) { f.again = 1 }, false, "malformed footer: record batches 0 to 1 overlap"},
+		{"a batch twice", func(f *forged) { f.again = 1 }, false, "malformed Arrow footer: record batches 0 to 1 overlap"},
 		{"a body beyond the footer", func(f *forged) {
 			f.block = func(o int64, m int32, b int64) (int64, int32, int64) { return o, m, b + 1 }
-		}, false, "malformed footer: record batch 0"},
+		}, false, "malformed Arrow footer: record batch 0"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			forged := sample()
@@ -577,7 +577,7 @@ func TestNoFile(t *testing.T) {
 		"is magic":      {[]byte("ARROW1ARROW1"), "truncated Arrow file: no footer at the end of the file (12 bytes)"},
 		"is cut":        {whole[:len(whole)-8], "truncated Arrow "},
 		"has no end":    {append(append([]byte{}, whole...), 0), "truncated Arrow "},
-		"has no footer": {seal([]byte("ARROW1\x00\x00"), nil), "malformed footer: length 0 is out of range"},
+		"has no footer": {seal([]byte("ARROW1\x00\x00"), nil), "malformed Arrow footer: length 0 is out of range"},
 	} {
 		file := filepath.Join(dir, name)
 		if err := os.WriteFile(file, c.content, 0o666); err != nil {
@@ -797,7 +797,7 @@ func TestGuard(t *testing.T) {
 	if err := Guard(func() error { return cause }); err != cause {
 		t.Error(err)
 	}
-	if err := Guard(func() error { panic("boom") }); err == nil || err.Error() != "malformed data: boom" {
+	if err := Guard(func() error { panic("boom") }); err == nil || err.Error() != "malformed Arrow data: boom" {
 		t.Error(err)
 	}
 }

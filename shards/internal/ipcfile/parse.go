@@ -107,12 +107,12 @@ func (s *File) parseFile() error {
 	}
 	length := int(int32(binary.LittleEndian.Uint32(s.Data[n-tail:])))
 	if length < 4 || length > n-tail-len(magic)-2 {
-		return fmt.Errorf("malformed footer: length %d is out of range for a file of %d bytes", length, n)
+		return fmt.Errorf("malformed Arrow footer: length %d is out of range for a file of %d bytes", length, n)
 	}
 	end := n - tail - length
 	footer := rootOf(s.Data[end : n-tail])
 	if !footer.has(schemaOfFooter) {
-		return errors.New("malformed footer: missing schema")
+		return errors.New("malformed Arrow footer: missing schema")
 	}
 	if err := s.setSchema(s.Data[end:n-tail], schemaOfFooter); err != nil {
 		return err
@@ -147,11 +147,11 @@ func (s *File) readBlocks(footer table, end int64) error {
 	for i := 0; len(blocks) > 0; i, blocks = i+1, blocks[24:] {
 		offset, meta, body := int64(binary.LittleEndian.Uint64(blocks)), int64(int32(binary.LittleEndian.Uint32(blocks[8:]))), int64(binary.LittleEndian.Uint64(blocks[16:]))
 		if offset < 8 || meta < 8 || body < 0 || offset > end || meta > end-offset || body > end-offset-meta {
-			return fmt.Errorf("malformed footer: record batch %d (offset %d, metadata size %d, "+
+			return fmt.Errorf("malformed Arrow footer: record batch %d (offset %d, metadata size %d, "+
 				"body size %d) is out of range for a file of %d bytes", i, offset, meta, body, len(s.Data))
 		}
 		if left -= meta + body; left < 0 {
-			return fmt.Errorf("malformed footer: record batches 0 to %d overlap", i)
+			return fmt.Errorf("malformed Arrow footer: record batches 0 to %d overlap", i)
 		}
 		s.batches = append(s.batches, batchLocation{int(offset), s.Data[offset:][:meta], int(body)})
 	}

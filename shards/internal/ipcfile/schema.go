@@ -146,7 +146,7 @@ func (s *schema) add(t table, p partialColumn) error {
 	name := t.bytes(nameOf)
 	inList := len(p.levels) > 0 && p.levels[len(p.levels)-1].kind != structOf
 	if s.namesLeft -= len(p.name) + len(name); s.namesLeft < 0 {
-		return errors.New("the total length of the column names exceeds the size of the schema")
+		return errors.New("malformed schema: the total length of the column names exceeds the size of the schema")
 	}
 	switch {
 	case len(p.levels) == 0:
@@ -173,8 +173,8 @@ func (s *schema) add(t table, p partialColumn) error {
 	if err := s.count(t); err != nil {
 		s.append(p, Column{}, err)
 		if s.unknown == nil {
-			s.unknown = fmt.Errorf("cannot locate columns that follow column %q: %w; "+
-				"rewrite the file without the column of unknown type", p.name, err)
+			s.unknown = fmt.Errorf("cannot read the columns stored after column %q: %w; "+
+				"rewrite the file without that column", p.name, err)
 		}
 		return nil
 	}
@@ -299,7 +299,7 @@ func (s *schema) append(p partialColumn, c Column, err error) {
 // of bytes and a path. They become one column with the bytes.
 func (s *schema) addStruct(p partialColumn, n int, child func(i int) table, asBytes bool) error {
 	if n == 0 {
-		s.append(p, Column{}, unsupported(p.levels[:len(p.levels)-1], "struct without fields"))
+		s.append(p, Column{}, unsupported(p.levels[:len(p.levels)-1], "the column is a struct without fields"))
 		return nil
 	}
 	var kind Kind

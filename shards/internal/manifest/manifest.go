@@ -68,7 +68,7 @@ func read(path string) (*Manifest, error) {
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.Mode().IsRegular() {
-		return nil, errors.New("not a regular file")
+		return nil, errors.New("the shard list is not a regular file")
 	} else if info.Size() > MaxSize {
 		return nil, fmt.Errorf("the shard list is too large: its file size of %d bytes exceeds the limit of %d; "+
 			"write fewer, larger shards", info.Size(), MaxSize)

@@ -36,7 +36,8 @@ func (t *Table) setFill(columns []ipcfile.Column) (err error) {
 		}
 	}
 	if len(unused) > 0 && !o.LooseFill {
-		return fault.Optionf("shards: Options.Fill has values for columns that are not read: %q; remove these entries",
+		return fault.Optionf("shards: fill values are specified for columns that are not read: %q; "+
+			"correct the column names, or remove these values",
 			slices.Sorted(maps.Keys(unused)))
 	}
 	return nil

@@ -280,7 +280,7 @@ func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
 			return err
 		}
 		if t.rows+rows < t.rows {
-			return file.BatchErr(k, errors.New("the total number of rows overflows int"))
+			return file.BatchErr(k, errors.New("the dataset has too many rows: the total overflows int"))
 		}
 		for i, of := range t.members {
 			for _, k := range of {

@@ -32,7 +32,7 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 	text, hasText := o.FillText[c.Name]
 	named := hasNumber || hasText
 	if hasText && !isText {
-		return f, fault.Optionf("shards: Options.Fill specifies a string for non-text column %q; use a number "+
+		return f, fault.Optionf("shards: the fill value is a string for non-text column %q; use a number "+
 			"(for a column that is not numeric, 0 gives empty values)", c.Name)
 	}
 	if !named && c.Kind != "image" {

@@ -89,8 +89,8 @@ func (o Selection) Names(index []string, all func() ([]string, error)) (names []
 	}
 	for _, name := range sorted {
 		if isOpen(name) {
-			return nil, nil, fault.Optionf("shards: Options.Matrices: matrix %q would be empty because no columns remain "+
-				"after those selected individually or by other matrices; list its columns explicitly", name)
+			return nil, nil, fault.Optionf("shards: Options.Matrices: matrix %q has no columns, because all columns are already "+
+				"selected individually or by other matrices; list its columns explicitly", name)
 		}
 		if !slices.Contains(names, name) {
 			names = append(slices.Clip(names), name)

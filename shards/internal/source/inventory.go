@@ -124,7 +124,7 @@ func (v *Inventory) Check() error {
 
 func (v *Inventory) checkNames() error {
 	if !strings.HasSuffix(v.Base, "/") || !strings.HasPrefix(v.Base, storeOf(v.Base)) || strings.Contains(v.Base, "/../") || web.IsURL(v.Base) && web.Name(v.Base) != v.Base {
-		return fmt.Errorf("invalid base directory %q", web.Name(v.Base))
+		return fmt.Errorf("the index has an invalid base directory %q", web.Name(v.Base))
 	}
 	for i, name := range v.Names {
 		if !fs.ValidPath(name) || !filepath.IsLocal(name) || v.Depths[i] < 0 || v.Depths[i] > strings.Count(name, "/")+1 {

@@ -161,7 +161,7 @@ func (s *sequentialReader) Close() error {
 		t.free()
 	}
 	s.asking.Wait()
-	s.pending, s.current, s.rest, s.err = nil, nil, nil, errors.New("read after Close")
+	s.pending, s.current, s.rest, s.err = nil, nil, nil, errors.New("cannot read the file after it has been closed")
 	return nil
 }
 

@@ -80,7 +80,7 @@ func (h *Hub) enter(rank int, out *outbox) bool {
 	return true
 }
 
-var errProtocol = errors.New("agreement: unexpected message")
+var errProtocol = errors.New("agreement: internal error: received an unexpected message from another rank")
 
 func (h *Hub) handle(rank int, m message) error {
 	h.mu.Lock()

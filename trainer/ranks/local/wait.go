@@ -152,7 +152,7 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 		return g.Err()
 	case <-time.After(timeout):
 		return fmt.Errorf("local: %v (call %d) failed because rank %d aborted the group; "+
-			"see that rank's output for the cause, which rank 0 did not relay (it may be suspended or hung)",
+			"see that rank's output for the cause (rank 0 is not responding, and may be suspended or hung)",
 			op, number, g.barrier.Breaker())
 	}
 }

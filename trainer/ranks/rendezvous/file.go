@@ -109,7 +109,7 @@ func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err er
 		return first, nil, s.rejected(first)
 	case retry == nil:
 		s.link.Close()
-		retry = errors.New("the address is in use by a different run")
+		retry = errors.New("the rendezvous address is in use by a different run")
 	case errors.Is(retry, wire.ErrSilent):
 		return first, fmt.Errorf("rank 0 (%v) at %s: %w", n, n.Addr, retry), nil
 	}

@@ -109,7 +109,7 @@ func parseDataResults(from io.Reader) (speeds []bench.Result, err error) {
 		}
 		var r dataResult
 		if json.Unmarshal([]byte(line), &r) != nil || r.Data == "" {
-			return nil, fmt.Errorf("line %d: expected output of bench --data --json, but got %.80q", i+1, line)
+			return nil, fmt.Errorf("invalid benchmark result on line %d: expected the output of shardfeed bench --data --json, but got %.80q", i+1, line)
 		}
 		speed, err := r.speed()
 		if err != nil {

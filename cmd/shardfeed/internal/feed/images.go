@@ -166,7 +166,7 @@ func (s *imageServer) bytesOf(b ByteRange) ([]byte, error) {
 			return nil, err
 		}
 		if len(m) != 2 || m[0] != shareMessage {
-			return nil, fmt.Errorf("feed: shared memory region %d was not received from Python", b.Memory)
+			return nil, fmt.Errorf("feed: internal error: Python did not send shared memory region %d", b.Memory)
 		}
 		fd, err := s.socket.descriptor()
 		if err != nil {

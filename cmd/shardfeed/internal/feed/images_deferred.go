@@ -100,14 +100,14 @@ func (s *imageServer) deferredResult(d *DeferredResult) (r deferred.Result, err 
 	}
 	switch {
 	case r.Channels != 1 && r.Channels != 3:
-		return r, fmt.Errorf("invalid number of channels %d: must be 1 or 3", r.Channels)
+		return r, fmt.Errorf("invalid number of image channels %d: must be 1 or 3", r.Channels)
 	case !slices.Contains([]deferred.Form{deferred.Image, deferred.Planes, deferred.Interleaved, deferred.Strided}, r.Form):
-		return r, fmt.Errorf("unknown output format %q", r.Form)
+		return r, fmt.Errorf("internal error: unknown image output format %q", r.Form)
 	case len(r.Table) == 0:
 	case r.Form == deferred.Image:
 		return r, fmt.Errorf("internal error: cannot apply a pixel lookup table to image output format %q", r.Form)
 	case !slices.Contains([]int{1, 2, 4, 8}, r.ValueSize()) || len(r.Table) != 256*r.Channels*r.ValueSize():
-		return r, fmt.Errorf("invalid lookup table size of %d bytes for %d channels", len(r.Table), r.Channels)
+		return r, fmt.Errorf("internal error: invalid pixel lookup table size of %d bytes for %d channels", len(r.Table), r.Channels)
 	}
 	if b := d.Output; d.Fresh && b.Size > 0 {
 		pages := s.memories[b.Memory][b.Offset-b.Offset%os.Getpagesize() : b.Offset+b.Size]

@@ -84,7 +84,7 @@ func appendPadded(parts [][]byte, part []byte) [][]byte {
 func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	n := len(all.Seeds)
 	if len(all.Transform) != n || len(all.Sizes) != n || len(all.Paths) != n || len(all.Rows) != n {
-		return nil, errors.New("feed: invalid image request: Seeds, Transform, Sizes, Paths and Rows must have the same length")
+		return nil, errors.New("feed: internal error: invalid image request: Seeds, Transform, Sizes, Paths and Rows must have the same length")
 	}
 	input, err := s.bytesOf(all.Input)
 	if err != nil {
@@ -99,8 +99,8 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	for i := range jobs {
 		transform, size, row := all.Transform[i], all.Sizes[i], all.Rows[i]
 		if transform < 0 || transform >= len(all.Transforms) || size < 0 || size > len(input) {
-			return nil, fmt.Errorf("feed: transform index or input size is out of range for image %d: "+
-				"a batch buffer of %d bytes has no row %d of %d bytes", i, len(output), row, rowSize)
+			return nil, fmt.Errorf("feed: internal error: the transform index (%d) or the file size (%d bytes) "+
+				"of image %d is out of range", transform, size, i)
 		}
 		jobs[i] = fileJob{transform: all.Transforms[transform], seed: all.Seeds[i], input: input[:size:size], isPath: all.Paths[i]}
 		input = input[size:]
@@ -108,8 +108,8 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 			continue
 		}
 		if rowSize <= 0 || row < 0 || row >= len(output)/rowSize {
-			return nil, fmt.Errorf("feed: output row is out of range for image %d: "+
-				"a batch buffer of %d bytes has no row %d of %d bytes", i, len(output), row, rowSize)
+			return nil, fmt.Errorf("feed: internal error: cannot write image %d to row %d of the batch: "+
+				"the row is out of range for a buffer of %d bytes with %d bytes per row", i, row, len(output), rowSize)
 		}
 		jobs[i].row = output[row*rowSize:][:rowSize:rowSize]
 		if start := row * rowSize; all.Fresh {

@@ -102,7 +102,7 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 	for i := range all.Groups {
 		group := &all.Groups[i]
 		if !group.Layout.IsValid() {
-			return nil, fmt.Errorf("feed: raw image group %d has invalid layout %v", i, group.Layout)
+			return nil, fmt.Errorf("feed: internal error: group %d of the raw images has invalid memory layout %v", i, group.Layout)
 		}
 		groups[i].layout = &group.Layout
 		if groups[i].transform, err = s.parse(group.Ops); err != nil {
@@ -120,7 +120,7 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 			number = all.Order[i]
 		}
 		if number < 0 || number >= len(groups) || len(groups[number].input) < groups[number].layout.Len() {
-			return nil, fmt.Errorf("feed: pixel data is missing for raw image %d", i)
+			return nil, fmt.Errorf("feed: internal error: pixel data is missing for raw image %d", i)
 		}
 		group := &groups[number]
 		size := group.layout.Len()

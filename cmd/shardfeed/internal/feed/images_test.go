@@ -147,10 +147,10 @@ func TestFileImagesRefuseWrongJobs(t *testing.T) {
 	for want, change := range map[string]func(*FileImages){
 		"must have the same length":                func(j *FileImages) { j.Rows = nil },
 		"transform index":                          func(j *FileImages) { j.Transform[0] = 1 },
-		"input size is out of range":               func(j *FileImages) { j.Sizes[0] = 1 << 30 },
-		"output row is out of range":               func(j *FileImages) { j.Rows[0] = 1 << 30 },
+		"bytes) of image 0 is out of range":        func(j *FileImages) { j.Sizes[0] = 1 << 30 },
+		"the row is out of range for a buffer":     func(j *FileImages) { j.Rows[0] = 1 << 30 },
 		"out of bounds for shared memory region 1": func(j *FileImages) { j.Output.Size++ },
-		"was not received":                         func(j *FileImages) { j.Input.Memory = 2 },
+		"did not send shared memory region":        func(j *FileImages) { j.Input.Memory = 2 },
 	} {
 		all := c.jobs(grayFile(t, 3, 2, 1))
 		change(all)

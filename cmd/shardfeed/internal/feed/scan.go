@@ -158,7 +158,7 @@ func (c *scan) name() string { return c.stream.Files()[c.files[0]].Name }
 func (c *scan) next(ctx context.Context) (*shards.Window, error) {
 	for ; len(c.files) > 0; c.files = c.files[1:] {
 		if c.files[0] < 0 || c.files[0] >= len(c.stream.Files()) {
-			return nil, fmt.Errorf("feed: file index %d is out of range", c.files[0])
+			return nil, fmt.Errorf("feed: internal error: file index %d is out of range for the stream's files", c.files[0])
 		}
 		if c.scanner == nil {
 			c.scanner = c.stream.Scan(ctx, []string{c.name()}, 0, c.limit)

@@ -108,7 +108,7 @@ func (s *server) callOfWrite(ctx context.Context, c caller, call Call) (result [
 		source, found := w.scanned[call.Held]
 		w.mu.Unlock()
 		if !found {
-			return nil, true, fmt.Errorf("feed: unknown row buffer ID %d", call.Held)
+			return nil, true, fmt.Errorf("feed: internal error: Python requested a buffer of rows with unknown ID %d", call.Held)
 		}
 		result, err = w.replace(ctx, c.source, source)
 		return result, true, err

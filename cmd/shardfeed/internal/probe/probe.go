@@ -57,7 +57,7 @@ func ask(program string, args ...string) (Finding, error) {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if ctx.Err() != nil {
-		return Finding{}, errors.New("timed out while loading the library")
+		return Finding{}, errors.New("timed out while loading the shared library in a subprocess")
 	}
 	var a answer
 	if err == nil {

@@ -54,7 +54,7 @@ func newWrite() *cobra.Command {
 			case "join":
 				err = writing.Join(ctx, out, answers)
 			default:
-				return cli.Usagef("unknown action %q", action)
+				return cli.Usagef("unknown action %q for the write command, which is for internal use by the Python package", action)
 			}
 			switch name := writing.Exception(err); name {
 			case "":

@@ -146,7 +146,7 @@ func (o *options) prepare() (err error) {
 	case o.json && !asks:
 		return cli.Usagef("--json requires --report, --where or --when")
 	case o.order == "lanes" && o.data == "" && !o.changed("shards"):
-		return cli.Usagef("missing flag: --order lanes requires shard sizes; " +
+		return cli.Usagef("--order lanes requires shard sizes; " +
 			"pass --data DIR, or --shards N to simulate N shards of equal size")
 	}
 	if err := o.countRows(); err != nil {

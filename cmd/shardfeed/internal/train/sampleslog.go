@@ -73,7 +73,7 @@ func before(text []byte, at sampler.Cursor) (kept []byte, err error) {
 		}
 		var epoch, step int
 		if _, err := fmt.Sscan(string(line), &epoch, &step); err != nil {
-			return nil, fmt.Errorf("line %d of the existing log is not in the format \"epoch step sample …\"; "+
+			return nil, fmt.Errorf("line %d of the existing samples log is not in the format \"epoch step sample …\"; "+
 				"use a different log directory", n)
 		}
 		if epoch < at.Epoch || epoch == at.Epoch && step < at.Step {

@@ -101,8 +101,8 @@ func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
 	}
 	switch {
 	case starting != "" && o.isRank():
-		return cli.Usagef("--%s can only be used when launching ranks, "+
-			"but this process is already running as a rank (detected from %s)", starting, cmp.Or(rendezvous.RankVariable(), "--init-method"))
+		return cli.Usagef("--%s only applies when this command starts the training processes itself, "+
+			"but this process is already a rank of a distributed job (%s is set); omit the flag", starting, cmp.Or(rendezvous.RankVariable(), "--init-method"))
 	case starting != "" && o.compare != "":
 		return cli.Usagef("--%s cannot be combined with --compare, which starts its own ranks", starting)
 	}

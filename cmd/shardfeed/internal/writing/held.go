@@ -55,7 +55,7 @@ func (h *Held) find(number int64, remove bool) (*block, error) {
 	defer h.mu.Unlock()
 	b := h.blocks[number]
 	if b == nil {
-		return nil, fmt.Errorf("unknown block ID %d", number)
+		return nil, fmt.Errorf("internal error: Python requested a block of rows with unknown ID %d", number)
 	}
 	if remove {
 		delete(h.blocks, number)

@@ -143,7 +143,7 @@ func resize(c *canvas.Canvas, size image.Point, f pixels.Filter, box pixels.Area
 		return errArguments
 	}
 	if widthFirst && from.Y > 100*from.X {
-		return errors.New("cannot reproduce Pillow's resize of a very narrow image: the result differs between Pillow 12 releases")
+		return errors.New("cannot reproduce Pillow's resize of a very narrow image: the result depends on the Pillow version")
 	}
 	// This also limits the image between the two passes.
 	if err := CheckSize(image.Pt(max(size.X, from.X), max(size.Y, from.Y))); err != nil {

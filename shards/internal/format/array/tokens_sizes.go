@@ -42,7 +42,7 @@ func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
 	defer r.Close()
 	described, err := measure(r, indexSize)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		format.WarnOfMismatch(ctx, f.Name, index.Name, "the index is truncated")
+		format.WarnOfMismatch(ctx, f.Name, index.Name, "the index file is truncated")
 		return nil
 	} else if err != nil {
 		return index.Err(err)

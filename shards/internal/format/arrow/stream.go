@@ -48,7 +48,7 @@ func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, e
 		return nil, 0, 0, err
 	}
 	if begin, err = ipcfile.FirstMessage(footer, end); err != nil || begin < 8 || begin > end {
-		return nil, 0, 0, errors.Join(errors.New("malformed footer"), err)
+		return nil, 0, 0, errors.Join(errors.New("malformed Arrow file footer"), err)
 	}
 	schema = binary.LittleEndian.AppendUint32([]byte("\xff\xff\xff\xff"), uint32(begin-8))
 	schema, err = format.ReadMost(io.NewSectionReader(r, 8, begin-8), schema, int(begin-8))

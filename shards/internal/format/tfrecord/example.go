@@ -17,7 +17,7 @@ type feature struct {
 	bytes  [][]byte
 }
 
-var errExample = errors.New("not a tf.train.Example")
+var errExample = errors.New("the record is not a tf.train.Example")
 
 // eachField calls do for each field of a protocol buffer. If it is a varint, that is
 // number, and text is nil.

@@ -76,7 +76,7 @@ func askMetadata(ctx context.Context, transport http.RoundTripper, host string) 
 	}
 	var token oauth2.Token
 	if json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&token) != nil || token.AccessToken == "" || token.ExpiresIn <= 0 {
-		return nil, errors.New("the response does not contain a valid access token")
+		return nil, errors.New("the server's response does not contain a valid access token")
 	}
 	token.Expiry = time.Now().Add(time.Duration(token.ExpiresIn) * time.Second)
 	return &token, nil

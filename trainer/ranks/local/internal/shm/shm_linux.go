@@ -119,7 +119,7 @@ func (m *Memory) check(found *os.File) error {
 	case info.Mode&unix.S_IFMT != unix.S_IFREG || name != "/memfd:"+memfd+" (deleted)":
 		return fmt.Errorf("expected a shardfeed shared memory file (memfd), but found %q", name)
 	case int(info.Uid) != os.Geteuid():
-		return fmt.Errorf("the file is owned by a different user (uid %d)", info.Uid)
+		return fmt.Errorf("the shared memory file is owned by a different user (uid %d)", info.Uid)
 	case m.ticket.Size < 0 || info.Size != huge+int64(m.ticket.Size):
 		return fmt.Errorf("the shared memory file has %d bytes, but expected %d", info.Size, huge+int64(m.ticket.Size))
 	}
