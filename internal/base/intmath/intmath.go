@@ -1,0 +1,20 @@
+// Package intmath provides integer arithmetic that the standard library lacks. It has no dependencies, so any
+// package may import it.
+package intmath
+
+// CeilDiv returns n/d rounded up, such as the number of batches of size d in n samples. d must be positive. Unlike
+// (n+d-1)/d, it cannot overflow.
+func CeilDiv(n, d int) int {
+	if n%d > 0 {
+		return n/d + 1
+	}
+	return n / d
+}
+
+// Sum returns the sum of the numbers.
+func Sum(numbers []int) (sum int) {
+	for _, n := range numbers {
+		sum += n
+	}
+	return sum
+}
