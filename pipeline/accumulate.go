@@ -5,28 +5,79 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/internal/rows/accumulation"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file implements gradient accumulation (Config.Accumulation). The sampler, the run state and the streams
-// work only in optimizer steps. A stepSplitter divides this rank's share of an optimizer step into the batches
-// that the training loop receives. For example, with a BatchSize of 4 and an Accumulation of 3, the rank gets 12
-// samples per optimizer step, and batch 7 of the epoch contains samples 4 to 7 of optimizer step 2.
+// This file implements gradient accumulation (Config.Accumulation). The sampler and the streams work only in
+// optimizer steps. A stepSplitter divides this rank's share of an optimizer step into the batches that the training
+// loop receives. For example, with a BatchSize of 4 and an Accumulation of 3, the rank gets 12 samples per optimizer
+// step, and batch 7 of the epoch contains samples 4 to 7 of optimizer step 2.
 //
-// A cursor (a saved position) counts batches. splitCursor converts it back to optimizer steps.
+// An epoch consists of full optimizer steps, and possibly one short step with the remaining samples. All ranks must
+// divide the short step into the same number of batches. For example, take 60 samples and 2 ranks with the settings
+// above. There are 2 full steps of 24 samples, and a short one of 12, which is 2 batches on each rank. So the epoch
+// has 2*3 + 2 = 8 batches.
 
 // stepSplitter divides the optimizer steps of a rank into batches. Its zero value leaves them whole.
 type stepSplitter struct {
 	accumulation.Shape                     // provides Batches, the number of batches in a full optimizer step
 	fullSteps          int                 // the number of full optimizer steps in an epoch
-	lastBatches        int                 // the number of batches in the short step that follows them, or 0
-	size               int                 // the number of samples in a full batch
+	shortStepBatches   int                 // the number of batches in the short step that follows them, or 0
+	batchSize          int                 // the number of samples in a full batch
 	sampler            sampler.Distributed // computes the optimizer steps
 }
 
-// divideUp returns a/b, rounded up.
-func divideUp(a, b int) int { return (a + b - 1) / b }
+// splitSteps converts a plan whose steps are optimizer steps into one whose steps are batches.
+func (p *plan) splitSteps(c Config) {
+	optimizerSteps := p.steps // on this rank
+	fullSteps := p.sampler.Order.Len() / p.sampler.Global
+	s := stepSplitter{fullSteps: fullSteps, batchSize: intmath.CeilDiv(p.batches.Size, c.Accumulation), sampler: p.sampler}
+	// DropLast removes the short step, unless padding has filled it.
+	if rankHasShortStep := optimizerSteps > fullSteps; rankHasShortStep || !c.DropLast {
+		s.shortStepBatches = p.batchesInShortStep(c.Accumulation)
+	}
+	if p.sampler.Tail == sampler.Uneven && optimizerSteps == fullSteps {
+		// This rank has no row in the short step, so it needs padding to get as many batches as the others.
+		s.sampler.Tail = sampler.Pad
+	}
+	batchesPerEpoch := fullSteps*c.Accumulation + s.shortStepBatches
+	s.Shape = accumulation.Shape{Batches: c.Accumulation, Ranks: max(1, c.World), Epoch: batchesPerEpoch}
+
+	p.splitter = s
+	p.steps = batchesPerEpoch
+	p.batches.Size = s.batchSize
+}
+
+// batchesInShortStep returns the number of batches into which every rank divides the short step. So that all ranks
+// agree, it assumes the worst case: the most rows that any rank gets, in the smallest batches that any rank uses.
+func (p *plan) batchesInShortStep(batchesPerStep int) int {
+	world := max(1, p.sampler.World)
+	smallestShare := sampler.PerRank(p.sampler.Global, world, world-1) // the last rank's rows in a full step
+	smallestBatch := intmath.CeilDiv(smallestShare, batchesPerStep)
+	return min(batchesPerStep, intmath.CeilDiv(p.largestShareOfShortStep(), smallestBatch))
+}
+
+// largestShareOfShortStep returns the most rows that any rank can get from the short step, in any epoch.
+func (p *plan) largestShareOfShortStep() int {
+	rows := p.sampler.Order.Len() % p.sampler.Global // for all ranks together
+	world := max(1, p.sampler.World)
+	if rows == 0 || p.sampler.Tail == sampler.Drop {
+		return rows / world
+	}
+	if p.stream == nil {
+		return intmath.CeilDiv(rows, world)
+	}
+	// Streams divide the global batch into a fixed number of shares, called slots (see sampler.Endless). Rounding can
+	// give a rank one extra row if the ranks' shares are unequal, or do not line up with the slots (3 ranks, 8 slots).
+	unequalShares := p.sampler.Global%world != 0
+	misalignedSlots := p.stream.Slots%world != 0 && world%p.stream.Slots != 0
+	if unequalShares || misalignedSlots {
+		return min(rows, intmath.CeilDiv(rows, world)+1)
+	}
+	return intmath.CeilDiv(rows, world)
+}
 
 // accumulates reports whether an optimizer step has several batches.
 func (s stepSplitter) accumulates() bool { return s.Batches > 1 }
@@ -40,7 +91,7 @@ func (s stepSplitter) stepsOf(batches int) int {
 	if !s.accumulates() {
 		return batches
 	}
-	return divideUp(batches, s.Batches) + 1
+	return intmath.CeilDiv(batches, s.Batches) + 1
 }
 
 // batchesAt turns a function that returns optimizer steps into one that returns batches. It caches the
@@ -69,7 +120,7 @@ func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 		to = (indexInStep + 1) * len(samples) / s.Batches
 	} else { // the short step at the end of the epoch
 		// No batch may be empty, so a rank with fewer samples than batches repeats its last sample, as padding.
-		missing := max(0, s.lastBatches-len(samples))
+		missing := max(0, s.shortStepBatches-len(samples))
 		lastSample := samples[len(samples)-1:]
 		samples = slices.Concat(samples, slices.Repeat(lastSample, missing))
 		from = s.startInShortStep(indexInStep, len(samples))
@@ -85,24 +136,9 @@ func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 // batch is as full as possible, but leaves one row for each later batch. For example, 6 rows in 3 batches of size 4
 // are divided into 4, 1 and 1.
 func (s stepSplitter) startInShortStep(indexInStep, rows int) int {
-	batchesLeft := s.lastBatches - indexInStep
+	batchesLeft := s.shortStepBatches - indexInStep
 	if batchesLeft == 0 { // the caller asks where the last batch ends
 		return rows
 	}
-	return min(indexInStep*s.size, rows-batchesLeft)
-}
-
-// splitCursor converts a cursor that counts batches to one that counts completed optimizer steps. within is the
-// number of batches already completed in the next optimizer step, and shape describes the accumulation settings
-// of the saved run. A cursor without accumulation is returned unchanged.
-func splitCursor(c sampler.Cursor) (optimizer sampler.Cursor, within int, shape accumulation.Shape, err error) {
-	optimizer = c
-	// The saved Order string includes the accumulation settings. Separate them from the rest.
-	if shape, optimizer.Order, err = accumulation.Parse(c.Order); err != nil {
-		return c, 0, shape, err
-	}
-	if c.Step > 0 { // a negative step is left for sampler.Distributed.Resume to reject
-		optimizer.Step, within = shape.Steps(c.Step)
-	}
-	return optimizer, within, shape, nil
+	return min(indexInStep*s.batchSize, rows-batchesLeft)
 }

@@ -4,41 +4,40 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math/bits"
 	"slices"
-	"sort"
-	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
-	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/footprint"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file checks that the disk cache is large enough for the shards that are in use at the same time, and
-// builds the advice for the user if it is not.
+// This file checks that the disk cache is large enough for the shards that are in use at the same time.
+// cacheadvice.go words the advice for the user if it is not.
 
-// follow tells the tables which rows the plan will read, so that they fetch shards ahead of the loop and
-// evict those that are needed last. It also checks the size of the cache.
+// schedulePrefetch tells the tables which rows the plan will read, so that they fetch shards ahead of the loop
+// and evict those that are needed last. It also checks the size of the cache.
 //
 // There are two checks:
 //
-//  1. The cache must be able to hold the first steps of each source, or follow fails. Config.Select and the order
-//     "sequential" are typical of a test set, so with them it only warns, and the tables do not prefetch.
-//  2. The cache should suffice for all sources and local ranks together. Otherwise follow warns.
-func (d *openData) follow(p *plan) error {
+//  1. The cache must be able to hold the first steps of each source, or this is an error. Config.Select and the order
+//     "sequential" are typical of a test set, so with them it is only a warning, and the tables do not prefetch.
+//  2. The cache should suffice for all sources and local ranks together. Otherwise there is a warning.
+func (d *openData) schedulePrefetch(p *plan) error {
 	d.warnOfOrder(p)
 	advisor := newCacheAdvisor(d, p)
+	for _, table := range advisor.cached {
+		table.OnShortage(advisor.warnOfShortage)
+	}
 	err := d.reader.Follow(p.lookAhead())
 	if refusal, ok := errors.AsType[*footprint.Refusal](err); ok { // the first steps do not fit in the cache
 		needed := advisor.measure(footprint.NewMeter(advisor.tables), d.cfg.localRanks())
 		err = fmt.Errorf("%s; %s", refusal.Problem, advisor.advice(needed))
 	}
 	if err == nil {
-		advisor.check()
+		advisor.warnIfTooSmall()
 		return nil
 	}
 	mayBeTestSet := d.cfg.Select != nil || d.cfg.Order == "sequential"
@@ -49,18 +48,16 @@ func (d *openData) follow(p *plan) error {
 	return err
 }
 
-// cacheAdvisor compares the cache size limit with the data that all sources and local ranks read at the same
-// time. If the cache is too small, it recommends a larger size or a different sampling order.
+// cacheAdvisor compares the cache size limit with the demand: the data that all sources and local ranks read at the
+// same time. It warns if the cache is too small.
 type cacheAdvisor struct {
 	data    *openData
 	sampler sampler.Distributed
 	tables  []footprint.Table // one entry per table in view.Set.Tables; nil if the table does not use the cache
 	cached  []footprint.Table // the non-nil entries of tables; the first one is asked about the cache itself
 
-	warnedPeak atomic.Int64 // the peak demand in bytes that was warned of before reading began, or 0
-	// firstShortage measures and explains the demand once, when a table first runs out of cache space. By then
-	// the actual sizes of some shards are known, and the other ranks have opened the dataset.
-	firstShortage func() (cacheDemand, string)
+	warnedPeak    atomic.Int64    // the peak demand in bytes that warnIfTooSmall has reported, or 0
+	firstShortage func() shortage // calls measureShortage once, and remembers the result
 }
 
 // cacheDemand is how much of the cache some ranks need.
@@ -71,7 +68,7 @@ type cacheDemand struct {
 	budget cachedir.Budget  // the cache size limit
 }
 
-// newCacheAdvisor returns the advisor for a plan. From now on, the tables report a shortage to it.
+// newCacheAdvisor returns the advisor for a plan.
 func newCacheAdvisor(d *openData, p *plan) *cacheAdvisor {
 	a := &cacheAdvisor{data: d, sampler: p.sampler}
 	for _, t := range d.set.Tables() {
@@ -81,31 +78,12 @@ func newCacheAdvisor(d *openData, p *plan) *cacheAdvisor {
 			a.cached = append(a.cached, table)
 		}
 	}
-	a.firstShortage = sync.OnceValues(func() (cacheDemand, string) {
-		observedRanks := min(1+a.cached[0].Peers(), d.cfg.World) // this process and those that share its cache
-		ranks := max(d.cfg.localRanks(), observedRanks)
-		demand := a.measure(footprint.NewMeter(a.tables), ranks)
-		return demand, a.explain(demand)
-	})
-	for _, t := range a.cached {
-		t.OnShortage(a.warn)
-	}
+	a.firstShortage = sync.OnceValue(a.measureShortage)
 	return a
 }
 
-// warn reports that a table has run out of cache space. If the user was warned of slow reading before it began,
-// that warning is repeated only if the demand has since grown by more than 25%.
-func (a *cacheAdvisor) warn(problem string) {
-	demand, explanation := a.firstShortage()
-	warnedPeak := a.warnedPeak.Load()
-	alreadyWarned := problem == footprint.Slow && demand.peak <= warnedPeak+warnedPeak/4
-	if !alreadyWarned {
-		a.data.cfg.Warn(problem + ": " + explanation)
-	}
-}
-
-// check warns if the cache is too small.
-func (a *cacheAdvisor) check() {
+// warnIfTooSmall estimates the demand before reading begins, and warns if it exceeds the cache size limit.
+func (a *cacheAdvisor) warnIfTooSmall() {
 	needsFetching := func(t footprint.Table) bool { return !t.Complete() }
 	if !slices.ContainsFunc(a.cached, needsFetching) {
 		return
@@ -118,6 +96,32 @@ func (a *cacheAdvisor) check() {
 		a.warnedPeak.Store(demand.peak)
 		a.data.cfg.Warn(footprint.Slow + ": " + a.explain(demand))
 	}
+}
+
+// warnOfShortage reports that a table has run out of cache space while reading. It repeats the warning of
+// warnIfTooSmall only if the demand has since grown by more than 25%.
+func (a *cacheAdvisor) warnOfShortage(problem string) {
+	first := a.firstShortage()
+	warnedPeak := a.warnedPeak.Load()
+	alreadyWarned := problem == footprint.Slow && first.peak <= warnedPeak+warnedPeak/4
+	if !alreadyWarned {
+		a.data.cfg.Warn(problem + ": " + first.explanation)
+	}
+}
+
+// shortage describes the demand at a time when the cache has run out of space.
+type shortage struct {
+	peak        int64  // bytes that are read at the same time
+	explanation string // for a warning
+}
+
+// measureShortage measures the demand after reading has begun. That is more accurate than the first estimate, because
+// the actual sizes of some shards are known by then, and the other ranks have opened the dataset.
+func (a *cacheAdvisor) measureShortage() shortage {
+	observedRanks := min(1+a.cached[0].Peers(), a.data.cfg.World) // this process and those that share its cache
+	ranks := max(a.data.cfg.localRanks(), observedRanks)
+	demand := a.measure(footprint.NewMeter(a.tables), ranks)
+	return shortage{peak: demand.peak, explanation: a.explain(demand)}
 }
 
 // measure returns the cache demand of the given number of ranks on this machine in the first epoch.
@@ -153,69 +157,4 @@ func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
 			}
 		}
 	}
-}
-
-// recommendedSize returns the recommended cache size for a peak demand. That is twice the peak, to leave space for
-// prefetched shards, but at most 25% more than the whole dataset.
-func (d cacheDemand) recommendedSize(peak int64) int64 {
-	return min(2*peak, d.meter.Total+d.meter.Total/4)
-}
-
-// explain returns the part of a warning that states the required size, the limit and the advice.
-func (a *cacheAdvisor) explain(demand cacheDemand) string {
-	return fmt.Sprintf("with %s and %s, the shards in use require about %s, but the cache size limit is %v; %s",
-		plural(demand.ranks, "rank"), plural(len(a.cached), "source"), disk.FormatSize(demand.peak), demand.budget, a.advice(demand))
-}
-
-// advice names a cache size that is large enough. It also names an order that fits the present size,
-// if there is one.
-func (a *cacheAdvisor) advice(demand cacheDemand) string {
-	size := demand.recommendedSize(demand.peak)
-	if size <= demand.budget.Bytes { // this dataset alone would fit, so other data must be using the space
-		return "the cache also contains other data, so " + a.largerCache(demand.budget.Bytes+size)
-	}
-	if order := a.fittingOrder(demand); order != "" {
-		return fmt.Sprintf("%s, or start a new run with Config.Order=%q", a.largerCache(size), order)
-	}
-	return a.largerCache(size)
-}
-
-// largerCache returns the advice to raise the limit to bytes, using the setting that is currently in effect.
-func (a *cacheAdvisor) largerCache(bytes int64) string {
-	if a.data.cfg.CacheSize != 0 {
-		return fmt.Sprintf("use a larger cache by setting Options.CacheSize=%d (%s)", bytes, disk.FormatSize(bytes))
-	}
-	size := strings.ReplaceAll(disk.FormatSize(bytes), " ", "")
-	return fmt.Sprintf("use a larger cache by setting SHARDFEED_CACHE_SIZE=%s (SHARDFEED_CACHE must be on a disk with "+
-		"enough free space)", size)
-}
-
-// fittingOrder returns a sampling order whose demand fits in the cache, or "" if there is none. It prefers
-// "streaming:auto", and then "streaming:N" with the most lanes N. Each lane reads one shard at a time.
-func (a *cacheAdvisor) fittingOrder(demand cacheDemand) string {
-	if a.data.cfg.Sampler != nil {
-		return ""
-	}
-	fits := func(order string) bool {
-		cfg := a.data.cfg
-		cfg.Order = order
-		cfg.Warn = func(string) {}
-		other, err := newPlan(cfg, a.data.set)
-		if err != nil {
-			return false
-		}
-		peak := demand.meter.Peak(machineSteps(other.sampler, demand.ranks), a.data.reader.Needs)
-		return demand.recommendedSize(peak) <= demand.budget.Bytes
-	}
-	if a.data.cfg.Order != StreamingAuto && fits(StreamingAuto) {
-		return StreamingAuto
-	}
-	// Search among 1, 2, 4, ... lanes, up to the global batch size, for the first number that does not fit.
-	withLanes := func(exponent int) string { return fmt.Sprintf("streaming:%d", 1<<exponent) }
-	exponents := bits.Len(uint(a.sampler.Global))
-	tooMany := sort.Search(exponents, func(exponent int) bool { return !fits(withLanes(exponent)) })
-	if tooMany == 0 {
-		return ""
-	}
-	return withLanes(tooMany - 1)
 }

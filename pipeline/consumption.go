@@ -6,10 +6,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
-	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -40,7 +38,7 @@ type Consumption struct {
 }
 
 // unknown marks a count that cannot be determined from the cursors.
-const unknown = -1
+const unknown = runstate.Unknown
 
 // Consumed reports how much of each source a run has consumed, without opening any data. Pass the cursors that
 // all ranks saved after the same step, or the result of [JoinCursors].
@@ -65,20 +63,14 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 		return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid position (epoch %d, step %d, "+
 			"global batch size %d)", c.Epoch, c.Step, c.Global)
 	}
-	// With gradient accumulation, the position consists of whole optimizer steps and some extra batches. Each
-	// optimizer step has shape.Batches batches on each of shape.Ranks ranks.
-	atOptimizerStep, extraBatches, shape, err := splitCursor(c)
-	switch {
-	case err != nil:
+	at, err := inOptimizerSteps(c)
+	if err != nil {
 		return nil, err
-	case streamstate.Describes(atOptimizerStep.Order): // the run has streams
-		return consumedWithStreams(c)
-	case extraBatches > 0 && c.Global%(shape.Batches*shape.Ranks) != 0: // the batches differ in size
-		return consumedWithoutStreams(atOptimizerStep, unknown)
 	}
-	// In the usual case, there are no extra batches, or they all have the same size.
-	rowsPerBatch := c.Global / shape.Batches // on all ranks together
-	return consumedWithoutStreams(atOptimizerStep, rowsPerBatch*extraBatches)
+	if hasStreams := streamstate.Describes(at.cursor.Order); hasStreams {
+		return consumedWithStreams(c)
+	}
+	return consumedWithoutStreams(at.cursor, at.extraRows())
 }
 
 // hasValidPosition reports whether the numbers in c are in range, and Step*Global does not overflow.
@@ -87,6 +79,17 @@ func hasValidPosition(c sampler.Cursor) bool {
 		return false
 	}
 	return c.Global >= 1 && c.Step <= math.MaxInt/c.Global
+}
+
+// extraRows returns the rows that all ranks have delivered from an unfinished optimizer step. That is 0 between
+// optimizer steps, and unknown if the batches of a step differ in size.
+func (at optimizerPosition) extraRows() int {
+	global, batchesPerRank := at.cursor.Global, at.shape.Batches
+	if at.extraBatches > 0 && global%(batchesPerRank*at.shape.Ranks) != 0 {
+		return unknown
+	}
+	rowsPerBatch := global / batchesPerRank // on all ranks together
+	return rowsPerBatch * at.extraBatches
 }
 
 // consumedWithoutStreams implements Consumed for a run without streams. c counts completed optimizer steps, and
@@ -105,106 +108,65 @@ func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, err
 		return nil, err
 	}
 	position := runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}
-	reads, err := saved.Read(c.Seed, c.Global, position, extraRows) // how much each source has been read up to there
+	consumed, err := saved.Consumed(c.Seed, c.Global, position, extraRows)
 	if err != nil {
 		return nil, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 	}
-	all := make([]Consumption, len(reads))
-	for id, read := range reads {
-		all[id] = Consumption{Name: saved.Sources[id].Name, Rows: read.Rows, Passes: read.Passes, TooLong: saved.Sources[id].TooLong()}
+	all := make([]Consumption, len(consumed))
+	for id, source := range saved.Sources {
+		all[id] = Consumption{Name: source.Name, Rows: consumed[id].Rows, Passes: consumed[id].Passes, TooLong: source.TooLong()}
 	}
 	return all, nil
 }
 
-// consumedWithStreams is Consumed for a run with streams.
+// consumedWithStreams implements Consumed for a run with streams.
 func consumedWithStreams(c sampler.Cursor) ([]Consumption, error) {
-	run, err := readRun(c) // a savedRun, which has the sources, the position, and the counts that each rank saved
+	run, err := parseStreamRun(c)
 	if err != nil {
 		return nil, err
 	}
-	marks, err := run.Bookmarks(c.Bookmarks) // the saved file positions of the streams' lanes
+	marks, err := run.Bookmarks(c.Bookmarks) // the saved file positions of the streams
 	if err != nil {
 		return nil, err
 	}
 	if err := run.checkRanks(); err != nil {
 		return nil, err
 	}
-	all := run.rows() // by source ID; the loop below fills in the remaining fields
-	rowsByLane := run.rank.Passed(run.optimizer.Epoch, run.optimizer.Step)
-	for id, source := range run.Sources {
-		all[id].Name = source.Name
-		if source.Lanes > 0 { // the source is a stream
-			summary := bookmark.Summarize(marks.Of(id), source.AllLanes(), rowsByLane[id])
-			all[id].Passes = summary.Passes
-			all[id].LeftOut = summary.LeftOut
-			all[id].TooLong = summary.TooLong
-			all[id].Changed = slices.Contains(marks.Changed, id)
-		} else if rowsPerPass := source.Rows(); rowsPerPass > 0 && all[id].Rows != unknown {
-			all[id].Passes = all[id].Rows / rowsPerPass
-		} else {
-			all[id].Passes = unknown
-		}
-		all[id].Packed = source.PackedLength() > 0
-		if !all[id].Packed {
-			all[id].Tokens, all[id].Padding = 0, 0
-		}
-	}
-	return presentFirst(all, run.Mixed), nil // Mixed lists the sources of the current mixture
+	return currentFirst(run.consumption(marks), run.Mixed), nil
 }
 
-// presentFirst reorders all, which is indexed by source ID, so that the IDs in present come first.
-func presentFirst(all []Consumption, present []int) (sorted []Consumption) {
-	for _, id := range present {
+// currentFirst reorders all, which is indexed by source ID, so that the sources of the current mixture come first.
+func currentFirst(all []Consumption, currentIDs []int) (sorted []Consumption) {
+	for _, id := range currentIDs {
 		sorted = append(sorted, all[id])
 	}
 	for id, source := range all {
-		if !slices.Contains(present, id) {
+		if !slices.Contains(currentIDs, id) {
 			sorted = append(sorted, source)
 		}
 	}
 	return sorted
 }
 
-// checkRanks verifies that there is exactly one set of counts per rank. A run without any counts is also valid.
-func (r savedRun) checkRanks() error {
-	if len(r.counts) == 0 {
-		return nil
-	}
-	if err := r.counts.Conflict(); err != nil {
-		return fmt.Errorf("pipeline: the saved states are from different runs: %w; "+
-			"pass the states of all ranks from the same checkpoint", err)
-	}
-	if missing := r.counts.MissingRanks(); missing != nil {
-		return fmt.Errorf("pipeline: the run has %d ranks, "+
-			"but the saved state is missing for %d of them (starting with rank %d); pass the states of all ranks",
-			r.counts[0].World, len(missing), missing[0])
-	}
-	return nil
-}
-
-// rows returns the rows, the tokens and the padding of each source.
+// JoinCursors merges the cursors that all ranks saved after the same step. With the merged cursor, each lane of
+// a [Stream] resumes directly at its current shuffle window.
 //
-// Normally, these are the sums of the counts that the ranks saved. If those are missing or incomplete, only the
-// number of rows is known, because it can also be computed from the saved position.
-func (r savedRun) rows() []Consumption {
-	counts := tally.Unrecorded(r.taken(r.at)) // the fallback: the rows drawn before the saved position, r.at
-	if len(r.counts) > 0 {
-		r.counts.CatchUp(r.at, r.taken) // updates, in place, any counts that are older than the position
-		const rank, world = 0, 1        // the share of a sole rank is the sum over all saved ranks
-		counts = r.counts.ShareOf(rank, world)
+// Resuming from a single rank's cursor yields the same rows, but is slower, because the other ranks must
+// transform all their earlier rows again. A stream that has changed resumes exactly only from the merged cursor.
+func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
+	if len(cursors) == 0 {
+		return sampler.Cursor{}, errors.New("pipeline: no saved states were provided; pass one per rank")
 	}
-	betweenOptimizerSteps := r.within <= 0 // within counts the delivered batches of an unfinished optimizer step
-	all := make([]Consumption, len(counts))
-	for id, count := range counts {
-		isComplete := !count.Lost
-		switch {
-		case isComplete:
-			all[id] = Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
-		case betweenOptimizerSteps: // fall back to All, the row count that follows from the position
-			all[id] = Consumption{Rows: count.All, Tokens: unknown, Padding: unknown}
-		default: // All would include the undelivered rest of the optimizer step
-			all[id] = Consumption{Rows: unknown, Tokens: unknown, Padding: unknown}
+	var bookmarks []string
+	joined := cursors[0]
+	for i, c := range cursors {
+		bookmarks = append(bookmarks, c.Bookmarks)
+		c.Bookmarks = joined.Bookmarks // all other fields must be equal
+		if c != joined {
+			return sampler.Cursor{}, fmt.Errorf("pipeline: saved state %d (epoch %d, "+
+				"step %d) is from a different step or run than saved state 0 (epoch %d, step %d); "+
+				"pass the states of all ranks from the same checkpoint", i, c.Epoch, c.Step, joined.Epoch, joined.Step)
 		}
 	}
-	return all
+	return joined.WithBookmarks(bookmarks...), nil
 }

@@ -14,15 +14,15 @@ func TestCountingPlansNoStepAgain(t *testing.T) {
 		planned++
 		return batch.Step{Index: index, Samples: []int{index}}
 	}
-	p, c := new(plan), new(counter)
-	c.inUse.Store(p)
-	c.latest.Store(&epochSteps{at: at})
-	p.recent.keeping(at)(3).Samples[0] = -1 // as a reader does that replaces a row
-	if got := c.step(tally.Position{Step: 3}).Samples; !slices.Equal(got, []int{3}) || planned != 1 {
+	p, finder := new(plan), new(stepFinder)
+	finder.loaderPlan.Store(p)
+	finder.latestEpoch.Store(&epochSteps{at: at})
+	p.recent.caching(at)(3).Samples[0] = -1 // as a reader does that replaces a row
+	if got := finder.find(tally.Position{Step: 3}).Samples; !slices.Equal(got, []int{3}) || planned != 1 {
 		t.Errorf("step 3 has the samples %v, and was planned %d times", got, planned)
 	}
 	other := 3 + len(p.recent)
-	if got := c.step(tally.Position{Step: other}).Samples; !slices.Equal(got, []int{other}) {
+	if got := finder.find(tally.Position{Step: other}).Samples; !slices.Equal(got, []int{other}) {
 		t.Errorf("step %d has the samples %v", other, got)
 	}
 }

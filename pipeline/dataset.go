@@ -254,26 +254,35 @@ func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Se
 		return compose(parts, use, operation)
 	}
 	open := func(common shards.Options, laterUse view.Use) (*view.Set, error) {
-		parts := make([]*view.Set, len(sets))
-		// The datasets open in parallel, but their warnings are delivered in order.
-		err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
-			if sets[i].open == nil {
-				return errors.New("pipeline: Dataset is not initialized; create it with Files, Own or Stream")
-			}
-			opts := common
-			opts.Context = ctx
-			parts[i], err = sets[i].open(opts, max(laterUse, use))
-			return err
-		})
-		var set *view.Set
-		if err == nil {
-			set, err = operation(parts)
+		parts, err := openAll(sets, common, max(laterUse, use))
+		if err != nil {
+			return nil, err
 		}
+		set, err := operation(parts)
 		if err != nil {
 			view.CloseAll(parts)
 			return nil, err
 		}
 		return set, nil
 	}
-	return Dataset{open, frozen}
+	return Dataset{open: open, frozen: frozen}
+}
+
+// openAll opens datasets in parallel, but delivers their warnings in order. If one fails, it closes the others.
+func openAll(sets []Dataset, common shards.Options, use view.Use) ([]*view.Set, error) {
+	parts := make([]*view.Set, len(sets))
+	err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
+		if sets[i].open == nil {
+			return errors.New("pipeline: Dataset is not initialized; create it with Files, Own or Stream")
+		}
+		opts := common
+		opts.Context = ctx
+		parts[i], err = sets[i].open(opts, use)
+		return err
+	})
+	if err != nil {
+		view.CloseAll(parts)
+		return nil, err
+	}
+	return parts, nil
 }

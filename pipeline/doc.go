@@ -43,9 +43,9 @@
 //
 // # How a batch is made
 //
-// The rest of this comment is for readers of the code. Start with pipeline.go, which opens, plans,
-// reads and resumes, in that order. The files that it calls share the opened data (opendata.go), and
-// don't know the Pipeline. Its other methods are in queries.go, plumbing.go and stream.go.
+// The rest of this comment is for readers of the code. Start with open.go, which creates a Pipeline, and
+// pipeline.go, which has its main methods. The types that do the work share the opened data (opendata.go), and
+// don't know the Pipeline.
 //
 // Opening. A Dataset (dataset.go, files.go) is only a description. [Dataset.Open] turns it into a tree
 // of views (package internal/view). The leaves are tables of package shards, or streams. Each inner node
@@ -54,9 +54,9 @@
 // Planning. The plan (plan.go) lists the sample numbers of the top view that this rank reads in each
 // step. It reads no rows: package sampler computes any step from the seed, the epoch, the rank and
 // the step's index. accumulate.go splits a step into several batches for Config.Accumulation, and
-// streamplan.go saves and restores the file positions of streams.
+// streamplan.go saves the file positions of streams.
 //
-// Open then passes the plan to the streams (opendata.go) and to the tables (cachesize.go). From it, a
+// Open then passes the plan to the streams (streamsetup.go) and to the tables (cachesize.go). From it, a
 // table knows which shards to fetch next, and which to evict: see shards.Table.Follow. Open fails if the cache
 // cannot hold the shards of the first steps. With Config.Select or the order "sequential", it only warns.
 //
@@ -68,8 +68,8 @@
 //  3. It copies the rows into a batch, with view.Reader.
 //  4. It decodes images (package internal/imaging), and calls Config.Transform (usercode.go).
 //
-// If a sample cannot be read and Options.SkipBad allows it, badsamples.go chooses a replacement
-// (replacements.go), and reads the step again.
+// If a sample cannot be read and Options.SkipBad allows it, badsamples.go counts it (failures.go), chooses a
+// replacement (replacements.go), and reads the step again.
 //
 // With streams, counter.go counts the rows and tokens that the training loop receives. The counts are saved
 // in cursors, where [Consumed] (consumption.go) reads them.

@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"slices"
 
@@ -42,25 +41,24 @@ func (d *openData) checkDropBad() error {
 // recognizes it and reads an empty step instead.
 const noSample = -1
 
-// readDropping reads a step without its unreadable samples, and lists them in Batch.Dropped. read reads a step, and
-// returns a batch.SampleError for a sample that should be dropped.
-func (s *skipper) readDropping(ctx context.Context, step batch.Step, read func(context.Context, batch.Step) (*batch.Batch, error)) (*batch.Batch, error) {
-	// If all samples are bad, ReplaceBadFrom asks padding for a row, and calls readKept with only that row.
-	padding := func(_, _ int) iter.Seq[int] { return slices.Values([]int{noSample}) }
-	readKept := func(ctx context.Context, kept batch.Step) (*batch.Batch, error) {
+// readDropping reads a step without its unreadable samples, and lists them in Batch.Dropped.
+func (s *skipper) readDropping(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
+	// If all samples are bad, ReplaceBadFrom gets a row from paddingRows, and calls readKept with only that row.
+	paddingRows := func(_, _ int) iter.Seq[int] { return slices.Values([]int{noSample}) }
+	readKept := func(_ context.Context, kept batch.Step) (*batch.Batch, error) {
 		allDropped := kept.Padded == 1 && slices.Equal(kept.Samples, []int{noSample})
 		if allDropped {
 			emptyStep := batch.Step{Epoch: kept.Epoch, Index: kept.Index}
-			return read(ctx, emptyStep)
+			return s.tryRead(ctx, emptyStep, losses)
 		}
-		return read(ctx, kept)
+		return s.tryRead(ctx, kept, losses)
 	}
 	causes := map[int]error{}
 	report := func(bad *batch.SampleError) error {
-		causes[bad.Sample] = s.causeOf(bad)
-		return s.addBad(bad) // fails if Options.SkipBad is exceeded
+		causes[bad.Sample] = s.failures.causeOf(bad)
+		return s.failures.addBad(bad) // fails if Options.SkipBad is exceeded
 	}
-	readWithoutBad := batch.ReplaceBadFrom(readKept, padding, report)
+	readWithoutBad := batch.ReplaceBadFrom(readKept, paddingRows, report)
 	b, err := readWithoutBad(skipping.WithEachOnce(ctx), step)
 	if err != nil {
 		return nil, unwrapNotBadSample(err)
@@ -71,26 +69,4 @@ func (s *skipper) readDropping(ctx context.Context, step batch.Step, read func(c
 		}
 	}
 	return b, nil
-}
-
-// lostShard records the samples of a missing or corrupt shard, and the error that reported it.
-type lostShard struct {
-	samples *view.Losses
-	cause   error
-}
-
-// causeOf returns why a sample can't be read. For a lost sample, that is the error of its shard.
-func (s *skipper) causeOf(bad *batch.SampleError) error {
-	isLost := errors.Is(bad, errCounted) // the placeholder error for all samples of lost shards
-	if !isLost {
-		return bad.Err
-	}
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for _, shard := range s.lostShards {
-		if shard.samples.Has(bad.Sample) {
-			return shard.cause
-		}
-	}
-	return bad.Err
 }

@@ -12,7 +12,7 @@ import (
 // Files returns a Dataset with the rows of a file, directory, glob pattern or URL: see shards.Open. Zero fields
 // of opts default to the values in Config.Options.
 func Files(path string, opts shards.Options) Dataset {
-	return files{path: path, opts: opts, latest: new(snapshot)}.dataset()
+	return files{path: path, opts: opts, latest: new(listing)}.dataset()
 }
 
 // Borrowed returns the rows of a table that is open already. path is what it was opened with. The
@@ -23,54 +23,63 @@ func Borrowed(t *shards.Table, path string) Dataset {
 	return Dataset{open: func(opts shards.Options, _ view.Use) (*view.Set, error) { return view.Borrowed(t, path, opts), nil }}
 }
 
-// snapshot holds a list of files from shards.Table.Snapshot, or nil.
-type snapshot = atomic.Pointer[[]byte]
+// listing holds a list of files from shards.Table.Snapshot, or nil if the files have not been listed yet.
+type listing = atomic.Pointer[[]byte]
 
 // files is a Dataset without operations. It lists its files anew at each Open.
-//
-// Select, Split and Weighted need fixed row numbers, so they use a frozen copy, which always reads the
-// same files. If the original was opened before, the copy takes its latest listing. Otherwise the copy
-// lists the files once, at its first Open.
 type files struct {
 	path   string
 	opts   shards.Options
-	latest *snapshot // the latest listing; shared with the frozen copies
-	kept   *snapshot // nil in the original; in a frozen copy, its listing, which may be unset until the first Open
+	latest *listing // the result of the latest Open; shared by all copies of this value
 }
 
 // dataset wraps f as a Dataset.
 func (f files) dataset() Dataset { return Dataset{open: f.open, frozen: f.frozen} }
 
-// isFrozen reports whether f always reads the same files. Its listing may not have been made yet.
-func (f files) isFrozen() bool { return f.kept != nil }
-
-// frozen returns a frozen copy of f. The receiver is a value, so the original is unchanged.
-func (f files) frozen() Dataset {
-	if !f.isFrozen() {
-		f.kept = new(snapshot)
-		f.kept.Store(f.latest.Load())
-	}
-	return f.dataset()
-}
-
-// open opens the files, and records their listing for later opens.
+// open opens the files that exist now, and remembers their listing.
 func (f files) open(common shards.Options, use view.Use) (*view.Set, error) {
-	opts := f.options(common)
-	if f.isFrozen() && f.kept.Load() != nil {
-		opts.Snapshot = *f.kept.Load()
-	}
-	set, err := view.Files(f.path, opts, use)
+	set, err := view.Files(f.path, withDefaults(f.opts, common), use)
 	if err != nil {
 		return nil, err
 	}
-	listing := set.Tables()[0].Snapshot()
-	if !f.isFrozen() {
-		f.latest.Store(&listing)
-		return set, nil
+	f.latest.Store(listingOf(set))
+	return set, nil
+}
+
+// listingOf returns the listing of a set from view.Files.
+func listingOf(set *view.Set) *[]byte { return new(set.Tables()[0].Snapshot()) }
+
+// frozen returns a Dataset that always reads the same files: those of f's latest Open. If f was never opened, the
+// files are fixed when the result is first opened.
+func (f files) frozen() Dataset {
+	frozen := frozenFiles{original: f, fixed: new(listing)}
+	frozen.fixed.Store(f.latest.Load())
+	return frozen.dataset()
+}
+
+// frozenFiles is like files, but reads the same files at each Open. Select, Split and Weighted use it, because they
+// need fixed row numbers.
+type frozenFiles struct {
+	original files
+	fixed    *listing // never changes once it is set
+}
+
+// dataset wraps f as a Dataset. Freezing that again has no effect.
+func (f frozenFiles) dataset() Dataset { return Dataset{open: f.open, frozen: f.dataset} }
+
+// open opens the files of the fixed listing. If there is none yet, it opens the files that exist now, and fixes those.
+func (f frozenFiles) open(common shards.Options, use view.Use) (*view.Set, error) {
+	opts := withDefaults(f.original.opts, common)
+	if fixed := f.fixed.Load(); fixed != nil {
+		opts.Snapshot = *fixed
 	}
-	// A frozen copy stores its listing only where there is none yet.
-	f.latest.CompareAndSwap(nil, &listing)
-	isFirstListing := f.kept.CompareAndSwap(nil, &listing)
+	set, err := view.Files(f.original.path, opts, use)
+	if err != nil {
+		return nil, err
+	}
+	opened := listingOf(set)
+	f.original.latest.CompareAndSwap(nil, opened) // so that later frozen copies of the original get the same files
+	isFirstListing := f.fixed.CompareAndSwap(nil, opened)
 	madeNewListing := opts.Snapshot == nil
 	if madeNewListing && !isFirstListing {
 		// A concurrent open stored its listing first, and may have seen other files. Retry with that listing.
@@ -80,9 +89,9 @@ func (f files) open(common shards.Options, use view.Use) (*view.Set, error) {
 	return set, nil
 }
 
-// options returns f.opts, with each zero field taken from common.
-func (f files) options(common shards.Options) shards.Options {
-	merged := f.opts
+// withDefaults returns the options of one source, with each zero field taken from common.
+func withDefaults(own, common shards.Options) shards.Options {
+	merged := own
 	for field, v := range reflect.ValueOf(&merged).Elem().Fields() {
 		if field.IsExported() && v.IsZero() {
 			v.Set(reflect.ValueOf(common).FieldByIndex(field.Index))

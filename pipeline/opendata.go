@@ -8,7 +8,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
-	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -46,60 +45,6 @@ func (d *openData) hasEpoch(epoch int) bool {
 // hasForeignTransform reports whether a stream's transform runs in another process: see Streaming.Foreign.
 func (d *openData) hasForeignTransform() bool {
 	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Foreign })
-}
-
-// arrangeStreams configures each stream for a plan: its order, how many rows it buffers, and where it resumes. A stream
-// is read in lanes, each of which is a sequence of files. The global batch is divided into slots that draw their
-// rows from the lanes: see sampler.Endless.
-func (d *openData) arrangeStreams(p *plan) {
-	if p.stream == nil {
-		return
-	}
-	workers := d.cfg.Workers
-	if d.hasForeignTransform() {
-		workers *= 2 // so that the other processes find their next rows ready
-	}
-	if d.transforms == nil {
-		d.transforms = semaphore.NewWeighted(int64(workers))
-	}
-	for s, component := range p.stream.streams() { // a component is the stream's entry in the mixture
-		source := p.stream.Sources[component.ID]
-		order := stream.Order{
-			Seed:         sampler.Rand(d.cfg.Seed, 0, component.ID).Uint64(),
-			Lanes:        source.Lanes,
-			EarlierLanes: source.EarlierLanes,
-			FullRows:     source.FullRows,
-			Sequential:   d.cfg.Order == "sequential",
-			Files:        component.Files,
-			Folder:       component.Folder,
-		}
-		bufferedRows := d.laneSlack(p, component.ID, component.Weight)
-		// Sections limits how many parts of a lane are produced concurrently.
-		s.Arrange(order, stream.Pace{Slack: bufferedRows, Workers: d.transforms, Sections: max(2, workers)})
-		s.Resume(p.stream.starts[component.ID])
-	}
-}
-
-// laneSlack returns the number of rows that each lane of a stream must keep available, because they are requested out
-// of order. That has two causes: several steps are read at once, and slots that share a lane drift apart.
-func (d *openData) laneSlack(p *plan, sourceID, weight int) int {
-	lanes := p.stream.Sources[sourceID].Lanes
-	hasLargeRows := d.set.Keeps() // the columns of Packing.Keep may contain images
-
-	batchesInFlight := d.cfg.Prefetch
-	if !hasLargeRows { // small rows can afford a safety margin
-		batchesInFlight += d.cfg.Prefetch/2 + 4
-	}
-	stepsInFlight := p.splitter.stepsOf(batchesInFlight) // in optimizer steps
-	rowsInFlight := stepsInFlight * p.sampler.Global * weight / p.stream.totalWeight()
-
-	// A lane has Slots/lanes slots. slotDrift is how many rows they are apart, with a margin of 4 rows for each slot.
-	slotDrift := p.stream.slack(sourceID, p.stream.starts[sourceID])
-	if hasLargeRows && len(p.stream.Components) == 1 {
-		// Without a mixture, no slot gets far ahead, so save memory by removing 3 of those 4 rows.
-		slotDrift -= 3 * p.stream.Slots / lanes
-	}
-	return rowsInFlight/lanes + slotDrift
 }
 
 // imageFileName matches the names of image files.

@@ -54,7 +54,9 @@ func (p *Pipeline) Sources(ctx context.Context, step batch.Step) ([]int, error) 
 // stream omits after a change (see Config.AllowChanges).
 func (p *Pipeline) Jump(after, next batch.Step) {
 	if c := p.batches.counter.Load(); c != nil {
-		c.Jump(c.Position(after.Epoch, after.Index+1), c.Position(next.Epoch, next.Index))
+		from := c.history.Position(after.Epoch, after.Index+1)
+		to := c.history.Position(next.Epoch, next.Index)
+		c.history.Jump(from, to)
 	}
 }
 

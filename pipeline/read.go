@@ -13,34 +13,45 @@ import (
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
-// batchReader builds the batch of a step: it copies the rows from the tables, and then applies the processors.
-// It returns an error for an unreadable sample, which its caller, the skipper, may replace. It is safe for
-// concurrent use.
+// batchReader builds the batch of a step in three stages:
+//
+//  1. resolve expands any buckets of the step (see Dataset.Bucket) into their rows.
+//  2. gather copies those rows from the tables into a batch.
+//  3. The processors modify the batch: they decode images, and call Config.Transform.
+//
+// It returns an error for an unreadable sample, which its caller may replace. It is safe for concurrent use.
 type batchReader struct {
 	*openData
 	plan       *currentPlan
-	processors []processor             // decoding images and Config.Transform, if there are any
-	counter    atomic.Pointer[counter] // counts rows and tokens for Consumed; nil (and a no-op) without streams
+	processors []processor             // applied in order; may be empty
+	counter    atomic.Pointer[counter] // counts rows and tokens for Consumed; nil without streams
 	times      stageTimes              // for Pipeline.Stats
 	kinds      map[string]string       // the kind of each column before the processors run, such as "image"
 	traits     traits.Traits           // metadata from the files, such as time units, to attach to each batch
 }
 
-// resolve expands the buckets of a step (see Dataset.Bucket) into their rows. For unpacked data, it also records
-// the step in the counter. Packed steps are recorded in await instead, because counting tokens requires the rows.
+// resolve expands the buckets of a step into their rows. It also counts the step, because it is the only stage that
+// sees the steps whose rows are read by Python's workers.
 func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
-	if !r.set.Packed() {
-		if err := r.counter.Load().count(ctx, step); err != nil {
+	if !r.set.Packed() { // counting the tokens of packed rows requires the rows, so that is left to awaitStreams
+		if err := r.count(ctx, step); err != nil {
 			return step, err
 		}
 	}
 	return r.reader.Resolve(ctx, step)
 }
 
-// read returns the batch of a resolved step.
+// count records the rows and tokens of a step for Consumed. Only a pipeline with streams needs these counts.
+func (r *batchReader) count(ctx context.Context, step batch.Step) error {
+	if counter := r.counter.Load(); counter != nil {
+		return counter.count(ctx, step)
+	}
+	return nil
+}
+
+// read gathers the rows of a resolved step, and applies the processors.
 func (r *batchReader) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := r.gather(ctx, step)
 	for _, next := range r.processors {
@@ -54,7 +65,7 @@ func (r *batchReader) read(ctx context.Context, step batch.Step) (*batch.Batch, 
 
 // gather copies the rows of a step into a batch, with their sources and origins.
 func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	if err := r.await(ctx, step); err != nil {
+	if err := r.awaitStreams(ctx, step); err != nil {
 		return nil, err
 	}
 	clock := &r.times.gather
@@ -90,23 +101,14 @@ func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch
 	return b, nil
 }
 
-// kindsOf returns the Kinds of batches with these columns.
-func kindsOf(columns []shards.Column) map[string]string {
-	kinds := map[string]string{}
-	for _, c := range columns {
-		kinds[c.Name] = c.Kind
-	}
-	return kinds
-}
-
-// await waits until the streams have the rows of a step. For packed data, it also records the step in the counter.
-func (r *batchReader) await(ctx context.Context, step batch.Step) error {
+// awaitStreams waits until any streams have produced the rows of a step. For packed data, it also counts the step.
+func (r *batchReader) awaitStreams(ctx context.Context, step batch.Step) error {
 	if r.set.Endless() && step.Epoch != 0 {
 		return fault.Optionf("pipeline: cannot read epoch %d of an endless stream, which has only epoch 0; "+
 			"set Streaming.Length to divide the stream into epochs", step.Epoch)
 	}
 	if r.set.Packed() {
-		if err := r.counter.Load().count(ctx, step); err != nil {
+		if err := r.count(ctx, step); err != nil {
 			return err
 		}
 	}
@@ -146,6 +148,11 @@ func (s processor) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, 
 		}
 	}()
 	return s.apply(ctx, in)
+}
+
+// addTransform appends the processor that calls Config.Transform.
+func (r *batchReader) addTransform() {
+	r.processors = append(r.processors, processor{r.cfg.transform, &r.times.transform})
 }
 
 // addImageDecoder appends the processor that decodes images.

@@ -41,45 +41,58 @@ type limitedOrder interface{ Limit() *grouplimit.Limit }
 // keptEpochs is the number of cached epochs. It covers the current epoch and those that are being prefetched.
 const keptEpochs = 4
 
-// of returns the allowed rows for a step. The first of these that applies determines them:
+// forStep returns the allowed rows for a step. The first of these that applies determines them:
 //
 //  1. An external sampler in ctx, if it provides a bitset of its samples.
 //  2. Config.Sampler, whose samples may differ in each epoch.
 //  3. The dataset itself, which allows all selected rows except those with a weight of 0.
-func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed, err error) {
-	var key allowedKey
-	var externalSamples skipping.Bits
-	if external := skipping.SamplerOf(ctx); external != nil {
-		if externalSamples, err = external.Allowed(ctx, step.Index); err != nil {
-			return nil, err
-		}
-		if len(externalSamples) > 0 {
-			key.external = external
-		}
+func (a *allowedRows) forStep(ctx context.Context, step batch.Step) (*view.Allowed, error) {
+	external, externalSamples, err := externalSampler(ctx, step)
+	if err != nil {
+		return nil, err
 	}
 	// An empty Config.Sampler is only a placeholder for an external one.
 	hasConfigSampler := a.cfg.Sampler != nil && a.plan.Load().sampler.Order.Len() > 0
+	key := allowedKey{external: external}
 	if hasConfigSampler {
 		key.epoch = step.Epoch
 	}
+	// reader.Allowed expands any buckets among the samples into their rows.
+	return a.cached(key, func() (*view.Allowed, error) {
+		switch {
+		case external != nil:
+			return a.reader.Allowed(ctx, a.ofBitset(externalSamples))
+		case hasConfigSampler:
+			return a.reader.Allowed(ctx, a.ofConfigSampler(step.Epoch))
+		}
+		return a.reader.Allowed(ctx, nil) // the rows that the dataset itself allows
+	})
+}
 
+// externalSampler returns the sampler in ctx with the bitset of its samples. It returns nil if there is no such
+// sampler, or it provides no bitset.
+func externalSampler(ctx context.Context, step batch.Step) (*skipping.Sampler, skipping.Bits, error) {
+	external := skipping.SamplerOf(ctx)
+	if external == nil {
+		return nil, nil, nil
+	}
+	samples, err := external.Allowed(ctx, step.Index)
+	if err != nil || len(samples) == 0 {
+		return nil, nil, err
+	}
+	return external, samples, nil
+}
+
+// cached returns the cached rows for a key. If there are none, it calls compute, and caches the result.
+func (a *allowedRows) cached(key allowedKey, compute func() (*view.Allowed, error)) (*view.Allowed, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, cached := range a.recent {
-		if cached.key == key {
-			return cached.rows, nil
+	for _, entry := range a.recent {
+		if entry.key == key {
+			return entry.rows, nil
 		}
 	}
-	var bySampler *view.Allowed
-	if key.external != nil {
-		// Bits.From finds the next sample in the bitset. The function type skipping.From makes an iterator from it.
-		replacementsOf := skipping.From(externalSamples.From).After
-		bySampler = a.fromSampler(externalSamples.Has, replacementsOf)
-	} else if hasConfigSampler {
-		bySampler = a.ofConfigSampler(step.Epoch)
-	}
-	// The reader expands any buckets into their rows. Given nil, it returns the rows that the dataset itself allows.
-	rows, err := a.reader.Allowed(ctx, bySampler)
+	rows, err := compute()
 	if err != nil {
 		return nil, err
 	}
@@ -88,6 +101,12 @@ func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed,
 	}
 	a.recent = append(a.recent, allowedEpoch{key: key, rows: rows})
 	return rows, nil
+}
+
+// ofBitset returns the samples that are in a bitset.
+func (a *allowedRows) ofBitset(samples skipping.Bits) *view.Allowed {
+	nextSample := skipping.From(samples.From) // finds the next sample in the bitset
+	return a.fromSampler(samples.Has, nextSample.After)
 }
 
 // ofConfigSampler returns the samples that Config.Sampler allows in an epoch.
@@ -102,15 +121,15 @@ func (a *allowedRows) ofConfigSampler(epoch int) *view.Allowed {
 	return sampled
 }
 
-// after yields the rows that may replace a bad row. It is for callers that cannot shrink a bucket, so it also
+// fittingFirst yields the rows that may replace a bad row. It is for callers that cannot shrink a bucket, so it also
 // yields rows that exceed the bucket's size limit, as a last resort.
-func (a *allowedRows) after(allowed *view.Allowed, row int) iter.Seq[int] {
+func (a *allowedRows) fittingFirst(allowed *view.Allowed, row int) iter.Seq[int] {
 	if hasBuckets := allowed.BucketRows != nil; !hasBuckets {
 		return allowed.After(row)
 	}
 	warnOfOversize := func() {
 		a.warned.Do("limit", func() {
-			a.cfg.Warn("a bucket exceeds its size limit because no valid row is short enough to replace a bad row; " +
+			a.cfg.Warn("a length bucket exceeds its size limit because an unreadable row had to be replaced with a longer row; " +
 				"select only the valid rows before calling bucket")
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/accumulation"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
+	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // SavedOrder is the parsed form of sampler.Cursor.Order, a string that is stored in checkpoints. The string has
@@ -47,4 +48,26 @@ func ParseOrder(text string) SavedOrder {
 		order.Staged = err == nil && len(state.Stages) > 1 // each change to the dataset starts a new stage
 	}
 	return order
+}
+
+// optimizerPosition is a saved position, expressed in optimizer steps rather than batches. With 3 batches per
+// optimizer step, the position after 7 batches has a cursor.Step of 2, and 1 extra batch.
+type optimizerPosition struct {
+	cursor       sampler.Cursor     // counts completed optimizer steps; its Order lacks the accumulation settings
+	extraBatches int                // the batches already completed in the next optimizer step
+	shape        accumulation.Shape // the gradient accumulation settings of the saved run
+}
+
+// inOptimizerSteps converts a cursor that counts batches. Without gradient accumulation, the cursor is unchanged.
+func inOptimizerSteps(c sampler.Cursor) (optimizerPosition, error) {
+	shape, order, err := accumulation.Parse(c.Order)
+	if err != nil {
+		return optimizerPosition{}, err
+	}
+	at := optimizerPosition{cursor: c, shape: shape}
+	at.cursor.Order = order
+	if c.Step > 0 { // a negative step is left for sampler.Distributed.Resume to reject
+		at.cursor.Step, at.extraBatches = shape.Steps(c.Step)
+	}
+	return at, nil
 }

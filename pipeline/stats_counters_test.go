@@ -58,7 +58,7 @@ func TestTimesOfStagesNeverDecrease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openUnanswered(t)
 		times := &p.batches.times
-		blocked, filling, downloading := &times.below[timing.Blocked], &times.below[timing.Filling], &times.below[timing.Downloading]
+		blocked, filling, downloading := &times.tables[timing.Blocked], &times.tables[timing.Filling], &times.tables[timing.Downloading]
 		for i, phase := range []struct {
 			running []*timing.Clock
 			want    [3]time.Duration // Download, Decode and Gather

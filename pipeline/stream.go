@@ -96,7 +96,7 @@ func (s Streaming) check() error {
 
 // config converts s for package stream. common provides the defaults for s.Options.
 func (s Streaming) config(path string, common shards.Options) stream.Config {
-	opts := files{opts: s.Options}.options(common) // apply the defaults in the same way as for Files
+	opts := withDefaults(s.Options, common)
 	cfg := stream.Config{Path: path, Options: opts, Lanes: s.Lanes, Window: s.Window}
 	if s.Transform == nil {
 		return cfg
@@ -179,20 +179,6 @@ func (p *Pipeline) HasStreams() bool { return p.set.HasStreams() }
 
 // Endless reports whether the data is a stream whose epoch never ends. Len and Steps are huge then.
 func (p *Pipeline) Endless() bool { return p.set.Endless() }
-
-// Describe finds the columns of a pipeline with a Streaming.Foreign transform, which it calls for a few
-// rows. Call it before Read and Columns. After it has succeeded, and for other pipelines, it does
-// nothing.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-func (p *Pipeline) Describe(ctx context.Context) error {
-	p.describing.Lock()
-	defer p.describing.Unlock()
-	if p.undescribed == nil { // the columns are already known
-		return nil
-	}
-	return p.describeStreams(ctx)
-}
 
 // Origin describes the file and row that a sample of a recent batch comes from. It returns "" unless the sample
 // is from a stream without a transform or packing.

@@ -2,9 +2,7 @@ package pipeline
 
 import (
 	"fmt"
-	"slices"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
@@ -26,10 +24,7 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	}
 	optimizerSteps, _ := current.splitter.Steps(skip)
 	passed := lanePlan.rank.Passed(epoch, optimizerSteps) // the rows already consumed, by source and lane
-	replayed := 0                                         // the rows that this rank's lanes must replay
-	// mayDiffer is set if a replay might not reproduce the original rows. That is the case when the saved state of
-	// some rank is missing, because it could have been the only one to show that the stream has changed.
-	mayDiffer := false
+	var total replay
 	for s, component := range lanePlan.streams() {
 		s.Retry()
 		if component.Weight == 0 {
@@ -39,27 +34,43 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 		d.warnOfFewFiles(s, component, len(passedByLane))
 		d.warnOfSorting(current, s, component)
 		s.CompareBookmarks() // warns if the saved positions show that some files repeat faster than others
-		start := lanePlan.starts[component.ID]
-		if start.Changed && start.AllowChanges { // a changed stream chooses its own resume position and warns separately
-			continue
-		}
-		first, end := lanePlan.rank.LanesOf(component.ID)
-		for lane := first; lane < end; lane++ {
-			rows := s.Replay(lane, passedByLane[lane]) // only counts the rows; the replay happens later
-			replayed += rows
-			if rows > 0 && start.LacksNeededRank() {
-				mayDiffer = true
-			}
-		}
+		total.add(lanePlan.replayOf(s, component.ID, passedByLane))
 	}
 	d.warnOfSharedLanes(lanePlan)
-	if mayDiffer || replayed > longReplay*current.batches.Size {
+	if total.mayDiffer || total.rows > longReplay*current.batches.Size {
 		d.cfg.Warn(fmt.Sprintf("starting at step %d of epoch %d may be slow: no read position was saved for it, "+
 			"so rank %d has to replay about %d earlier rows. "+
 			"If the transform or a file has changed, documents may be repeated or skipped. "+
 			"To avoid this, resume from the saved states of all ranks without skipping steps or epochs",
-			skip, epoch, d.cfg.Rank, replayed))
+			skip, epoch, d.cfg.Rank, total.rows))
 	}
+}
+
+// replay describes the rows that this rank must read and transform again before it reaches its first step.
+type replay struct {
+	rows int
+	// mayDiffer means that the replay might not reproduce the original rows. That is the case when the saved state of
+	// some rank is missing, because it could have been the only one to show that the stream has changed.
+	mayDiffer bool
+}
+
+func (r *replay) add(other replay) {
+	r.rows += other.rows
+	r.mayDiffer = r.mayDiffer || other.mayDiffer
+}
+
+// replayOf returns the replay that this rank's lanes of a stream need in order to pass the given numbers of rows.
+func (s *streamPlan) replayOf(source *stream.Stream, id int, passedByLane []int) (total replay) {
+	start := s.starts[id]
+	if start.Changed && start.AllowChanges { // a changed stream chooses its own resume position and warns separately
+		return replay{}
+	}
+	first, end := s.rank.LanesOf(id)
+	for lane := first; lane < end; lane++ {
+		rows := source.Replay(lane, passedByLane[lane]) // only counts the rows; the replay happens later
+		total.add(replay{rows: rows, mayDiffer: rows > 0 && start.LacksNeededRank()})
+	}
+	return total
 }
 
 // longReplay is the length of a replay, in batches, above which a warning is issued.
@@ -111,74 +122,4 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 			"or use a Dataset (in Go, pipeline.Files), which shuffles all rows",
 			component.Label(), column, plural(sourceLanes, "lane"), globalBatch))
 	})
-}
-
-// warnOfSharedLanes warns if this rank duplicates much work because it shares lanes with other ranks. The
-// warning names the source that wastes the most.
-func (d *openData) warnOfSharedLanes(plan *streamPlan) {
-	world := max(1, d.cfg.World)
-	var worst streamstate.Component
-	var shared []streamstate.Component
-	var worstFactor float64            // how many times its fair share this rank reads of the worst source
-	var worstWaste, totalWaste float64 // the extra rows read, as a fraction of this rank's rows
-	for _, component := range plan.streams() {
-		lanes := plan.Sources[component.ID].Lanes
-		first, end := plan.rank.LanesOf(component.ID)
-		// For example, if 8 ranks share 2 lanes, each reads 1/2 of the data instead of 1/8: a factor of 4.
-		readFactor := float64(end-first) * float64(world) / float64(lanes)
-		if readFactor < 1.5 {
-			continue
-		}
-		shared = append(shared, component)
-		sourceWaste := (readFactor - 1) * float64(component.Weight) / float64(plan.totalWeight())
-		totalWaste += sourceWaste
-		if sourceWaste > worstWaste {
-			worst = component
-			worstFactor = readFactor
-			worstWaste = sourceWaste
-		}
-	}
-	if totalWaste < 0.1 {
-		return
-	}
-	advice := "split the data into more files of similar size and start a new run"
-	if d.cfg.Order == "sequential" {
-		advice = "start a new run with shuffling enabled"
-	} else if betterLanes := lanesToShare(world, shared); betterLanes > plan.Sources[worst.ID].Lanes {
-		advice = fmt.Sprintf("set Streaming.Lanes to %d for each stream, "+
-			"so that each document is transformed %s (when resuming, also set Config.AllowChanges)",
-			betterLanes, plural(world/betterLanes, "time"))
-	}
-	var overall string
-	if len(plan.Components) > 1 {
-		overall = fmt.Sprintf(" of this source (%.0f%% more rows overall)", 100*totalWaste)
-	}
-	laneText := plural(plan.Sources[worst.ID].Lanes, "lane")
-	d.cfg.Warn(fmt.Sprintf("several ranks read the same files: %d ranks share the %s of %s (%s), "+
-		"so this rank reads and transforms %.3g times its share%s. "+
-		"The batches are not affected. To avoid the duplicate work, %s",
-		world, laneText, worst.Label(), plural(len(worst.Files), "file"), worstFactor, overall, advice))
-}
-
-// mostSharing is the most ranks that may share a lane in the advice of warnOfSharedLanes.
-const mostSharing = 4
-
-// lanesToShare returns the number of lanes to recommend, or 0 if none is possible. It tries 1 to mostSharing ranks
-// per lane, so 8, 4 and 2 lanes for 8 ranks. It returns the first number among which all files can be divided evenly,
-// or else the last possible one.
-func lanesToShare(world int, streams []streamstate.Component) int {
-	lastPossible := 0
-	for ranksPerLane := 1; ranksPerLane <= mostSharing; ranksPerLane++ {
-		lanes := world / ranksPerLane
-		hasTooFewFiles := func(c streamstate.Component) bool { return len(c.Files) < lanes }
-		if world%ranksPerLane != 0 || lanes > bookmark.MaxLanes || slices.ContainsFunc(streams, hasTooFewFiles) {
-			continue
-		}
-		isUneven := func(c streamstate.Component) bool { return stream.Evenness(c.Files, lanes) < leastEvenness }
-		if !slices.ContainsFunc(streams, isUneven) {
-			return lanes
-		}
-		lastPossible = lanes
-	}
-	return lastPossible
 }

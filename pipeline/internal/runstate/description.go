@@ -16,7 +16,7 @@ func parseDescription(order, description string) (State, error) {
 	texts, paths := view.SplitDescription(description)
 	source := Source{Facts: parseFacts(texts), Paths: paths, Order: parseOrder(order)}
 	if inner, mixes := strings.CutPrefix(order, "mixture/1("); mixes {
-		return parseMixture(arguments(strings.TrimSuffix(inner, ")")), source.Facts, paths)
+		return parseMixture(splitArguments(strings.TrimSuffix(inner, ")")), source.Facts, paths)
 	}
 	// The epoch length is the number in the order's name (-1 if there is none), unless the last fact states it.
 	length := source.Order.Samples
@@ -48,28 +48,36 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 	if !weights.is(mixtureWeights) || !length.is(epochLength) {
 		return State{}, ErrUnknown
 	}
-	s := State{Stages: []Stage{{Length: length.count}}}
-	// Walk both lists together. A source whose share is 0 has no part, and keeps the weight 0.
-	for id, share := range strings.Fields(weights.shares) {
-		var source Source
-		component := Component{ID: id}
-		if share != "0" {
-			if len(parts) == 0 {
-				return State{}, ErrUnknown
-			}
-			var ok bool
-			if component.Weight, source.Order, ok = parseMixturePart(parts[0]); !ok {
-				return State{}, ErrUnknown
-			}
-			parts = parts[1:]
-		}
-		s.Sources = append(s.Sources, source)
-		s.Stages[0].Components = append(s.Stages[0].Components, component)
+	sources, components, ok := parseComponents(strings.Fields(weights.shares), parts)
+	if !ok {
+		return State{}, ErrUnknown
 	}
+	s := State{Sources: sources, Stages: []Stage{{Length: length.count, Components: components}}}
 	if err := s.distributeFacts(sourceFacts, paths); err != nil {
 		return State{}, err
 	}
 	return s, s.check()
+}
+
+// parseComponents returns a Source with its order, and a Component with its weight, for each of shares. Each share
+// other than "0" takes the next of parts.
+func parseComponents(shares, parts []string) (sources []Source, components []Component, ok bool) {
+	for id, share := range shares {
+		var weight int
+		var order Order
+		if share != "0" {
+			if len(parts) == 0 {
+				return nil, nil, false
+			}
+			if weight, order, ok = parseMixturePart(parts[0]); !ok {
+				return nil, nil, false
+			}
+			parts = parts[1:]
+		}
+		sources = append(sources, Source{Order: order})
+		components = append(components, Component{ID: id, Weight: weight})
+	}
+	return sources, components, true
 }
 
 // parseMixturePart parses "WEIGHT×ORDER at OFFSET", such as "3×keyed/1(60000) at 0".
@@ -107,8 +115,8 @@ func (s *State) distributeFacts(facts []Fact, paths []string) error {
 	return nil
 }
 
-// arguments splits a list at the commas that aren't in parentheses.
-func arguments(list string) (all []string) {
+// splitArguments splits a list at the commas that aren't in parentheses.
+func splitArguments(list string) (all []string) {
 	depth, start := 0, 0
 	for i, r := range list {
 		switch {

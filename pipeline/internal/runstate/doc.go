@@ -27,7 +27,7 @@
 //
 // # Resuming
 //
-// pipeline.Pipeline.Resume leaves the work to a resumer (pipeline/resume.go). That takes a shortcut
+// pipeline.Pipeline.Resume leaves the work to a resumer (pipeline/resumecounted.go). That takes a shortcut
 // if neither the cursor nor the pipeline has a State as JSON, and their descriptions match: it
 // keeps the order that it has. Otherwise, it takes three steps:
 //
@@ -51,10 +51,10 @@
 //
 // Continue first finds the ID of each current source (match.go): by name if both mixtures have
 // names, and otherwise by position. It then checks that each known source still has its old rows
-// (source.go). If the weights, the epoch length or the sources differ, it appends a stage that
+// (source.go). If the weights, the epoch length or the sources differ, it appends a stage (mixture.go) that
 // begins at the cursor's position. The earlier stages are normally kept. The new stage replaces them if the run
 // has read nothing yet. If the program has rewound the run to before the last saved stage, only that saved stage
-// is kept (State.upTo).
+// is kept (State.rewoundTo).
 //
 // Build passes all stages to sampler.Staged, which computes how many samples each stage has drawn from each
 // source. This requires only the weights and the duration of each stage, and not the files of sources that

@@ -36,8 +36,8 @@ func TestStagesOfAMixture(t *testing.T) {
 	if got := saved.Sources[0].Grown; !slices.Equal(got, []Growth{{Stage: 2, Rows: 6}}) {
 		t.Errorf("web has grown by %+v", got)
 	}
-	reads, err := saved.Read(0, 4, EpochPosition{Epoch: 2}, 0)
-	if want := []Read{{Rows: 9, Passes: 1}, {Rows: 6, Passes: 1}, {Rows: 1}}; !slices.Equal(reads, want) || err != nil {
+	reads, err := saved.Consumed(0, 4, EpochPosition{Epoch: 2}, 0)
+	if want := []Consumption{{Rows: 9, Passes: 1}, {Rows: 6, Passes: 1}, {Rows: 1}}; !slices.Equal(reads, want) || err != nil {
 		t.Errorf("the run has consumed %+v with the error %v, want %+v", reads, err, want)
 	}
 }

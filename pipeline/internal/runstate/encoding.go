@@ -29,6 +29,13 @@ func (s State) Text(set *view.Set) string {
 	return jsonPrefix + string(text)
 }
 
+// needsJSON reports whether a cursor must store the state as JSON, because view.Set.Describe
+// can't express it.
+func (s State) needsJSON() bool {
+	hasName := func(source Source) bool { return source.Name != "" }
+	return len(s.Stages) > 1 || s.Lanes() > 0 || slices.ContainsFunc(s.Sources, hasName)
+}
+
 // IsRecorded reports whether a sampler.Cursor.Order has a run state as JSON. Other cursors have only the
 // name of their order and a view.Set.Describe.
 func IsRecorded(cursorOrder string) bool {

@@ -10,15 +10,15 @@ func TestFacts(t *testing.T) {
 		"mixture weights [0 1] of documents":              {kind: mixtureWeights, shares: "0 1"},
 		"source 0: row weights (0123456789abcdef)":        {kind: selection, source: "source 0: "},
 		"a selection of 5 (0123456789abcdef)":             {kind: selection},
-		"source 2: 90 tokens in 3 packed rows (0a1b2c3d)": {kind: packedRows, source: "source 2: ", rule: "source 2: packed rows"},
-		"4 buckets of 64 tokens (0a1b2c3d)":               {kind: buckets, rule: "buckets of 64 tokens"},
+		"source 2: 90 tokens in 3 packed rows (0a1b2c3d)": {kind: packedRows, source: "source 2: ", stableText: "source 2: packed rows"},
+		"4 buckets of 64 tokens (0a1b2c3d)":               {kind: buckets, stableText: "buckets of 64 tokens"},
 		"packing to length 8 by concat":                   {kind: packedLength, count: 8},
 		"source x: -3 rows":                               {},
 		"12":                                              {},
 	} {
 		want.text = text
-		if want.rule == "" {
-			want.rule = text
+		if want.stableText == "" {
+			want.stableText = text
 		}
 		if got := parseFact(text); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
@@ -45,10 +45,10 @@ func TestSplitFacts(t *testing.T) {
 
 func TestOrders(t *testing.T) {
 	for text, want := range map[string]Order{
-		"keyed/1(80)": {Family: "keyed", Samples: 80, base: "keyed/1(80)"},
-		"streaming-evenly/1(9 in 3 shards 0a, 2 lanes, global batch 8)": {Family: "streaming", Samples: 9, Global: 8, base: "streaming-evenly/1(9 in 3 shards 0a)"},
-		"neighbours/1(5, global batch 4)":                               {Family: "neighbours", Samples: 5, base: "neighbours/1(5)"},
-		"subset/1(keyed/1(80), 0a)":                                     {Family: "subset", Samples: -1, base: "subset/1(keyed/1(80), 0a)"},
+		"keyed/1(80)": {Family: "keyed", Samples: 80, withoutBatch: "keyed/1(80)"},
+		"streaming-evenly/1(9 in 3 shards 0a, 2 lanes, global batch 8)": {Family: "streaming", Samples: 9, Global: 8, withoutBatch: "streaming-evenly/1(9 in 3 shards 0a)"},
+		"neighbours/1(5, global batch 4)":                               {Family: "neighbours", Samples: 5, withoutBatch: "neighbours/1(5)"},
+		"subset/1(keyed/1(80), 0a)":                                     {Family: "subset", Samples: -1, withoutBatch: "subset/1(keyed/1(80), 0a)"},
 	} {
 		want.text = text
 		if got := parseOrder(text); got != want {

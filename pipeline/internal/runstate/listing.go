@@ -59,11 +59,12 @@ func excerpt(s *view.Set) string {
 	return fmt.Sprintf("%.6x", hash.Sum(nil))
 }
 
-// differs reports whether two listings are known to be of different files.
-func (l Listing) differs(other Listing) bool {
+// differsFromFirstFiles reports whether the first l.Count files of s are known to differ from those that l describes.
+func (l Listing) differsFromFirstFiles(s *view.Set) bool {
 	if l.Count == 0 {
 		return false
 	}
+	other := listing(s, l.Count)
 	if l.Hash != other.Hash {
 		return true
 	}

@@ -49,35 +49,42 @@ func (c *comparison) matchSourceIDs() (ids []int, err error) {
 }
 
 // matchAlone is matchSourceIDs for a state that was saved with a single dataset rather than a mixture. That dataset has
-// ID 0. It is matched with the first source that has the same facts (row counts and settings) and paths.
-// Failing that, the same facts are enough. Failing that too, it is assumed to be source 0.
+// ID 0, and the other sources get the IDs 1, 2 and so on. If the saved dataset is now the second of three sources, the
+// result is [1, 0, 2].
 func (c *comparison) matchAlone() (ids []int, err error) {
-	saved := c.saved.Sources[0]
-	var alike []int // the indexes of the sources with the same facts
-	for i, source := range c.now.Sources {
-		if slices.Equal(source.Facts, saved.Facts) {
-			alike = append(alike, i)
-		}
-	}
-	savedIndex := 0 // the index of the saved dataset among the current sources
-	hasSamePaths := func(i int) bool { return slices.Equal(c.now.Sources[i].Paths, saved.Paths) }
-	if i := slices.IndexFunc(alike, hasSamePaths); i >= 0 {
-		savedIndex = alike[i]
-	} else if len(alike) > 0 {
-		savedIndex = alike[0]
-	}
+	savedIndex, candidates := c.findSavedDataset()
 	if savedIndex > 0 && c.now.Sources[0].Name == "" {
 		return nil, fmt.Errorf("cannot resume: the original dataset must be the first source, "+
 			"but is now source %d of the mixture; move that source to the front, and add new sources at the end", savedIndex)
 	}
-	if len(alike) > 1 && !hasSamePaths(savedIndex) {
+	if candidates > 1 {
 		c.warn("%d sources have the same size as the dataset in the saved state, so %s is assumed to be that dataset. "+
 			"If this is wrong, list the correct source first to avoid repeating rows",
-			len(alike), c.now.Sources[savedIndex].label(savedIndex))
+			candidates, c.now.Sources[savedIndex].label(savedIndex))
 	}
-	// The other sources get the IDs 1, 2 and so on. If the saved dataset is the second of three, ids is 1, 0, 2.
 	for id := 1; id < len(c.now.Sources); id++ {
 		ids = append(ids, id)
 	}
 	return slices.Insert(ids, savedIndex, 0), nil
+}
+
+// findSavedDataset returns the index of the saved single dataset among the current sources. That is the first source
+// with the same facts (row counts and settings) and paths, or else the first with the same facts, or else source 0.
+// If the index is a guess among several sources with the same facts, candidates is their number.
+func (c *comparison) findSavedDataset() (index, candidates int) {
+	saved := c.saved.Sources[0]
+	var alike []int // the indexes of the sources with the same facts, but different paths
+	for i, source := range c.now.Sources {
+		if !slices.Equal(source.Facts, saved.Facts) {
+			continue
+		}
+		if slices.Equal(source.Paths, saved.Paths) {
+			return i, 1
+		}
+		alike = append(alike, i)
+	}
+	if len(alike) == 0 {
+		return 0, 0
+	}
+	return alike[0], len(alike)
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // Mix contains the weights and the epoch length of a mixture. It is used to tell the user how they have
@@ -27,10 +29,7 @@ func (m Mix) Changes(next Mix) (changes []string) {
 
 // shares returns the weights, normalized to a sum of 1.
 func (m Mix) shares() (shares []float64) {
-	sum := 0
-	for _, weight := range m.Weights {
-		sum += weight
-	}
+	sum := intmath.Sum(m.Weights)
 	for _, weight := range m.Weights {
 		shares = append(shares, float64(weight)/float64(sum))
 	}

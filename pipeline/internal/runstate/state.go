@@ -1,9 +1,11 @@
 package runstate
 
 import (
+	"fmt"
 	"math"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 )
 
@@ -54,7 +56,7 @@ type Component struct {
 // New returns the state of a new run. Source.Order is left unset until [State.Build] is called.
 func New(data Data) (s State) {
 	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
-	chosen := data.chooseLanes()
+	chosen := data.lanesBySource()
 	for id, source := range data.Sources() {
 		s.Sources = append(s.Sources, Source{Name: source.Name, Facts: parseFacts(source.Facts()), Paths: source.Paths()})
 		stage.Components = append(stage.Components, Component{ID: id, Weight: source.Weight, Lanes: chosen[id]})
@@ -80,19 +82,16 @@ func (s State) Mixes() bool { return !s.last().Alone }
 // now. It returns 0 for other orders.
 func (s State) Lanes() (sum int) {
 	for _, component := range s.last().Components {
-		if component.Weight <= 0 {
-			continue
-		}
-		for _, n := range component.Lanes {
-			sum += n
+		if component.Weight > 0 {
+			sum += intmath.Sum(component.Lanes)
 		}
 	}
 	return sum
 }
 
 // Starved returns the label and the lanes of a source that has far fewer lanes than its share of the
-// batch needs, or "".
-func (s State) Starved(global int) (label string, chosen int) {
+// global batch needs. The label is "" if there is no such source.
+func (s State) Starved(global int) (label string, sourceLanes int) {
 	shares := s.last().mix().shares() // the weights, normalized to a sum of 1
 	for i, component := range s.last().Components {
 		if len(component.Lanes) != 1 { // the source has no lanes, or is a nested mixture
@@ -110,11 +109,46 @@ func (s State) Starved(global int) (label string, chosen int) {
 	return "", 0
 }
 
-// needsJSON reports whether a cursor must store the state as JSON, because view.Set.Describe
-// can't express it.
-func (s State) needsJSON() bool {
-	hasName := func(source Source) bool { return source.Name != "" }
-	return len(s.Stages) > 1 || s.Lanes() > 0 || slices.ContainsFunc(s.Sources, hasName)
+// latestComponent returns the component of a source in the last stage that had it.
+func (s State) latestComponent(id int) Component {
+	for _, stage := range slices.Backward(s.Stages) {
+		if i := stage.index(id); i >= 0 {
+			return stage.Components[i]
+		}
+	}
+	return Component{ID: id}
+}
+
+// rewoundTo returns a copy of the state for a run at the given position. Usually that is an exact copy. But a program
+// can rewind a run by lowering its saved position. If that lies before the last stage, the history is dropped: the
+// copy describes a run that has used the last stage's mixture from the start.
+func (s State) rewoundTo(at EpochPosition) State {
+	s = State{slices.Clone(s.Sources), slices.Clone(s.Stages)}
+	last := s.last()
+	hasReachedLast := at.Epoch > last.Epoch || (at.Epoch == last.Epoch && at.Position >= last.Position)
+	if hasReachedLast {
+		return s
+	}
+	last.Epoch, last.Position = 0, 0
+	s.Stages = []Stage{last}
+	for id := range s.Sources {
+		s.Sources[id].Grown = nil
+	}
+	return s
+}
+
+// index returns the index of a source's component, or -1.
+func (s Stage) index(id int) int {
+	return slices.IndexFunc(s.Components, func(p Component) bool { return p.ID == id })
+}
+
+// mix returns the weights and the epoch length of the stage.
+func (s Stage) mix() Mix {
+	m := Mix{Length: s.Length}
+	for _, component := range s.Components {
+		m.Weights = append(m.Weights, component.Weight)
+	}
+	return m
 }
 
 // rowsIn returns how many rows the source had in a stage. now is its current number of rows.
@@ -127,12 +161,10 @@ func (s Source) rowsIn(stage, now int) int {
 	return now
 }
 
-// latestComponent returns the component of a source in the last stage that had it.
-func (s State) latestComponent(id int) Component {
-	for _, stage := range slices.Backward(s.Stages) {
-		if i := stage.index(id); i >= 0 {
-			return stage.Components[i]
-		}
+// label names a source in a message.
+func (s Source) label(id int) string {
+	if s.Name != "" {
+		return fmt.Sprintf("source %q", s.Name)
 	}
-	return Component{ID: id}
+	return fmt.Sprintf("source %d", id)
 }

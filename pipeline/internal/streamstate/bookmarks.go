@@ -1,7 +1,6 @@
 package streamstate
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -32,6 +31,21 @@ type Bookmarks struct {
 	OwnOnly bool
 }
 
+// Of returns the bookmarks of a source.
+func (b Bookmarks) Of(id int) (marks []bookmark.Bookmark) {
+	for _, m := range b.Marks {
+		if m.ID == id {
+			marks = append(marks, m.Bookmark)
+		}
+	}
+	return marks
+}
+
+// AreRecent reports whether any bookmark was saved by a release that supports changing the number of lanes.
+func (b Bookmarks) AreRecent() bool {
+	return slices.ContainsFunc(b.Marks, func(m Bookmark) bool { return m.IsRecent })
+}
+
 // The words that aren't bookmarks. Package tally parses those that begin with countPrefix.
 const (
 	changedWord = "changed" // stored as "ID:changed"
@@ -56,113 +70,18 @@ func (b Bookmarks) String() string {
 	return strings.Join(words, " ")
 }
 
-// stateBytes is the size limit of a rank's cursor. It leaves space below 64 KB for the rest of the saved state.
-const stateBytes = 60_000
-
-// spareBytes is the part of stateBytes that Choose does not spend on the most detailed version of the bookmarks,
-// which helps least. If the stream later changes, the cursor needs this space to list the input rows that were
-// still undelivered at the change.
-const spareBytes = 36_000
-
-// Choice is a bookmark in several levels of detail, with the ID of its source. Forms[0] is the smallest version,
-// and is nil if the bookmark may be omitted. More detail loses fewer documents if the stream later changes.
-type Choice struct {
-	ID int
-	bookmark.Forms
-}
-
-// Choose adds bookmarks to b, in as much detail as stateBytes allows. otherBytes is the size of the cursor
-// without b. All bookmarks start at the lowest level of detail, and are upgraded one level at a time, cheapest
-// first.
-func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
-	const wordBytes = len("999: ") // the source ID, the colon and the separating space
-	size := func(mark *bookmark.Bookmark) int {
-		if mark == nil {
-			return 0
-		}
-		return mark.Size() + wordBytes
-	}
-	freeBytes := stateBytes - otherBytes - len(b.String())
-	chosen := make([]*bookmark.Bookmark, len(choices))
-	cheapestFirst := make([]int, len(choices))
-	for i, c := range choices {
-		chosen[i] = c.Forms[0]
-		cheapestFirst[i] = i
-		freeBytes -= size(chosen[i])
-	}
-	costs := make([]int, len(choices)) // the extra bytes for upgrading each bookmark
-	const highestDetail = len(bookmark.Forms{}) - 1
-	for detail := 1; detail <= highestDetail; detail++ {
-		if detail == highestDetail {
-			freeBytes -= spareBytes
-		}
-		for i, c := range choices {
-			costs[i] = size(c.Forms[detail]) - size(chosen[i])
-		}
-		slices.SortStableFunc(cheapestFirst, func(i, j int) int { return cmp.Compare(costs[i], costs[j]) })
-		for _, i := range cheapestFirst {
-			if costs[i] <= 0 || costs[i] <= freeBytes { // freeBytes may be negative
-				freeBytes -= costs[i]
-				chosen[i] = choices[i].Forms[detail]
-			}
-		}
-	}
-	for i, mark := range chosen {
-		if mark != nil {
-			b.Marks = append(b.Marks, Bookmark{choices[i].ID, *mark})
-		}
-	}
-}
-
-// AreRecent reports whether any bookmark was saved by a release that supports changing the number of lanes.
-func (b Bookmarks) AreRecent() bool {
-	return slices.ContainsFunc(b.Marks, func(m Bookmark) bool { return m.IsRecent })
-}
-
-// Of returns the bookmarks of a source.
-func (b Bookmarks) Of(id int) (marks []bookmark.Bookmark) {
-	for _, m := range b.Marks {
-		if m.ID == id {
-			marks = append(marks, m.Bookmark)
-		}
-	}
-	return marks
-}
-
 // Bookmarks parses the output of Bookmarks.String, and validates it against the state's sources.
 func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 	for word := range strings.FieldsSeq(text) {
-		if word == ownWord {
+		switch {
+		case word == ownWord:
 			b.OwnOnly = true
-			continue
+		case strings.HasPrefix(word, countPrefix): // left to package tally
+		default:
+			if err := b.addWord(word, s.Sources); err != nil {
+				return b, err
+			}
 		}
-		if strings.HasPrefix(word, countPrefix) {
-			continue
-		}
-		source, rest, _ := strings.Cut(word, ":")
-		id, err := strconv.Atoi(source)
-		if err != nil || id < 0 || id >= len(s.Sources) {
-			return b, unknownLaneError(word)
-		}
-		if rest == changedWord {
-			b.Changed = append(b.Changed, id)
-			continue
-		}
-		if rest == allowedWord {
-			b.Allowed = append(b.Allowed, id)
-			continue
-		}
-		originalPackedLength := s.Sources[id].firstLength() // the default for old bookmarks that store none
-		mark, err := bookmark.Parse(rest, originalPackedLength)
-		if err != nil {
-			return b, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
-		}
-		// The number of lanes may have changed during the run. mark.Deal says which number applies.
-		laneCounts := s.Sources[id].AllLanes()
-		if mark.Deal >= len(laneCounts) || mark.Lane >= laneCounts[mark.Deal] {
-			return b, unknownLaneError(word)
-		}
-		b.Marks = append(b.Marks, Bookmark{id, mark})
 	}
 	// Earlier releases did not count the documents that a change skipped. Mark those counts as unknown.
 	for i, mark := range b.Marks {
@@ -171,6 +90,35 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 		}
 	}
 	return b, nil
+}
+
+// addWord parses a word that begins with the ID of one of the sources, and adds it to b.
+func (b *Bookmarks) addWord(word string, sources []Source) error {
+	idText, rest, _ := strings.Cut(word, ":")
+	id, err := strconv.Atoi(idText)
+	if err != nil || id < 0 || id >= len(sources) {
+		return unknownLaneError(word)
+	}
+	switch rest {
+	case changedWord:
+		b.Changed = append(b.Changed, id)
+		return nil
+	case allowedWord:
+		b.Allowed = append(b.Allowed, id)
+		return nil
+	}
+	originalPackedLength := sources[id].firstLength() // the default for old bookmarks that store none
+	mark, err := bookmark.Parse(rest, originalPackedLength)
+	if err != nil {
+		return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
+	}
+	// The number of lanes may have changed during the run. mark.Deal says which number applies.
+	laneCounts := sources[id].AllLanes()
+	if mark.Deal >= len(laneCounts) || mark.Lane >= laneCounts[mark.Deal] {
+		return unknownLaneError(word)
+	}
+	b.Marks = append(b.Marks, Bookmark{id, mark})
+	return nil
 }
 
 func unknownLaneError(word string) error {

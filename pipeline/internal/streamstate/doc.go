@@ -31,13 +31,13 @@
 //
 // # Resuming
 //
-// pipeline.Pipeline.Resume leaves the work to resumeStreams (pipeline/resume.go), which calls
+// pipeline.Pipeline.Resume leaves the work to resumeStreams (pipeline/resumestreams.go), which calls
 // [Parse] and then [State.Continue] (resume.go). Continue finds the ID of each current source,
-// checks its settings and files, and appends a stage if necessary. It lists the changes, which the
-// pipeline rejects without Config.AllowChanges. [Run.Order] then makes a sampler.Endless, whose
+// checks its settings and files (match.go), and appends a stage if necessary (stages.go). It lists the changes,
+// which the pipeline rejects without Config.AllowChanges. [Run.Order] then makes a sampler.Endless, whose
 // method Deal brings in the rank and the number of ranks. From the stages and the step, that
 // computes how many rows each lane has given. The pipeline hands these numbers and the bookmarks to
-// each stream as a bookmark.Start (pipeline/streamplan.go).
+// each stream as a bookmark.Start (pipeline/streamstart.go).
 //
 // A different world size needs no new stage. Different weights, sources or epoch lengths do.
 //
@@ -70,6 +70,6 @@
 //   - In runstate, a position before the last stage reads what a new run would. Here it is an
 //     error.
 //   - In runstate, the rows that DropLast or the tail drop at the end of an epoch are skipped (see
-//     positionOf in pipeline/resume.go). Here the next epoch continues with the next unread row, so
+//     positionOf in pipeline/resumecounted.go). Here the next epoch continues with the next unread row, so
 //     DropLast shortens the stage's epochs instead.
 package streamstate

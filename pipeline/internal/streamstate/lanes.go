@@ -1,9 +1,6 @@
 package streamstate
 
 import (
-	"fmt"
-	"slices"
-
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
@@ -35,8 +32,8 @@ func (d Data) laneLimit() int {
 	return usualLanes
 }
 
-// lanes returns the number of lanes for a stream that is new to the run.
-func (d Data) lanes(source view.Source, slots int) int {
+// chooseLanes returns the number of lanes for a stream that is new to the run.
+func (d Data) chooseLanes(source view.Source, slots int) int {
 	s := source.Stream()
 	switch {
 	case s.Lanes > 0: // the user has specified the number
@@ -51,68 +48,6 @@ func (d Data) lanes(source view.Source, slots int) int {
 	mixtureLimit := d.laneLimit() * mixtureLanes / usualLanes // grows and shrinks with the per-stream limit
 	share := max(fewLanes, mixtureLimit*source.Weight/totalWeight)
 	return stream.ChooseLanes(s.Files(), slots, min(d.laneLimit(), share))
-}
-
-// updateLanes applies an explicit number of lanes to a resumed stream. If the number cannot be changed now, it
-// warns and keeps the saved number.
-func (n *Next) updateLanes(d Data, component Component) {
-	saved := &n.Sources[component.ID]
-	asked := component.Stream().Lanes
-	lanes := min(asked, len(component.Files))
-	if lanes == 0 || lanes == saved.Lanes { // unspecified or unchanged
-		return
-	}
-	advice := d.KeepsLanes(component.ID) // "" if the number may change now
-	if advice != "" {
-		n.Warnings = append(n.Warnings, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
-			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, asked, advice))
-		return
-	}
-	saved.EarlierLanes = saved.AllLanes() // appends the saved number to the history
-	saved.Lanes = lanes
-	n.restarts = append(n.restarts, component.ID)
-}
-
-// splitFactor returns the factor by which the number of slots grows after updateLanes has changed some streams.
-//
-// A rank reads all lanes of its slots, so more lanes help only if there are enough slots. splitFactor picks the
-// smallest factor that distributes the new lanes evenly, up to one slot per row of the global batch.
-// For example, with 4 slots and a global batch of 32, a change to 16 lanes gives the factor 4.
-func (n *Next) splitFactor(d Data) int {
-	slotsDivideBatch := d.Global%n.Slots == 0
-	isSuitable := func(slots int) bool {
-		if slotsDivideBatch && d.Global%slots != 0 { // the slots must keep dividing the global batch
-			return false
-		}
-		for _, id := range n.restarts {
-			if slots%n.Sources[id].Lanes != 0 {
-				return false
-			}
-		}
-		return true
-	}
-	factor := 1
-	for factor < d.Global/n.Slots && !isSuitable(n.Slots*factor) {
-		factor++
-	}
-	return factor
-}
-
-// streamsToRestart returns the sorted IDs of the streams whose row numbering starts over. newSlots is the number of
-// slots after the split, and savedSources the number of sources in the saved state.
-func (n *Next) streamsToRestart(newSlots, savedSources int) []int {
-	ids := slices.Clone(n.restarts) // the streams that updateLanes has changed
-	if newSlots > n.firstSlots() {
-		// Restart the newly added streams too, so that they use the current slots rather than the initial ones.
-		for id := savedSources; id < len(n.Sources); id++ {
-			isStream := n.Sources[id].Lanes > 0
-			if isStream {
-				ids = append(ids, id)
-			}
-		}
-	}
-	slices.Sort(ids)
-	return ids
 }
 
 // chooseSlots returns State.Slots: the largest divisor of the global batch up to laneLimit, or 1
@@ -130,7 +65,7 @@ func chooseSlots(d Data) int {
 		if source.Stream() == nil {
 			continue
 		}
-		preferredLanes := d.lanes(source, d.Global) // the choice with one slot per row
+		preferredLanes := d.chooseLanes(source, d.Global) // the choice with one slot per row
 		if slots%preferredLanes != 0 {
 			return d.Global
 		}

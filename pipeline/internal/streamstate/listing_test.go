@@ -25,7 +25,7 @@ func TestListingNamesRemovedFiles(t *testing.T) {
 					left = append(left, f)
 				}
 			}
-			if d := saved.compare(left); len(d.others) == 0 {
+			if d := saved.compare(left); len(d.unsupported) == 0 {
 				named++
 				if !slices.Equal(d.withRemoved(left), all) {
 					t.Fatalf("%+v, seed %d: %v", c, seed, d)

@@ -1,0 +1,121 @@
+package pipeline
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
+	"github.com/shardfeed/shardfeed/loader"
+)
+
+// This file explains why the training loop waits for data. Package pace diagnoses the cause from the loader's recent
+// measurements (Stats.Pace). The advice here depends on that cause, and on the loading stage that takes longest.
+
+// Bottleneck returns the stage that the training loop waits for, and advice that explains the cause and how to
+// fix it. The stage is "download", "decode", "gather" or "user code". It is "none" if the loop has recently
+// waited less than 5% of the time. A wait that is still in progress is included.
+func (s Stats) Bottleneck() (stage, advice string) {
+	s.Pace = s.paceToDiagnose() // s is a copy
+	cause, diagnosis := pace.Diagnose(s.Pace)
+	if cause == pace.None {
+		return "none", diagnosis + "."
+	}
+	stage = s.slowestStage()
+	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", diagnosis, s.adviceFor(cause, stage), stage)
+}
+
+// paceToDiagnose returns s.Pace. If that has too few recent measurements, the totals since Open take their place.
+func (s Stats) paceToDiagnose() loader.Pace {
+	result := s.Pace
+	tooFewRecentSteps := s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers
+	noWaitBetweenEpochs := s.Pace.Gaps == 0 // Diagnose adds such waits itself, so the totals would count them twice
+	if tooFewRecentSteps && noWaitBetweenEpochs {
+		totals := s.Stats
+		// A loader that was built with LoaderConfig reports its current wait in Pace, but not in the totals.
+		totals.Wait = max(totals.Wait, s.Pace.Stalled)
+		result.Wait = totals.WaitShare()
+		result.Shortfall = result.Wait // attribute the whole wait to low throughput, not to occasional slow samples
+	}
+	if s.streams { // streams work in their own goroutines, so the workers' fetch time is meaningless
+		result.Fetch = 0
+	}
+	return result
+}
+
+// slowestStage returns the name of the stage that has taken the most time.
+func (s Stats) slowestStage() string {
+	switch max(s.Download, s.Decode, s.Gather, s.Transform) {
+	case s.Gather:
+		return "gather"
+	case s.Download:
+		return "download"
+	case s.Decode:
+		return "decode"
+	}
+	return "user code"
+}
+
+// adviceFor returns advice on which options to change, given the cause of the waiting and the slowest stage.
+func (s Stats) adviceFor(cause pace.Cause, stage string) string {
+	switch {
+	case cause == pace.Gaps: // the training loop waits between epochs
+		return "iterate with Epochs, which prefetches across epoch boundaries"
+	case stage == "download" && !s.streams:
+		return `increase SHARDFEED_CACHE_SIZE until the dataset fits in the cache, ` +
+			`and make sure that Config.Order is "streaming:auto"`
+	case cause == pace.SlowSamples:
+		return s.slowSamplesAdvice()
+	case cause == pace.Waiting:
+		return s.blockedWorkersAdvice(stage)
+	}
+	return s.cpuAdvice(stage)
+}
+
+// slowSamplesAdvice applies if occasional slow samples empty the prefetch queue.
+func (s Stats) slowSamplesAdvice() string {
+	if s.Pace.Prefetch >= pace.MostAhead*s.Pace.Workers {
+		return "the prefetch queue is large, but starts empty in each loop, so iterate with Epochs or speed up the slowest samples"
+	}
+	return fmt.Sprintf("set Config.Prefetch to %d if there is enough memory",
+		min(maxPrefetch, 4*max(s.Pace.Prefetch, 2*s.Pace.Workers)))
+}
+
+// manyRows is the number of concurrent row reads beyond which more workers do not speed up a file system.
+const manyRows = 32
+
+// blockedWorkersAdvice applies if the workers are blocked, usually on I/O.
+func (s Stats) blockedWorkersAdvice(stage string) string {
+	// Estimate the workers that would eliminate the wait: if the loop waits half of the time, twice as many.
+	neededWorkers := int(min(pace.MostWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait)))
+	// The rows in flight are Workers * Samples/Steps. Both sides are multiplied by Steps to avoid the division.
+	manyRowsInFlight := s.Pace.Workers*s.Samples >= manyRows*max(1, s.Steps)
+	switch {
+	case s.streams:
+		return "increase Config.Workers and Streaming.Lanes"
+	case stage == "gather" && manyRowsInFlight:
+		return "rows are already read in parallel, so copy the data to a faster disk or file system"
+	case s.Pace.Room < neededWorkers: // the prefetch depth does not allow that many workers
+		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d if there is enough memory", 2*neededWorkers)
+	case s.auto:
+		return fmt.Sprintf("workers are added automatically, so if their number stays at %d, "+
+			"use faster storage or increase Config.Workers", s.Pace.Workers)
+	}
+	return "set Config.AutoWorkers (concurrency is limited by Config.Prefetch and, for a database, by SetMaxOpenConns)"
+}
+
+// cpuAdvice applies if the workers are short of CPU time.
+func (s Stats) cpuAdvice(stage string) string {
+	moreWorkers := "use more cores and increase Config.Workers to match"
+	if rankCores := cores.OfRank(s.localRanks); s.Pace.Workers < rankCores {
+		moreWorkers = fmt.Sprintf("increase Config.Workers to %d", rankCores)
+	}
+	switch {
+	case stage == "user code":
+		return moreWorkers + ", or precompute the deterministic preprocessing steps"
+	case stage == "decode" && s.ImageAdvice() != "":
+		return moreWorkers + ", or " + s.ImageAdvice()
+	case stage == "decode":
+		return moreWorkers + ", or run shardfeed convert once"
+	}
+	return moreWorkers + ", or read fewer columns (Options.Columns) in larger batches"
+}

@@ -1,0 +1,82 @@
+package pipeline
+
+import (
+	"fmt"
+	"math/bits"
+	"sort"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/files/disk"
+)
+
+// This file words the advice for a disk cache that is too small. A cacheDemand says how many bytes of shards are in
+// use at the same time (its peak), and what the cache size limit is (its budget). The advice is either a larger
+// cache, or a sampling order that uses fewer shards at a time.
+
+// explain returns the part of a warning that states the required size, the limit and the advice.
+func (a *cacheAdvisor) explain(demand cacheDemand) string {
+	return fmt.Sprintf("with %s and %s, the shards in use require about %s, but the cache size limit is %v; %s",
+		plural(demand.ranks, "rank"), plural(len(a.cached), "source"), disk.FormatSize(demand.peak), demand.budget, a.advice(demand))
+}
+
+// advice names a cache size that is large enough. It also names an order that fits the present size,
+// if there is one.
+func (a *cacheAdvisor) advice(demand cacheDemand) string {
+	size := demand.recommendedSize(demand.peak)
+	if size <= demand.budget.Bytes { // this dataset alone would fit, so other data must be using the space
+		return "the cache also contains other data, so " + a.largerCache(demand.budget.Bytes+size)
+	}
+	if order := a.fittingOrder(demand); order != "" {
+		return fmt.Sprintf("%s, or start a new run with Config.Order=%q", a.largerCache(size), order)
+	}
+	return a.largerCache(size)
+}
+
+// recommendedSize returns the recommended cache size for a peak demand. That is twice the peak, to leave space for
+// prefetched shards, but at most 25% more than the whole dataset.
+func (d cacheDemand) recommendedSize(peak int64) int64 {
+	return min(2*peak, d.meter.Total+d.meter.Total/4)
+}
+
+// largerCache returns the advice to raise the limit to bytes, using the setting that is currently in effect.
+func (a *cacheAdvisor) largerCache(bytes int64) string {
+	if a.data.cfg.CacheSize != 0 {
+		return fmt.Sprintf("use a larger cache by setting Options.CacheSize=%d (%s)", bytes, disk.FormatSize(bytes))
+	}
+	size := strings.ReplaceAll(disk.FormatSize(bytes), " ", "")
+	return fmt.Sprintf("use a larger cache by setting SHARDFEED_CACHE_SIZE=%s (SHARDFEED_CACHE must be on a disk with "+
+		"enough free space)", size)
+}
+
+// fittingOrder returns a sampling order whose demand fits in the cache, or "" if there is none. It prefers
+// "streaming:auto", and then "streaming:N" with the most lanes N. Each lane reads one shard at a time.
+func (a *cacheAdvisor) fittingOrder(demand cacheDemand) string {
+	if a.data.cfg.Sampler != nil {
+		return ""
+	}
+	if a.data.cfg.Order != StreamingAuto && a.fits(StreamingAuto, demand) {
+		return StreamingAuto
+	}
+	var candidates []string // with 1, 2, 4, ... lanes, up to the global batch size
+	for exponent := range bits.Len(uint(a.sampler.Global)) {
+		candidates = append(candidates, fmt.Sprintf("streaming:%d", 1<<exponent))
+	}
+	firstTooLarge := sort.Search(len(candidates), func(i int) bool { return !a.fits(candidates[i], demand) })
+	if firstTooLarge == 0 {
+		return ""
+	}
+	return candidates[firstTooLarge-1]
+}
+
+// fits reports whether the cache would be large enough for the same ranks as in demand, with a different order.
+func (a *cacheAdvisor) fits(order string, demand cacheDemand) bool {
+	cfg := a.data.cfg
+	cfg.Order = order
+	cfg.Warn = func(string) {}
+	other, err := newPlan(cfg, a.data.set)
+	if err != nil {
+		return false
+	}
+	peak := demand.meter.Peak(machineSteps(other.sampler, demand.ranks), a.data.reader.Needs)
+	return demand.recommendedSize(peak) <= demand.budget.Bytes
+}

@@ -1,0 +1,121 @@
+package pipeline
+
+import (
+	"context"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file determines the columns of a pipeline's batches, and sets up decoding if some of them are images.
+//
+// The columns of a table are known as soon as it is open. Those of a stream depend on its transform, which must
+// first be run on a few rows. Open does that, unless the transform runs in another process (Streaming.Foreign).
+// The columns are then pending until the program calls Describe.
+
+// batchColumns describes the columns of a pipeline's batches.
+type batchColumns struct {
+	columns    []shards.Column       // the columns before Config.Transform
+	images     *imaging.BatchDecoder // nil after New, and if only a stream's transform sees images
+	tableAlloc *switchableAllocator  // allocates the batches into which the tables copy their rows
+
+	columnsPending bool       // whether the columns are unknown until Describe succeeds
+	describing     sync.Mutex // held by Describe
+}
+
+// initColumns determines the columns during Open, or marks them as pending.
+func (p *Pipeline) initColumns(ctx context.Context) error {
+	switch {
+	case !p.set.HasStreams():
+		return p.setColumnsWithImages()
+	case p.hasForeignTransform():
+		p.columnsPending = true
+		return nil
+	}
+	return p.setStreamColumns(ctx)
+}
+
+// Describe finds the columns of a pipeline with a Streaming.Foreign transform, which it calls for a few
+// rows. Call it before Read and Columns. After it has succeeded, and for other pipelines, it does
+// nothing.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
+func (p *Pipeline) Describe(ctx context.Context) error {
+	p.describing.Lock()
+	defer p.describing.Unlock()
+	if !p.columnsPending {
+		return nil
+	}
+	if err := p.setStreamColumns(ctx); err != nil {
+		return err
+	}
+	p.columnsPending = false
+	return nil
+}
+
+// setStreamColumns determines the columns of data with streams, by calling their transforms for a few rows.
+func (p *Pipeline) setStreamColumns(ctx context.Context) error {
+	if err := p.reader.Describe(ctx); err != nil {
+		return err
+	}
+	rowsAreOpaque := p.reader.Columns == nil // bytes that only the process of a foreign transform understands
+	if p.set.Packed() || rowsAreOpaque {     // there are no images to decode
+		p.columns = p.reader.Columns
+		p.batches.kinds = kindsOf(p.columns)
+		return nil
+	}
+	return p.setColumnsWithImages()
+}
+
+// setColumnsWithImages sets the columns to those of the reader, with image files replaced by their decoded pixels.
+// If there are any such files, it adds a decoder to the batch reader.
+func (p *Pipeline) setColumnsWithImages() error {
+	images, err := imaging.NewBatchDecoder(p.cfg.imagingConfig(), p.reader.Columns)
+	if err != nil {
+		return err
+	}
+	p.images = images
+	p.columns = images.Columns
+	p.batches.kinds = kindsOf(p.reader.Columns)
+	p.batches.traits = p.reader.BatchTraits()
+	if images.Decodes() {
+		// Config.Alloc may provide pinned or shared memory. Use that only for the pixels, not for the encoded files.
+		p.tableAlloc.Allocator = batch.Heap
+		p.batches.addImageDecoder(images)
+	}
+	return nil
+}
+
+// imagingConfig returns the options that affect the decoding of images.
+func (c *Config) imagingConfig() imaging.Config {
+	return imaging.Config{
+		Images:  c.Images.options(),
+		Seed:    c.Seed,
+		Whole:   c.Whole,
+		Pad:     c.Pad,
+		Workers: c.Workers,
+		Alloc:   c.Alloc,
+		Warn:    c.Warn,
+	}
+}
+
+// kindsOf returns the Kinds of batches with these columns.
+func kindsOf(columns []shards.Column) map[string]string {
+	kinds := map[string]string{}
+	for _, c := range columns {
+		kinds[c.Name] = c.Kind
+	}
+	return kinds
+}
+
+// switchableAllocator is an allocator that can be replaced until the first batch is read. Tables require an
+// allocator when they are opened, but the right one depends on whether they turn out to contain images.
+type switchableAllocator struct{ batch.Allocator }
+
+// Unlimited asks the current allocator: see batch.Batch.Unlimited.
+func (s *switchableAllocator) Unlimited(batch.Allocator) bool {
+	a, ok := s.Allocator.(interface{ Unlimited(batch.Allocator) bool })
+	return ok && a.Unlimited(s.Allocator)
+}

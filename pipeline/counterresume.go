@@ -1,0 +1,74 @@
+package pipeline
+
+import (
+	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file restores a counter, which counts the delivered rows and tokens of a pipeline with streams, from the
+// counts in a saved cursor. A failed Pipeline.Resume must change nothing, so there are two steps: prepareResume
+// reads the counts and may fail, and commit applies them.
+
+// resumedCounts is the result of counter.prepareResume.
+type resumedCounts struct {
+	counter *counter       // the counter to use after the resume
+	plan    *plan          // the plan with which the run continues
+	counts  tally.Counts   // this rank's share of the saved counts; nil if they are unknown
+	asOf    tally.Position // the position up to which counts is complete
+	backlog *stepRange     // the steps from asOf to the resume position; nil if counts is up to date
+}
+
+// prepareResume reads the counts from the cursor saved, for a run that continues with plan next at position at.
+func (c *counter) prepareResume(saved sampler.Cursor, next *plan, at sampler.Cursor) (resumedCounts, error) {
+	r := resumedCounts{counter: c.counterFor(next), plan: next}
+	history := r.counter.history
+	resumeAt := history.Position(at.Epoch, at.Step)
+	r.asOf = resumeAt
+	if saved == (sampler.Cursor{}) { // a new run has consumed nothing
+		r.counts = tally.Counts{}
+		return r, nil
+	}
+	run, err := parseStreamRun(saved)
+	if err != nil {
+		return resumedCounts{}, err
+	}
+	if len(run.counts) == 0 { // an earlier release saved the cursor, so the counts are unknown
+		return r, nil
+	}
+	rank, world := c.data.cfg.Rank, max(1, c.data.cfg.World)
+	staleSince := run.counts[0].Since // nil unless the counts are older than the cursor
+	if staleSince != nil && run.wasSavedOnlyBy(rank, world) && next.hasStepsOf(saved) {
+		// This rank can count the missing steps itself.
+		r.asOf = history.Position(staleSince.Epoch, staleSince.Step)
+		r.backlog = &stepRange{start: r.asOf, end: resumeAt}
+	} else {
+		// CatchUp does nothing to counts that are up to date. For stale counts, it updates the row totals of the
+		// whole run, and marks the per-rank counts as incomplete.
+		run.counts.CatchUp(run.at, run.taken)
+	}
+	r.counts = run.counts.ShareOf(rank, world)
+	return r, nil
+}
+
+// counterFor returns c if plan next has the same steps as c's plan, and otherwise a new counter. c must be kept in
+// the first case, because it has recorded steps that were prefetched before the resume and will not be read again.
+func (c *counter) counterFor(next *plan) *counter {
+	if c.steps.plan.cursor(0, 0) == next.cursor(0, 0) { // equal initial cursors mean equal steps
+		return c
+	}
+	return newCounter(c.data, next)
+}
+
+// hasStepsOf reports whether the plan has the same order and global batch size as the run that saved a cursor.
+func (p *plan) hasStepsOf(saved sampler.Cursor) bool {
+	own := p.cursor(0, 0)
+	return saved.Order == own.Order && saved.Global == own.Global
+}
+
+// commit applies the counts, and returns the counter to use from now on.
+func (r resumedCounts) commit() *counter {
+	r.counter.history.Resume(r.asOf, r.counts)
+	r.counter.backlog.Store(r.backlog)
+	r.counter.steps.loaderPlan.Store(r.plan)
+	return r.counter
+}

@@ -1,0 +1,145 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// failureLog records the samples that cannot be read, and enforces the limit Options.SkipBad. It is safe for
+// concurrent use.
+//
+// A sample is "bad" if it fails individually, as a corrupt image does. It counts once, however often it is read.
+// A sample is "lost" if its whole shard is missing or corrupt. All rows of that shard count at once.
+type failureLog struct {
+	*openData
+	onLoss func() // called after a lost shard has been added, with mu held
+
+	lost atomic.Pointer[view.Losses] // the shards lost so far; each new loss stores a new, immutable set
+
+	mu         sync.RWMutex  // guards the fields below, and is held while lost changes
+	badRows    int           // the number of distinct bad rows so far
+	badSamples map[int]error // the error of each bad sample, by sample number
+	// badOrigins has the file and row of each bad sample of a stream. A stream's row gets a different sample
+	// number in each pass over the files, but must count only once.
+	badOrigins map[string]bool
+	lostShards []lostShard // kept only with Config.DropBad, which reports the cause of each dropped sample
+}
+
+// lostShard records the samples of a missing or corrupt shard, and the error that reported it.
+type lostShard struct {
+	samples *view.Losses
+	cause   error
+}
+
+// errLostSample stands in for the error of a lost sample, whose shard has already been counted.
+var errLostSample = errors.New("cannot read the sample because its file is missing or corrupt")
+
+func newFailureLog(data *openData, onLoss func()) *failureLog {
+	f := &failureLog{openData: data, onLoss: onLoss, badSamples: map[int]error{}, badOrigins: map[string]bool{}}
+	f.lost.Store(data.reader.NoLosses())
+	return f
+}
+
+// losses returns the shards lost so far. It returns the same pointer until another shard is lost.
+func (f *failureLog) losses() *view.Losses { return f.lost.Load() }
+
+// addBad counts a single bad sample. It fails if there are too many.
+func (f *failureLog) addBad(bad *batch.SampleError) error {
+	if errors.Is(bad, errLostSample) {
+		return nil
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if _, ok := f.badSamples[bad.Sample]; ok {
+		return nil
+	}
+	origin := f.reader.Origin(bad.Sample) // "" unless the sample is from a stream
+	if f.badOrigins[origin] {             // the row was counted in an earlier pass
+		f.badSamples[bad.Sample] = bad.Err
+		return nil
+	}
+	losses := f.losses()
+	if limit := f.limit(losses); f.badRows+losses.Rows >= limit {
+		return fmt.Errorf("too many bad samples (the limit is %d): %w", limit, bad)
+	}
+	f.badRows++
+	f.badSamples[bad.Sample] = bad.Err
+	if origin != "" {
+		f.badOrigins[origin] = true
+	}
+	if f.cfg.Skipped != nil {
+		f.cfg.Skipped(bad)
+	}
+	return nil
+}
+
+// limit returns the number of rows that may be skipped. The source of a lost shard may have its own, higher SkipBad.
+func (f *failureLog) limit(losses *view.Losses) int { return max(f.cfg.SkipBad, losses.SkipBad) }
+
+// addLoss counts the rows of a lost shard. If they cannot be skipped, it returns an error with advice for the user.
+func (f *failureLog) addLoss(lost *shards.LostError) error {
+	if f.hasBuckets() {
+		return errors.New(view.BucketsNeedAll)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	before := f.losses()
+	after := before.With(lost)
+	if after == before { // another goroutine has already added this shard
+		return nil
+	}
+	rows := lost.End - lost.First
+	if needed := f.badRows + after.Rows; needed > f.limit(after) {
+		outcome := "replace them with other rows"
+		if f.cfg.DropBad {
+			outcome = "drop them"
+		}
+		return fault.Optionf("the file's %d rows cannot be read; restore the file, or set Options.SkipBad to %d or more to %s",
+			rows, needed, outcome)
+	}
+	if f.cfg.DropBad {
+		f.cfg.Warn(fmt.Sprintf("dropping the %d rows of a missing or corrupt shard: %v", rows, lost))
+		samples := f.reader.NoLosses().With(lost) // those of this shard alone
+		f.lostShards = append(f.lostShards, lostShard{samples: samples, cause: lost})
+	} else {
+		f.cfg.Warn(fmt.Sprintf("skipping the %d rows of a missing or corrupt shard and using other rows instead: %v", rows, lost))
+	}
+	f.lost.Store(after) // must follow the warning, because other reads start replacing these rows immediately
+	f.onLoss()
+	return nil
+}
+
+// knownError returns the error of the first sample that is known to be bad, or nil.
+func (f *failureLog) knownError(samples ...int) error {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	for _, sample := range samples {
+		if why, ok := f.badSamples[sample]; ok {
+			return &batch.SampleError{Sample: sample, Err: why}
+		}
+	}
+	return nil
+}
+
+// causeOf returns why a sample can't be read. For a lost sample, that is the error of its shard.
+func (f *failureLog) causeOf(bad *batch.SampleError) error {
+	isLost := errors.Is(bad, errLostSample)
+	if !isLost {
+		return bad.Err
+	}
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	for _, shard := range f.lostShards {
+		if shard.samples.Has(bad.Sample) {
+			return shard.cause
+		}
+	}
+	return bad.Err
+}

@@ -1,0 +1,113 @@
+package runstate
+
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file computes how much of each source a run has consumed, from the saved state alone. It adds up the
+// samples that were drawn in each stage, which is a period with fixed sources and weights.
+
+// Unknown stands for a count that cannot be determined.
+const Unknown = -1
+
+// Consumption is the number of rows that a run has consumed from a source, and the number of complete passes over it.
+// Either may be Unknown.
+type Consumption struct{ Rows, Passes int }
+
+// Consumed returns how much of each source the run has consumed before a position, which may lie beyond the end of
+// its epoch. Skipped and dropped rows count as consumed, since nothing records them.
+//
+// global is the global batch size. at is the start of an optimizer step. extraRows is the number of rows consumed
+// since then, or Unknown. It is 0 except in the middle of gradient accumulation.
+func (s State) Consumed(seed uint64, global int, at EpochPosition, extraRows int) ([]Consumption, error) {
+	if extraRows > 0 {
+		at.Position += extraRows
+	}
+	if at.Position >= s.Length() {
+		at = EpochPosition{Epoch: at.Epoch + 1}
+	}
+	s = s.rewoundTo(at) // drops the history if the position lies before the last stage
+	slots := s.slots(global)
+	drawn, err := s.drawn(seed, slots, at)
+	if err != nil {
+		return nil, err
+	}
+	// The ranks read different slots, so a mixture with slots cannot be counted in the middle of an optimizer step.
+	mixesBySlot := slots > 0 && s.Mixes()
+	isMidStep := extraRows > 0
+	if extraRows < 0 || (isMidStep && mixesBySlot) {
+		return slices.Repeat([]Consumption{{Rows: Unknown, Passes: Unknown}}, len(s.Sources)), nil
+	}
+	all := make([]Consumption, len(s.Sources))
+	for id, source := range s.Sources {
+		all[id] = source.consumption(id, drawn)
+	}
+	return all, nil
+}
+
+// slots returns the number of slots, which are the places in the global batch for which a mixture draws its sources
+// independently. A streaming order has one slot per row of the global batch. Other orders have none.
+func (s State) slots(global int) int {
+	if s.anyActiveOrder(Order.streams) {
+		return global
+	}
+	return 0
+}
+
+// anyActiveOrder reports whether the order of any source that is currently read satisfies matches.
+func (s State) anyActiveOrder(matches func(Order) bool) bool {
+	return slices.ContainsFunc(s.last().Components, func(p Component) bool {
+		return p.Weight > 0 && matches(s.Sources[p.ID].Order)
+	})
+}
+
+// drawn returns the number of samples drawn before a position, indexed by stage and then by source ID. slots is the
+// result of s.slots.
+func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, error) {
+	if s.Length() == 0 {
+		return nil, nil
+	}
+	stages := make([]sampler.Stage, len(s.Stages))
+	for i, stage := range s.Stages {
+		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length}
+		for _, component := range stage.Components {
+			stages[i].Sources = append(stages[i].Sources, sampler.Source{ID: component.ID, Dataset: sampler.Dataset{Weight: component.Weight}})
+		}
+	}
+	return sampler.Drawn(stages, slots, s.anyActiveOrder(Order.streamsEvenly), seed, at.Epoch, at.Position)
+}
+
+// consumption adds up the samples that were drawn from a source in each stage, and counts its complete passes.
+//
+// Appended rows lengthen the current pass. For example, 13 samples from 10 rows are one pass and 3 rows of the
+// second. If the source then grows to 20 rows, the second pass has 20 - 3 = 17 rows left.
+func (s Source) consumption(id int, drawn []map[int]int) (c Consumption) {
+	inCurrentPass := 0
+	for stage, samples := range drawn {
+		c.Rows += samples[id]
+		inCurrentPass += samples[id]
+		length := s.rowsIn(stage, s.passLength()) // the pass length at that time, before any later growth
+		if length > 0 {
+			c.Passes += inCurrentPass / length
+			inCurrentPass %= length
+		}
+	}
+	if c.Rows > 0 && s.passLength() == 0 {
+		c.Passes = Unknown
+	}
+	if c.Rows > 0 && slices.ContainsFunc(s.Facts, func(fact Fact) bool { return fact.kind == buckets }) {
+		c.Rows = Unknown // each sample is a bucket with an unknown number of rows
+	}
+	return c
+}
+
+// passLength returns the number of samples in one pass over the source. It returns 0 if rows are drawn by
+// weight, because there are no passes then.
+func (s Source) passLength() int {
+	if s.Order.Family == "weighted" || s.Order.Family == "mixture" {
+		return 0
+	}
+	return max(0, s.Order.Samples)
+}

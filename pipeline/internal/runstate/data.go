@@ -1,0 +1,124 @@
+package runstate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file builds the sampling order of one source from the pipeline's options. In a streaming order, a source is
+// read as several parallel sequences of shards, called lanes.
+
+// Auto is the name of the streaming order that chooses the number of lanes automatically.
+const Auto = "streaming:auto"
+
+// Data is the dataset that a pipeline currently reads, with the options that determine its order.
+type Data struct {
+	Set           *view.Set
+	Order         string // pipeline.Config.Order
+	Sampler       func(shards []int) (sampler.Order, error)
+	Global, World int  // the global batch size and the world size
+	Selected      bool // whether pipeline.Config.Select is set
+	Accumulates   bool // whether a step is split into several batches
+}
+
+// Sources returns the sources of the mixture. Without a mixture, the set is the only source.
+func (d Data) Sources() []view.Source {
+	if sources := d.Set.Sources(); sources != nil {
+		return sources
+	}
+	return []view.Source{{Set: d.Set, Weight: 1}}
+}
+
+// byLength reports whether each sample is a bucket (a group of rows), and the buckets are to be read by length.
+// Each step then takes buckets of similar length, to reduce padding. That replaces the order named by d.Order.
+func (d Data) byLength() bool {
+	_, sorted := d.Set.Sorted() // whether the samples are buckets that are sorted by length
+	return sorted && d.Order != "sequential" && d.Sampler == nil
+}
+
+// lanesBySource returns the numbers of lanes for each source. A source has one number for each separately
+// ordered dataset in it, so a nested mixture has several.
+func (d Data) lanesBySource() [][]int {
+	sources := d.Sources()
+	bySource := make([][]int, len(sources))
+	if d.Order != Auto || d.byLength() {
+		return bySource
+	}
+	var streams []lanes.Source
+	for _, s := range d.Set.OrderedSets() {
+		streams = append(streams, lanes.Source{Share: s.Share, Rows: s.Sizes().Units, Bytes: s.UnitBytes()})
+	}
+	chosen := lanes.Choose(streams, d.Global, max(1, d.World))
+	// chosen is one flat list. Split it by source: [4, 2, 2] becomes [4] and [2, 2] if the second is a mixture of two.
+	for i, source := range sources {
+		n := len(source.OrderedSets())
+		bySource[i] = chosen[:n:n]
+		chosen = chosen[n:]
+	}
+	return bySource
+}
+
+// ChooseLanes returns the numbers of lanes of all sources as one flat list. It returns nil unless the order is [Auto].
+func (d Data) ChooseLanes() []int { return slices.Concat(d.lanesBySource()...) }
+
+// OrderWith returns the order of the whole dataset. lanes is a result of ChooseLanes.
+func (d Data) OrderWith(lanes []int) (sampler.Order, error) {
+	return d.buildSourceOrder(d.Set, lanes)
+}
+
+// buildSourceOrder builds the sampling order of a whole source. chosen is the source's entry in the result of
+// lanesBySource.
+func (d Data) buildSourceOrder(source *view.Set, chosen []int) (sampler.Order, error) {
+	if d.byLength() {
+		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
+	}
+	lanesOf := map[*view.Set]int{}
+	for i, s := range source.OrderedSets() {
+		if i < len(chosen) {
+			lanesOf[s.Set] = chosen[i]
+		}
+	}
+	// source.Order calls the function for each dataset in the source, and combines the orders. Streaming orders
+	// work on units, which are sets of shards that must be fetched together.
+	return source.Order(func(s *view.Set) (sampler.Order, error) {
+		switch {
+		case d.Sampler != nil:
+			return d.Sampler(s.Sizes().Shards)
+		case d.Order == Auto:
+			return sampler.StreamingEvenly(s.Sizes().Units, d.Global, lanesOf[s]), nil
+		case strings.HasPrefix(d.Order, "streaming"):
+			return sampler.ForBatch(d.Order, s.Sizes().Units, d.Global, 0) // 0 takes the lanes from the name, if any
+		}
+		// All other orders, including the default, work on single shards.
+		return sampler.ForBatch(cmp.Or(d.Order, "shuffled"), s.Sizes().Shards, d.Global, 0)
+	})
+}
+
+// buildRangeOrder builds the sampling order of the rows [first, end) of a source.
+func (d Data) buildRangeOrder(source *view.Set, first, end int, lanes []int) (sampler.Order, error) {
+	if first == 0 && end == source.Rows() {
+		return d.buildSourceOrder(source, lanes)
+	}
+	some := source.Between(first, end)
+	if some == nil {
+		return nil, fmt.Errorf("the row range [%d, %d) in the saved state does not match the dataset, which has %d rows",
+			first, end, source.Rows())
+	}
+	return d.buildSourceOrder(some, lanes)
+}
+
+// describeOrder returns a description of the sampling order of the rows [0, rows) of a source, for comparison
+// with the description in a saved State.
+func (d Data) describeOrder(source *view.Set, rows int, lanes []int) (Order, error) {
+	order, err := d.buildRangeOrder(source, 0, rows, lanes)
+	if err != nil {
+		return Order{}, err
+	}
+	return parseOrder(order.String()), nil
+}

@@ -1,0 +1,112 @@
+package runstate
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+)
+
+// This file examines a source whose facts (statements such as "60000 rows") have changed since the state was saved.
+// The run can continue only if rows were appended, and the old rows keep their numbers.
+//
+// In each function, saved describes the source as it was saved, and now as it is now.
+
+const newSourceAdvice = "restrict the dataset to its original files, and add the new files to a mixture as a separate source"
+
+// checkSourceGrowth is checkGrowth for a source of a mixture, which has stricter rules: the source must read files
+// directly, and still begin with its original files. It returns the original row count.
+func (c *comparison) checkSourceGrowth(id int, saved, now Source, set *view.Set) (savedRows int, err error) {
+	label := saved.label(id)
+	if hasMoved(saved, now) || saved.Files.differsFromFirstFiles(set) {
+		return 0, fmt.Errorf("%s has changed since the state was saved, and its original files were moved or are "+
+			"no longer listed first (saved: [%s], current: [%s]); %s", label, saved.factsText(), now.factsText(), newSourceAdvice)
+	}
+	wasInMixture := c.saved.last().index(id) >= 0
+	midEpoch := c.at.Position > 0 && wasInMixture
+	if err := c.checkGrowth(label, saved, now, midEpoch); err != nil {
+		return 0, err
+	}
+	if len(now.Facts) > 1 { // a source that reads files directly has a single fact, its row count
+		return 0, fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
+			"but rows cannot be added to a packed, concatenated or otherwise derived source of a mixture; %s",
+			label, saved.factsText(), now.factsText(), newSourceAdvice)
+	}
+	savedRows = saved.Facts[0].count
+	if saved.Files == (Listing{}) { // the saved state has no fingerprint of the files
+		c.warn("%s has grown since the state was saved, and its first %d rows are assumed to be the original rows; "+
+			"if a new file sorts before an original file, some rows will be repeated", label, savedRows)
+	}
+	return savedRows, nil
+}
+
+// checkGrowth notes the growth of a source as a change if all of these hold, and otherwise fails:
+//
+//   - Rows were appended, and nothing else differs.
+//   - No selection or weights refer to the rows by index.
+//   - The current epoch is not already reading the source (midEpoch is false).
+func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool) error {
+	errChanged := fmt.Errorf("%s has changed since the state was saved (saved: [%s], current: [%s]); %w",
+		label, saved.factsText(), now.factsText(), ErrOther)
+	if len(saved.Facts) != len(now.Facts) {
+		return errChanged
+	}
+	diff := compareFacts(saved, now)
+	switch {
+	case diff.addedRows == 0:
+		return errChanged
+	case diff.usesIndices || c.data.Selected:
+		return fmt.Errorf("%s has grown by %d rows since the state was saved, so its split, selection or weights "+
+			"would apply to different rows; %s", label, diff.addedRows, newSourceAdvice)
+	case diff.hasOtherChanges:
+		return errChanged
+	case midEpoch:
+		return fault.Optionf("%s has grown by %d rows, but Config.AllowChanges allows a dataset to grow only between epochs; "+
+			"until the current epoch ends, %s", label, diff.addedRows, newSourceAdvice)
+	}
+	c.noteChange("%s has grown by %d rows (saved: [%s], current: [%s])", label, diff.addedRows, saved.factsText(), now.factsText())
+	return nil
+}
+
+// factsDifference describes how the facts of a source have changed.
+type factsDifference struct {
+	addedRows       int  // the rows appended to all of its tables
+	usesIndices     bool // whether a selection or weights refer by index to the rows of a table that has grown
+	hasOtherChanges bool // whether anything differs that appended rows do not explain
+}
+
+// compareFacts compares two descriptions of a source, which must have the same number of facts.
+func compareFacts(saved, now Source) (diff factsDifference) {
+	for i, fact := range now.Facts {
+		before := saved.Facts[i]
+		isSameTable := fact.kind == table && before.kind == table && fact.source == before.source
+		if isSameTable && fact.count > before.count {
+			diff.addedRows += fact.count - before.count
+			diff.usesIndices = diff.usesIndices || now.usesRowIndices(fact)
+		} else if fact.stableText != before.stableText {
+			diff.hasOtherChanges = true
+		}
+	}
+	return diff
+}
+
+// usesRowIndices reports whether a selection or weights refer to the rows of a table by their indices.
+func (s Source) usesRowIndices(table Fact) bool {
+	return slices.ContainsFunc(s.Facts, func(f Fact) bool {
+		refersToRows := f.kind == selection || f.kind == mixtureWeights
+		// Fact.source is a path through nested sources, such as "source 1: source 0: ".
+		enclosesTable := strings.HasPrefix(table.source, f.source)
+		return refersToRows && enclosesTable
+	})
+}
+
+// factsText lists the first few facts of a source, for a message.
+func (s Source) factsText() string {
+	var texts []string
+	for _, fact := range s.Facts[:min(8, len(s.Facts))] {
+		texts = append(texts, fact.text)
+	}
+	return strings.Join(texts, "; ")
+}

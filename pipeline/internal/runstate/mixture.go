@@ -1,0 +1,168 @@
+package runstate
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+)
+
+// This file resumes a run over a mixture, which draws rows from several sources by weight. It compares the saved
+// state (c.saved) with the state that a new run would have (c.now), and builds the state to resume with (c.result).
+//
+// The history of a mixture is a list of stages: periods with fixed sources, weights and epoch length. A component is
+// one source's entry in a stage. If the mixture has changed, the result gets a new stage.
+//
+// A source has two numbers. i is its index in the current mixture, and id is its index in State.Sources, which lists
+// every source that the run has ever had. If the mixture [web, code] becomes [code, math], then code has i 0 and
+// id 1, and math has i 1 and id 2.
+
+// continueMixture implements State.Continue for a mixture.
+func (c *comparison) continueMixture() error {
+	ids, err := c.matchSourceIDs()
+	if err != nil {
+		return err
+	}
+	c.result.State = c.saved.rewoundTo(c.at)
+	if err := c.updateSources(ids); err != nil {
+		return err
+	}
+	stage := c.currentStage(ids)
+	c.noteStageChanges(stage)
+	c.updateHistory(stage)
+	if !c.atStartOfRun() && c.streamingBatchChanged() {
+		c.warn("the global batch size has changed, which changes the order in which the mixture's sources are " +
+			"streamed; some rows may be repeated before all rows have been read")
+	}
+	return c.checkStreaming()
+}
+
+// atStartOfRun reports whether the run has read nothing yet.
+func (c *comparison) atStartOfRun() bool { return c.at == EpochPosition{} }
+
+// isNew reports whether the saved run has never had the source with the given ID.
+func (c *comparison) isNew(id int) bool { return id >= len(c.saved.Sources) }
+
+// updateSources adds the new sources to the result, and checks and updates the others. ids has the ID of each source
+// of the current mixture.
+func (c *comparison) updateSources(ids []int) error {
+	for i, id := range ids {
+		if c.isNew(id) {
+			c.addSource(i)
+		} else if err := c.continueSource(i, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addSource adds source i of the current mixture to the result, as a new source.
+// It warns if the source looks like a saved one that was renamed.
+func (c *comparison) addSource(i int) {
+	source := c.now.Sources[i]
+	c.result.Sources = append(c.result.Sources, source)
+	for id, old := range c.saved.Sources {
+		sameFiles := old.Files != (Listing{}) && old.Files == source.Files
+		sameDescription := slices.Equal(old.Paths, source.Paths) && slices.Equal(old.Facts, source.Facts)
+		if sameFiles && sameDescription {
+			c.warn("%s appears to contain the same data as %s in the saved state, "+
+				"but is treated as a new source and starts from its first row; to resume the source, use its original name",
+				source.label(i), old.label(id))
+			return
+		}
+	}
+}
+
+// currentStage describes the current mixture as a stage that begins where the run resumes.
+func (c *comparison) currentStage(ids []int) Stage {
+	stage := c.now.last()
+	stage.Epoch, stage.Position = c.at.Epoch, c.at.Position
+	stage.Components = slices.Clone(stage.Components)
+	for i, id := range ids {
+		stage.Components[i].ID = id
+		// A nested mixture keeps its saved lanes (parallel sequences of shards), because its own sources may be in
+		// the middle of an epoch.
+		isNestedMixture := c.datasets[i].Sources() != nil
+		if isNestedMixture && !c.isNew(id) {
+			stage.Components[i].Lanes = c.saved.latestComponent(id).Lanes
+		}
+	}
+	return stage
+}
+
+// noteStageChanges notes how a stage differs from the last saved one.
+func (c *comparison) noteStageChanges(stage Stage) {
+	before := c.saved.last()
+	if before.Alone {
+		c.noteChange("the dataset has changed from a single source to a mixture")
+		return
+	}
+	var kept []int // the old indexes of the sources that remain, in their new order
+	for _, component := range stage.Components {
+		if oldIndex := before.index(component.ID); oldIndex >= 0 {
+			kept = append(kept, oldIndex)
+		} else {
+			c.noteChange("%s was added to the mixture", c.result.Sources[component.ID].label(component.ID))
+		}
+	}
+	for _, component := range before.Components {
+		if stage.index(component.ID) < 0 {
+			c.noteChange("%s was removed from the mixture", c.result.Sources[component.ID].label(component.ID))
+		}
+	}
+	if !slices.IsSorted(kept) {
+		c.noteChange("the order of the sources has changed")
+	}
+	c.result.Changes = append(c.result.Changes, before.mix().Changes(stage.mix())...)
+}
+
+// updateHistory decides which stages the resumed run has, given the changes noted so far. stage describes the
+// current mixture.
+func (c *comparison) updateHistory(stage Stage) {
+	hasChanged := len(c.result.Changes) > 0
+	switch {
+	case c.atStartOfRun() && (hasChanged || c.streamingBatchChanged()): // start over as a new run
+		c.result.State = c.now
+	case hasChanged:
+		c.result.Stages = append(c.result.Stages, stage)
+		for i, component := range stage.Components { // fingerprint all files, for later resumes to compare with
+			c.result.Sources[component.ID].Files = listing(c.datasets[i].Set, math.MaxInt)
+		}
+	default: // the saved history is still valid, so restore any part of it that rewoundTo has dropped
+		c.result.Stages = c.saved.Stages
+		for id, source := range c.saved.Sources {
+			c.result.Sources[id].Grown = source.Grown
+		}
+	}
+}
+
+// streamingBatchChanged reports whether the saved run streams, and used a different global batch size.
+func (c *comparison) streamingBatchChanged() bool {
+	return c.savedStreamingBatch() > 0 && c.savedStreamingBatch() != c.data.Global
+}
+
+// savedStreamingBatch returns the global batch size that the saved run's streaming orders were built for.
+// It returns 0 if the run reads no source in a streaming order.
+func (c *comparison) savedStreamingBatch() int {
+	for _, component := range c.saved.last().Components {
+		if batch := c.saved.Sources[component.ID].Order.Global; batch > 0 && component.Weight > 0 {
+			return batch
+		}
+	}
+	return 0
+}
+
+// checkStreaming returns an error if a run with several stages starts or stops using a streaming order.
+// Streaming mixtures draw from their sources by a different algorithm. sampler.Staged applies one algorithm to
+// all stages, so it would miscount the rows of the earlier ones.
+func (c *comparison) checkStreaming() error {
+	usesOrder := func(source view.Source) bool { return source.Weight > 0 && len(source.OrderedSets()) > 0 }
+	isStreaming := strings.HasPrefix(c.data.Order, "streaming") && slices.ContainsFunc(c.datasets, usesOrder)
+	wasStreaming := c.savedStreamingBatch() > 0
+	if len(c.result.Stages) > 1 && isStreaming != wasStreaming {
+		return fmt.Errorf("cannot switch a mixture's sampling order to or from \"streaming\" when resuming; %w", ErrOther)
+	}
+	return nil
+}

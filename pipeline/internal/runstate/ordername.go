@@ -1,0 +1,85 @@
+package runstate
+
+import (
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+)
+
+// Order is the parsed name of a sampling order (a sampler.Order.String), such as
+// "streaming/1(900 in 3 shards 5d0c…, 2 lanes, global batch 8)".
+// It is zero for a source that was never read. An Order keeps its original text, and is saved as that text again.
+//
+// "streaming-evenly" is the variant of "streaming" that is used if the number of lanes is chosen automatically.
+// Family and equalExceptLanes treat the two as the same order.
+type Order struct {
+	text         string
+	Family       string // the name of the order, without the suffix "-evenly"
+	Samples      int    // the number of samples, which is the first argument; -1 if absent
+	Global       int    // the global batch size of the first streaming order in the text; 0 if there is none
+	withoutBatch string // the text without the global batch and the lanes
+}
+
+var (
+	orderName  = lazy.Regexp(`([a-z-]+)/(\d+)\((\d*)`)             // captures the name, the version and the samples
+	orderBatch = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`) // only streaming orders have lanes
+)
+
+// parseOrder parses the name of an order, which may contain nested orders.
+func parseOrder(text string) Order {
+	if text == "" {
+		return Order{}
+	}
+	name, _, _ := strings.Cut(text, "/")
+	return Order{
+		text:         text,
+		Family:       strings.TrimSuffix(name, "-evenly"),
+		Samples:      samplesOf(name, text),
+		Global:       streamingBatchOf(text),
+		withoutBatch: orderBatch().ReplaceAllString(text, ""),
+	}
+}
+
+// samplesOf returns the number of samples that text states for its outermost order, whose name is given, or -1.
+func samplesOf(name, text string) int {
+	match := orderName().FindStringSubmatch(text)
+	if match == nil {
+		return -1
+	}
+	matchedName, samples := match[1], match[3]
+	if matchedName != name { // the match is not the outermost order
+		return -1
+	}
+	return parseNumber(samples)
+}
+
+// streamingBatchOf returns the global batch size of the first streaming order in text, or 0.
+func streamingBatchOf(text string) (global int) {
+	for _, match := range orderBatch().FindAllStringSubmatch(text, -1) {
+		hasLanes, digits := match[1] != "", match[2]
+		if hasLanes && global == 0 {
+			global = parseNumber(digits)
+		}
+	}
+	return global
+}
+
+// streams reports whether o is a streaming order. Global is set only for those.
+func (o Order) streams() bool { return o.Global > 0 }
+
+// streamsEvenly reports whether o uses sampler.StreamingEvenly.
+func (o Order) streamsEvenly() bool { return strings.Contains(o.text, "-evenly/") }
+
+// equalExceptLanes reports whether two orders are equal apart from their lanes and global batch size.
+func (o Order) equalExceptLanes(other Order) bool {
+	return strings.Replace(o.withoutBatch, "-evenly/", "/", 1) == strings.Replace(other.withoutBatch, "-evenly/", "/", 1)
+}
+
+// MarshalText returns the original text of the order.
+func (o Order) MarshalText() ([]byte, error) { return []byte(o.text), nil }
+
+// UnmarshalText undoes MarshalText.
+func (o *Order) UnmarshalText(text []byte) error {
+	*o = parseOrder(string(text))
+	return nil
+}

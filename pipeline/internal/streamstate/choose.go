@@ -1,0 +1,84 @@
+package streamstate
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+)
+
+// This file fits a rank's bookmarks into its cursor. A bookmark is the saved position of a lane (a sequence of a
+// stream's files). It comes in several levels of detail, and the cursor may have no space for the most detailed ones.
+
+// stateBytes is the size limit of a rank's cursor. It leaves space below 64 KB for the rest of the saved state.
+const stateBytes = 60_000
+
+// spareBytes is the part of stateBytes that Choose does not spend on the most detailed version of the bookmarks,
+// which helps least. If the stream later changes, the cursor needs this space to list the input rows that were
+// still undelivered at the change.
+const spareBytes = 36_000
+
+// Choice is a bookmark in several levels of detail, with the ID of its source. Forms[0] is the smallest version,
+// and is nil if the bookmark may be omitted. More detail loses fewer documents if the stream later changes.
+type Choice struct {
+	ID int
+	bookmark.Forms
+}
+
+// Choose adds bookmarks to b, in as much detail as stateBytes allows. otherBytes is the size of the cursor
+// without b. All bookmarks start at the lowest level of detail, and are upgraded one level at a time, cheapest
+// first.
+func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
+	freeBytes := stateBytes - otherBytes - len(b.String())
+	candidates := make([]candidate, len(choices))
+	cheapestFirst := make([]*candidate, len(choices))
+	for i, choice := range choices {
+		candidates[i] = candidate{Choice: choice, chosen: choice.Forms[0]}
+		cheapestFirst[i] = &candidates[i]
+		freeBytes -= storedSize(choice.Forms[0])
+	}
+	const highestDetail = len(bookmark.Forms{}) - 1
+	for detail := 1; detail <= highestDetail; detail++ {
+		if detail == highestDetail {
+			freeBytes -= spareBytes
+		}
+		freeBytes -= upgrade(cheapestFirst, detail, freeBytes)
+	}
+	for _, c := range candidates {
+		if c.chosen != nil {
+			b.Marks = append(b.Marks, Bookmark{c.ID, *c.chosen})
+		}
+	}
+}
+
+// candidate is a Choice with the form that has been chosen so far.
+type candidate struct {
+	Choice
+	chosen *bookmark.Bookmark // nil if the bookmark is omitted
+	cost   int                // the extra bytes for the level of detail that is being considered
+}
+
+// upgrade sorts the candidates by the cost of a level of detail, and raises as many as fit to that level. It returns
+// the bytes spent. An upgrade that costs nothing is made even if freeBytes is negative.
+func upgrade(candidates []*candidate, detail, freeBytes int) (spent int) {
+	for _, c := range candidates {
+		c.cost = storedSize(c.Forms[detail]) - storedSize(c.chosen)
+	}
+	slices.SortStableFunc(candidates, func(a, b *candidate) int { return cmp.Compare(a.cost, b.cost) })
+	for _, c := range candidates {
+		if c.cost <= 0 || c.cost <= freeBytes-spent {
+			spent += c.cost
+			c.chosen = c.Forms[detail]
+		}
+	}
+	return spent
+}
+
+// storedSize returns the bytes that a bookmark takes in a cursor, or 0 for nil.
+func storedSize(mark *bookmark.Bookmark) int {
+	if mark == nil {
+		return 0
+	}
+	const wordBytes = len("999: ") // the source ID, the colon and the separating space
+	return mark.Size() + wordBytes
+}

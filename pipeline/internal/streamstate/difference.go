@@ -1,0 +1,97 @@
+package streamstate
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file compares the current files of a stream with a listing, the saved fingerprint of their names and sizes.
+// A listing is a table of cells. In the XOR of two listings, the common files cancel out, and a few differing files
+// can be decoded: see listing.go.
+
+// difference describes how the current files differ from a listing.
+type difference struct {
+	removed     []shards.StreamFile
+	resized     []resizedFile
+	unsupported []string // descriptions of new files, and of changes that could not be decoded
+}
+
+// resizedFile is a file whose size has changed.
+type resizedFile struct {
+	name      string
+	then, now int64
+}
+
+func (f resizedFile) String() string {
+	return fmt.Sprintf("file %s changed size from %d to %d bytes", f.name, f.then, f.now)
+}
+
+// compare returns how files differs from the listing.
+func (l *listing) compare(files []shards.StreamFile) (d difference) {
+	// Appended files are recognized directly, since there may be too many to decode.
+	if l.Files < len(files) && l.has(files[:l.Files]) {
+		return difference{unsupported: []string{fmt.Sprintf("new files were added, starting with %s", files[l.Files].Name)}}
+	}
+	cells := newListing(files, len(l.Cells)).Cells
+	for i := range cells {
+		cells[i] = xor(cells[i], l.Cells[i])
+	}
+	var added []shards.StreamFile
+	differing := peel(cells) // decodes as many files as it can, and removes them from cells
+	for _, f := range differing {
+		if slices.Contains(files, f) {
+			added = append(added, f)
+		} else {
+			d.removed = append(d.removed, f)
+		}
+	}
+	countsMatch := len(files)-len(added)+len(d.removed) == l.Files
+	hasUndecodedCells := slices.ContainsFunc(cells, func(cell []byte) bool { return len(cell) > 0 })
+	for _, f := range added {
+		d.add(f)
+	}
+	if !countsMatch || hasUndecodedCells {
+		d.unsupported = append(d.unsupported, fmt.Sprintf("too many files have changed to list them all (the state was saved "+
+			"with %d files, and there are now %d)", l.Files, len(files)))
+	}
+	return d
+}
+
+// add records a file that is not in the listing. If a removed file has the same name, it was resized instead.
+func (d *difference) add(f shards.StreamFile) {
+	i := slices.IndexFunc(d.removed, func(old shards.StreamFile) bool { return old.Name == f.Name })
+	if i < 0 {
+		d.unsupported = append(d.unsupported, f.Name+" is new")
+		return
+	}
+	d.resized = append(d.resized, resizedFile{f.Name, d.removed[i].Bytes, f.Bytes})
+	d.removed = slices.Delete(d.removed, i, i+1)
+}
+
+// String lists the changes.
+func (d difference) String() string {
+	var all []string
+	for _, f := range d.removed {
+		all = append(all, f.Name+" is missing")
+	}
+	for _, f := range d.resized {
+		all = append(all, f.String())
+	}
+	return strings.Join(append(all, d.unsupported...), "; ")
+}
+
+// withRemoved returns some files with the removed ones inserted in the order of their names.
+func (d difference) withRemoved(files []shards.StreamFile) []shards.StreamFile {
+	files = slices.Clone(files)
+	for _, gone := range d.removed {
+		i := slices.IndexFunc(files, func(f shards.StreamFile) bool { return f.Name > gone.Name })
+		if i < 0 {
+			i = len(files)
+		}
+		files = slices.Insert(files, i, gone)
+	}
+	return files
+}

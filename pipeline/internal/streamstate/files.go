@@ -1,0 +1,78 @@
+package streamstate
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file compares the files of a resumed stream with those that its run began with. The names and sizes of the
+// files determine how they are divided among the stream's lanes (parallel readers). That division must not change, so
+// the stream is given its original file list, even if files have since been removed or replaced.
+
+// originalFiles reconstructs a stream's original file list from the current one. It records each newly replaced file
+// as a change, and in saved.Resized. It returns an error if there are new files, or more missing files than
+// Options.SkipBad allows.
+func (n *Next) originalFiles(source view.Source, saved *Source, current []shards.StreamFile) ([]shards.StreamFile, error) {
+	// Undo the replacements that are already known, so that the comparison finds only new ones.
+	diff := saved.Listing.compare(withOriginalSizes(current, saved.Resized))
+	if err := n.checkFileList(source, diff); err != nil {
+		return nil, err
+	}
+	resized := map[string]fileSizes{}
+	maps.Copy(resized, saved.Resized)
+	for _, f := range diff.resized {
+		resized[f.name] = fileSizes{f.then, f.then} // so far, the file has been seen only with its original size
+	}
+	n.noteNewSizes(source, resized, current)
+	saved.Resized = resized
+	return diff.withRemoved(withOriginalSizes(current, resized)), nil
+}
+
+// withOriginalSizes returns a copy of files in which the resized ones have their original sizes.
+func withOriginalSizes(files []shards.StreamFile, resized map[string]fileSizes) []shards.StreamFile {
+	files = slices.Clone(files)
+	for i, f := range files {
+		if sizes, ok := resized[f.Name]; ok {
+			files[i].Bytes = sizes.original()
+		}
+	}
+	return files
+}
+
+// checkFileList fails if files were added, or too many are missing. It warns of any other missing files.
+func (n *Next) checkFileList(source view.Source, diff difference) error {
+	if len(diff.unsupported) > 0 { // files were added, or there are too many changes to identify
+		return fault.Optionf("the file list of %s has changed: %v; restore the original files, "+
+			"or select only those files with a glob pattern. To read new files as well, "+
+			"add them to a mixture as a separate source and set Config.AllowChanges", source.Label(), diff)
+	}
+	if len(diff.removed) > source.Stream().Options.SkipBad {
+		return fault.Optionf("the file list of %s has changed: %v; restore the missing files, "+
+			"or set Options.SkipBad to resume without them", source.Label(), diff)
+	}
+	if len(diff.removed) > 0 {
+		n.Warnings = append(n.Warnings, fmt.Sprintf("resuming %s without some of its files: %v. "+
+			"If a missing file was being read when the state was saved, or the stream must be replayed from the start, "+
+			"some rows of other files may be repeated or skipped", source.Label(), difference{removed: diff.removed}))
+	}
+	return nil
+}
+
+// noteNewSizes records a change for each file in resized whose current size differs from the last one seen, and
+// updates its entry.
+func (n *Next) noteNewSizes(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
+	for _, f := range current {
+		sizes, ok := resized[f.Name]
+		if !ok || f.Bytes == sizes.lastSeen() {
+			continue
+		}
+		change := resizedFile{name: f.Name, then: sizes.lastSeen(), now: f.Bytes}
+		n.Changes = append(n.Changes, fmt.Sprintf("in %s, %v", source.Label(), change))
+		resized[f.Name] = fileSizes{sizes.original(), f.Bytes}
+	}
+}

@@ -1,0 +1,53 @@
+package streamstate
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// A saved state identifies the files of a stream by their names relative to a common directory, so that the data can
+// be moved. This file chooses that directory.
+
+// commonFolder returns the longest prefix of all names that ends with a slash, or "".
+func commonFolder(files []shards.StreamFile) string {
+	folder, _ := path.Split(files[0].Name)
+	for _, f := range files {
+		for !strings.HasPrefix(f.Name, folder) {
+			folder, _ = path.Split(folder[:len(folder)-1])
+		}
+	}
+	return folder
+}
+
+// relativeTo returns a copy of files with the names made relative to a directory.
+func relativeTo(folder string, files []shards.StreamFile) []shards.StreamFile {
+	files = slices.Clone(files)
+	for i, f := range files {
+		if name, ok := strings.CutPrefix(f.Name, folder); ok {
+			files[i].Name = name
+		} else {
+			files[i].Name = strings.Repeat("../", strings.Count(folder, "/")) + f.Name
+		}
+	}
+	return files
+}
+
+// folderOf returns the directory that the current file names must be made relative to, so that they can be
+// compared with the listing. That is normally their common directory, which allows the data to be moved.
+//
+// But adding or removing files can change the common directory: if d/a/1 and d/b/2 were saved and the second is
+// gone, it is d/a/ instead of d/. File 1 would then look new, so the saved Folder is used instead.
+func (l *listing) folderOf(files []shards.StreamFile) string {
+	common := commonFolder(files)
+	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, l.Folder) }
+	if !slices.ContainsFunc(files, inFolder) { // the data has moved
+		return common
+	}
+	if d := l.compare(relativeTo(common, files)); len(d.unsupported) == 0 { // relative to common, no file is new
+		return common
+	}
+	return l.Folder
+}

@@ -1,0 +1,84 @@
+package streamstate
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file changes the number of lanes of a stream when a run resumes. A lane is one of the independent sequences of
+// rows that a stream is divided into. A slot is a fixed part of the global batch, which takes its rows from the lanes.
+//
+// A change takes effect in a new stage of the run. That stage restarts the stream's row numbers, and may split each
+// slot into several.
+
+// updateLanes applies an explicit number of lanes to a resumed stream. If the number cannot be changed now, it
+// warns and keeps the saved number.
+func (n *Next) updateLanes(d Data, component Component) {
+	saved := &n.Sources[component.ID]
+	asked := component.Stream().Lanes
+	lanes := min(asked, len(component.Files))
+	if lanes == 0 || lanes == saved.Lanes { // unspecified or unchanged
+		return
+	}
+	advice := d.LaneChangeAdvice(component.ID) // "" if the number may change now
+	if advice != "" {
+		n.Warnings = append(n.Warnings, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
+			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, asked, advice))
+		return
+	}
+	saved.EarlierLanes = saved.AllLanes() // appends the saved number to the history
+	saved.Lanes = lanes
+}
+
+// applyLaneChanges returns stage with the restarts and the split that the changes by updateLanes require, and updates
+// n.Slots to match. saved has the sources as they were before those changes.
+func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
+	var changedIDs []int
+	for id := range saved {
+		if n.Sources[id].Lanes != saved[id].Lanes {
+			changedIDs = append(changedIDs, id)
+		}
+	}
+	factor := n.splitFactor(d, changedIDs)
+	newSlots := n.Slots * factor
+	stage.Restarts = changedIDs
+	if newSlots > n.firstSlots() {
+		// Restart the newly added streams too, so that they use the current slots rather than the initial ones.
+		for id := len(saved); id < len(n.Sources); id++ {
+			if isStream := n.Sources[id].Lanes > 0; isStream {
+				stage.Restarts = append(stage.Restarts, id)
+			}
+		}
+	}
+	if factor > 1 {
+		stage.Split = factor
+	}
+	n.Slots = newSlots
+	return stage
+}
+
+// splitFactor returns the factor by which the number of slots grows if the given streams have new numbers of lanes.
+//
+// A rank reads all lanes of its slots, so more lanes help only if there are enough slots. splitFactor picks the
+// smallest factor that distributes the new lanes evenly, up to one slot per row of the global batch.
+// For example, with 4 slots and a global batch of 32, a change to 16 lanes gives the factor 4.
+func (n *Next) splitFactor(d Data, changedIDs []int) int {
+	slotsDivideBatch := d.Global%n.Slots == 0
+	isSuitable := func(slots int) bool {
+		if slotsDivideBatch && d.Global%slots != 0 { // the slots must keep dividing the global batch
+			return false
+		}
+		for _, id := range changedIDs {
+			if slots%n.Sources[id].Lanes != 0 {
+				return false
+			}
+		}
+		return true
+	}
+	factor := 1
+	for factor < d.Global/n.Slots && !isSuitable(n.Slots*factor) {
+		factor++
+	}
+	return factor
+}

@@ -1,0 +1,133 @@
+package streamstate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+)
+
+// This file matches the current sources of a run with those in its saved state, and checks what has changed. A
+// source's ID is its index in the saved list of all sources that the run has ever had. In a Next, that list is
+// n.Sources, and n.Components collects the current sources.
+
+// matchSources finds the ID of each current source, checks the known sources, and adds the new ones.
+func (n *Next) matchSources(d Data) error {
+	sources := d.Sources()
+	ids := n.findSavedIDs(d, sources)
+	hasMovedUnnamedSource := false
+	for i, source := range sources {
+		var err error
+		if ids[i] < 0 {
+			err = n.addSource(d, source)
+		} else {
+			err = n.continueSource(d, source, ids[i])
+		}
+		if err != nil {
+			return err
+		}
+		ids[i] = n.Components[i].ID // a new source has now received its ID
+		if source.Name == "" && ids[i] != i {
+			hasMovedUnnamedSource = true
+		}
+	}
+	n.Mixed = nil
+	if hasMovedUnnamedSource { // otherwise each source's name or index identifies it
+		n.Mixed = ids
+	}
+	return nil
+}
+
+// findSavedIDs returns the ID of the saved source that each current source corresponds to, or -1 if it is new.
+func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
+	ids := slices.Repeat([]int{-1}, len(sources))
+	// Each rule compares the current source i with the saved source id. Two named sources match only by name.
+	sameName := func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == n.Sources[id].Name }
+	oneUnnamed := func(i, id int) bool { return sources[i].Name == "" || n.Sources[id].Name == "" }
+	samePath := func(i, id int) bool { return oneUnnamed(i, id) && pathOf(sources[i]) == n.Sources[id].Path }
+	sameData := func(i, id int) bool { return oneUnnamed(i, id) && n.hasData(d, sources[i], id) }
+	samePathAndData := func(i, id int) bool { return samePath(i, id) && sameData(i, id) }
+	samePosition := func(i, id int) bool { return i == id && sources[i].Name == "" && n.Sources[id].Name == "" }
+
+	// Apply the rules from the most reliable to the least.
+	for _, matches := range []func(i, id int) bool{sameName, samePathAndData, sameData, samePath, samePosition} {
+		for i := range sources {
+			for id := range n.Sources {
+				bothUnmatched := ids[i] < 0 && !slices.Contains(ids, id)
+				if bothUnmatched && matches(i, id) {
+					ids[i] = id
+				}
+			}
+		}
+	}
+	return ids
+}
+
+// hasData reports whether a source has the files or the rows of a saved one.
+func (n *Next) hasData(d Data, source view.Source, id int) bool {
+	saved := n.Sources[id]
+	if s := source.Stream(); s != nil {
+		return saved.Listing != nil && saved.Listing.has(relativeTo(commonFolder(s.Files()), s.Files()))
+	}
+	facts, _ := d.facts(source, n.firstSlots(), saved.AutoLanes) // addSource or continueSource reports the error later
+	return facts == saved.Facts
+}
+
+// continueSource checks that a current source can resume as the saved source id, and adds its component.
+func (n *Next) continueSource(d Data, source view.Source, id int) error {
+	saved := &n.Sources[id]
+	saved.Name = cmp.Or(source.Name, saved.Name)
+	facts, err := d.facts(source, n.firstSlots(), saved.AutoLanes)
+	if err != nil {
+		return err
+	}
+	if err := n.updateFacts(source, saved, facts); err != nil {
+		return err
+	}
+	if path := pathOf(source); path != saved.Path {
+		n.Warnings = append(n.Warnings, fmt.Sprintf("the path of a source has changed from %s to %s since the state "+
+			"was saved; resuming on the assumption that the data was moved", saved.Path, path))
+	}
+	component := Component{Source: source, ID: id}
+	if s := source.Stream(); s != nil {
+		component.Folder = saved.Listing.folderOf(s.Files())
+		currentFiles := relativeTo(component.Folder, s.Files())
+		if component.Files, err = n.originalFiles(source, saved, currentFiles); err != nil {
+			return err
+		}
+		n.updateLanes(d, component)
+	}
+	n.Components = append(n.Components, component)
+	return nil
+}
+
+// updateFacts returns an error if a source's settings differ from the saved ones. A stream's packed length and
+// Packing.TooLong may differ, and are recorded as changes.
+func (n *Next) updateFacts(source view.Source, saved *Source, facts string) error {
+	if facts == saved.Facts {
+		return nil
+	}
+	savedFacts, currentFacts := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(facts)
+	onlyPackingDiffers := savedFacts.DifferInPacking(currentFacts)
+	if !onlyPackingDiffers {
+		return fault.Optionf("the settings of %s have changed since the state was saved (saved: [%s], current: [%s]); "+
+			"restore the original settings. %s", source.Label(), saved.Facts, facts, newSourceAdvice)
+	}
+	if savedFacts.PackedLength() != currentFacts.PackedLength() {
+		n.Changes = append(n.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d",
+			source.Label(), savedFacts.PackedLength(), currentFacts.PackedLength()))
+		saved.FirstLength = saved.firstLength() // preserve the original length before Facts is replaced
+	}
+	if savedFacts.DropsLong() != currentFacts.DropsLong() {
+		n.Changes = append(n.Changes, fmt.Sprintf("the Packing.TooLong setting of %s has changed", source.Label()))
+		saved.Repacked = true
+	}
+	saved.Facts = facts
+	return nil
+}
+
+const newSourceAdvice = "To use the new settings, add the source to a mixture under a new name and set " +
+	"Config.AllowChanges; the source then restarts from its first row, so rows that were already read are repeated"

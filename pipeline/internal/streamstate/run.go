@@ -1,0 +1,124 @@
+package streamstate
+
+import (
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file starts a new run that has streams, and builds its sampling order. Streams may be mixed with counted
+// datasets, whose number of rows is known.
+//
+// A stream is divided into lanes, which are independent sequences of rows. The global batch is divided into slots,
+// which take rows from the lanes. A stage is a period of the run with fixed weights and epoch length.
+
+// Data is the dataset that a pipeline currently reads, with the options that determine its order.
+type Data struct {
+	runstate.Data
+	DropLast bool
+	// LaneChangeAdvice returns "" if the number of lanes of a saved source may be changed now. Otherwise it returns
+	// advice on how to make that possible. Only Continue calls it.
+	LaneChangeAdvice func(id int) string
+}
+
+// Run is a State with the sources that are read now.
+type Run struct {
+	State
+	Components []Component // in the order of the mixture
+}
+
+// Component is a source that is read now.
+type Component struct {
+	view.Source
+	ID int
+	// These fields are set only for a stream: see stream.Order.
+	Files  []shards.StreamFile // includes the files that have gone missing since the run began
+	Folder string
+}
+
+// New returns a new run over the given data.
+func New(d Data) (Run, error) {
+	r := Run{State: State{Slots: chooseSlots(d)}}
+	for _, source := range d.Sources() {
+		if err := r.addSource(d, source); err != nil {
+			return r, err
+		}
+	}
+	r.Length = d.epochLength()
+	r.Stages = []sampler.EndlessStage{r.currentStage(d)}
+	return r, nil
+}
+
+// addSource adds a source that is new to the run. Its description goes to r.Sources, and its data to r.Components.
+func (r *Run) addSource(d Data, source view.Source) (err error) {
+	added := Source{Name: source.Name, Path: pathOf(source)}
+	component := Component{Source: source, ID: len(r.Sources)}
+	if s := source.Stream(); s != nil {
+		component.Folder = commonFolder(s.Files())
+		component.Files = relativeTo(component.Folder, s.Files()) // makes the names relative
+		added.FullRows = s.Packed() && s.Window == 0
+		added.Lanes = d.chooseLanes(source, r.Slots)
+		added.Listing = newListing(component.Files, cellsFor(len(d.Sources())))
+		added.Listing.Folder = component.Folder
+	} else {
+		added.AutoLanes = d.countedData(source, r.firstSlots()).ChooseLanes()
+	}
+	if added.Facts, err = d.facts(source, r.firstSlots(), added.AutoLanes); err != nil {
+		return err
+	}
+	r.Sources = append(r.Sources, added)
+	r.Components = append(r.Components, component)
+	return nil
+}
+
+// epochLength returns the epoch length before DropLast, or 0 if it is unlimited.
+func (d Data) epochLength() int {
+	if d.Set.Endless() {
+		return 0
+	}
+	return d.Set.Len()
+}
+
+// currentStage returns a stage with the current weights and length, and without a position. With DropLast,
+// it rounds the length down to whole steps. The rows that follow belong to the next epoch, so none
+// is lost.
+func (r *Run) currentStage(d Data) sampler.EndlessStage {
+	s := sampler.EndlessStage{Length: d.Set.Len(), Weights: make([]int, len(r.Sources))}
+	if d.DropLast && !d.Set.Endless() && s.Length >= d.Global {
+		s.Length -= s.Length % d.Global
+	}
+	for _, component := range r.Components {
+		s.Weights[component.ID] = component.Weight
+	}
+	return s
+}
+
+// Order returns the sampling order of the run. It has an entry for every source ID, even of removed sources.
+func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
+	o := &sampler.Endless{Name: r.text(), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
+	for _, source := range r.Sources {
+		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
+	}
+	first := 0 // the current sources get consecutive ranges of sample numbers
+	for _, component := range r.Components {
+		source := &o.Sources[component.ID]
+		source.First = first
+		first += component.Rows()
+		if component.Stream() != nil || component.Weight == 0 {
+			continue
+		}
+		// A dataset that is not a stream needs a sampling order of its own.
+		counted := d.countedData(component.Source, r.firstSlots())
+		if source.Order, err = counted.OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
+			return nil, err
+		}
+	}
+	return o, o.Validate()
+}
+
+// countedData returns the runstate.Data that orders one counted dataset of the mixture. That order has a
+// position for each slot, so the slots are its global batch.
+func (d Data) countedData(source view.Source, slots int) runstate.Data {
+	return runstate.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
+}

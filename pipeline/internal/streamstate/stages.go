@@ -1,0 +1,126 @@
+package streamstate
+
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file decides whether a resumed run needs a new stage, which is a period with fixed weights and epoch length.
+// A stage records the positions at which it began (From) and ended (To).
+//
+// The global batch is divided into a fixed number of slots. Normally, a step takes the same number of rows from each
+// slot, so the stage suits any batch size that is a multiple of the number of slots. Otherwise the stage is "tied" to
+// one batch size.
+//
+// A stage "renumbers" if it changes the number of slots or restarts the row numbers of a stream: see lanechange.go.
+
+// isTied reports whether a stage works with only one global batch size, which it then stores in Global.
+func isTied(stage sampler.EndlessStage) bool { return stage.Global > 0 }
+
+// updateStages appends newStage to n.Stages, unless the last stage can simply continue from position at. It returns
+// the position of the next step. mixChanged means that the weights or the epoch length differ from the last stage's.
+func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessStage, at position, mixChanged bool) position {
+	last := n.last()
+	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
+	startsAtSameRow := d.firstRow(tail, at.row()) == at.row()
+	tiedToSameBatch := last.Global == d.Global && startsAtSameRow
+	if sameSettings && tiedToSameBatch {
+		return at // the last stage continues
+	}
+	if n.lastStageIsUnused(at) {
+		// For example, a run was resumed with a new batch size, and saved again before its first step. Undo
+		// that resume, and decide as if it had never happened.
+		previousEnd := n.removeLastStage()
+		weightsChanged := !slices.Equal(n.weights(n.last()), newStage.Weights)
+		return n.updateStages(d, tail, newStage, previousEnd, weightsChanged)
+	}
+	newStage = n.placeStage(d, tail, newStage, at)
+	bothSuitAnyBatch := !isTied(last) && !isTied(newStage)
+	if sameSettings && bothSuitAnyBatch {
+		return at // the last stage continues
+	}
+	n.appendStage(newStage, at)
+	return newStage.From
+}
+
+// lastStageIsUnused reports whether the last stage was added in this epoch for a batch size with which no step
+// was taken.
+func (n *Next) lastStageIsUnused(at position) bool {
+	last := n.last()
+	if len(n.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
+		return false
+	}
+	previous := n.Stages[len(n.Stages)-2]
+	addedInThisEpoch := position(previous.To).epoch() == at.epoch()
+	isEmpty := last.From == at
+	return isTied(last) && isEmpty && addedInThisEpoch
+}
+
+// removeLastStage removes the last stage, and reopens the one before it. It returns where that one had ended.
+func (n *Next) removeLastStage() (previousEnd position) {
+	n.Stages = n.Stages[:len(n.Stages)-1]
+	previous := &n.Stages[len(n.Stages)-1]
+	previousEnd = previous.To
+	previous.To = position{}
+	return previousEnd
+}
+
+// placeStage returns stage with its start at or after position at, and tied to the batch size if necessary.
+func (n *Next) placeStage(d Data, tail sampler.Tail, stage sampler.EndlessStage, at position) sampler.EndlessStage {
+	startRow := at.row()
+	if n.mustTieToBatch(d, tail, stage, at.row()) {
+		stage.Global = d.Global
+		startRow = d.firstRow(tail, at.row())
+	}
+	if startRow < stage.Length {
+		stage.From = position{at.epoch(), startRow}
+	} else {
+		stage.From = position{at.epoch() + 1, 0}
+	}
+	return stage
+}
+
+// mustTieToBatch reports whether newStage, starting at the given row, must be tied to the batch size.
+func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
+	if d.Global%n.Slots != 0 { // the batch does not divide evenly among the slots
+		return true
+	}
+	if row%d.Global == 0 { // the stage starts at a step boundary
+		return false
+	}
+	// The row is not a multiple of the batch size, such as row 40 with a global batch size of 32. Only a tied
+	// stage can start a step there. If the epoch has no rows left, however, the next step starts at row 0 of the
+	// next epoch, so the stage is tied only if it splits the slots.
+	epochEnd := newStage.Length
+	if tail == sampler.Drop && !isTied(n.last()) {
+		lastStepRows := newStage.Length % d.Global
+		epochEnd -= lastStepRows % max(1, d.World) // the rows that do not divide among the ranks are dropped
+	}
+	return newStage.Split > 1 || row < epochEnd
+}
+
+// firstRow returns the row at which a stage with a new global batch size begins. If the last step of an epoch
+// may be dropped or is split into batches, it must have the same size in every epoch. The row is then rounded up
+// to a whole step: 40 becomes 64 for a global batch size of 32. This skips no data, since each source continues
+// where it was. It only makes the current epoch shorter.
+func (d Data) firstRow(tail sampler.Tail, row int) int {
+	needsFixedLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
+	if d.Set.Endless() || !needsFixedLastStep {
+		return row
+	}
+	return intmath.CeilDiv(row, d.Global) * d.Global
+}
+
+// appendStage ends the last stage at lastEnd, and appends newStage. A last stage without effect is replaced instead.
+func (n *Next) appendStage(newStage sampler.EndlessStage, lastEnd position) {
+	last := &n.Stages[len(n.Stages)-1]
+	hasEffect := lastEnd != last.From || last.Renumbers()
+	if !hasEffect {
+		*last = newStage
+		return
+	}
+	last.To = lastEnd
+	n.Stages = append(n.Stages, newStage)
+}

@@ -1,0 +1,114 @@
+package pipeline
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/match"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+)
+
+// This file carries metadata over from a batch to the batch that user code has made from it. Row metadata belongs to
+// single rows, so it must follow them if they move. Traits belong to whole columns.
+
+// rowMetadata is a copy of what a batch says about its rows, besides their values.
+type rowMetadata struct {
+	Sources []int
+	Origins [][]batch.Origin
+	Nulls   map[string][]batch.Null
+}
+
+// metadataOf copies the row metadata of b, so that it survives changes to b.
+func metadataOf(b *batch.Batch) rowMetadata {
+	metadata := rowMetadata{slices.Clone(b.Sources), slices.Clone(b.Origins), maps.Clone(b.Nulls)}
+	for column, nulls := range metadata.Nulls {
+		metadata.Nulls[column] = slices.Clone(nulls)
+	}
+	return metadata
+}
+
+// inheritMetadata gives each row of out the source, origins and nulls that its sample had before user code
+// changed the batch. samples lists the original samples. Metadata that user code has set is not overwritten.
+func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
+	hasMetadata := in.Sources != nil || in.Origins != nil || in.Nulls != nil
+	if !hasMetadata || out.Traits.Unnumbered {
+		return
+	}
+	originalRows, ok := traceRows(out.Samples, samples)
+	if !ok {
+		return
+	}
+	if out.Sources == nil && len(in.Sources) == len(samples) {
+		out.Sources = pick(in.Sources, originalRows)
+	}
+	if out.Origins == nil && len(in.Origins) == len(samples) {
+		out.Origins = pick(in.Origins, originalRows)
+	}
+	if out.Nulls == nil && in.Nulls != nil {
+		out.Nulls = map[string][]batch.Null{}
+		for column, nulls := range in.Nulls {
+			out.Nulls[column] = pick(nulls, originalRows)
+		}
+	}
+}
+
+// traceRows returns the index in before of each sample in after. If the samples [5, 6, 7] became [7, 5], that is
+// [2, 0]. ok is false if some row cannot be traced.
+func traceRows(after, before []int) (originalRows []int, ok bool) {
+	originalRows = match.Rows(after, before) // -1 for a sample that is not in before
+	for i, row := range originalRows {
+		if row >= 0 {
+			continue
+		}
+		if len(originalRows) != len(before) {
+			return nil, false
+		}
+		originalRows[i] = i // unknown sample number, but the same row count: assume that the row has not moved
+	}
+	return originalRows, true
+}
+
+// pick returns values[row] for each of rows.
+func pick[T any](values []T, rows []int) []T {
+	picked := make([]T, len(rows))
+	for i, row := range rows {
+		picked[i] = values[row]
+	}
+	return picked
+}
+
+// inheritTraits copies traits, which describe how the values were stored, from the input of a transform to its
+// output. It copies the file format for the batch as a whole, and the time unit and encodings of each unchanged column.
+func inheritTraits(out, in *batch.Batch) {
+	if out.Traits.Units != nil { // the output already has traits of its own
+		return
+	}
+	if !out.Traits.FromStructs {
+		out.Traits.Format = in.Traits.CombinedFormat()
+	}
+	hasColumnTraits := len(in.Traits.Units)+len(in.Traits.Encodings) > 0
+	hasData := in.Slab != nil // without the input's memory, the columns cannot be compared
+	if !hasColumnTraits || !hasData {
+		return
+	}
+	inherited := traits.New()
+	inherited.Unnumbered = out.Traits.Unnumbered
+	inherited.Format = out.Traits.Format
+	for _, f := range in.Layout.Fields() {
+		unit := in.Traits.Units[f.Name]
+		// WithFormat(Unknown) removes the column's own file format, so that the format of the batch applies.
+		encodings := in.Traits.Encodings[f.Name].WithFormat(traits.Unknown)
+		if unit == 0 && encodings == nil {
+			continue
+		}
+		sameField := slices.ContainsFunc(out.Layout.Fields(), f.Equal)
+		if sameField && bytes.Equal(out.Column(f.Name).Data, in.Column(f.Name).Data) {
+			inherited.Add(f.Name, unit, encodings)
+		}
+	}
+	if len(inherited.Units)+len(inherited.Encodings) > 0 {
+		out.Traits = inherited
+	}
+}

@@ -1,0 +1,162 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
+	"github.com/shardfeed/shardfeed/internal/waiting/timing"
+	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file creates a Pipeline. Open and New both validate the options, wrap the data in a view.Set, and then
+// assemble the parts that read it. Open also determines the columns, and starts to prefetch files.
+
+// Open returns a pipeline for a file, directory, glob pattern or URL: see shards.Open. The caller must close the
+// pipeline. Canceling ctx stops background work, so ctx must stay valid until then.
+func Open(ctx context.Context, path string, cfg Config) (*Pipeline, error) {
+	return Files(path, shards.Options{}).Open(ctx, cfg)
+}
+
+// Open returns a pipeline for the dataset, as the function [Open] does.
+func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
+	p, err := newPipeline(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if ctx, err = inflight.With(ctx); err != nil { // all sources share one limit on downloads in flight
+		return nil, err
+	}
+	ctx = cores.With(ctx, cores.OfRank(cfg.localRanks())) // decode with only this rank's share of the cores
+	ctx, p.cancel = context.WithCancel(ctx)
+	if p.set, err = p.openDataset(ctx, d); err != nil {
+		p.cancel()
+		return nil, err
+	}
+	if err := p.prepareReading(ctx); err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	return p, nil
+}
+
+// openDataset opens the files of d, and applies its operations, followed by Config.Select.
+func (p *Pipeline) openDataset(ctx context.Context, d Dataset) (*view.Set, error) {
+	opts := p.cfg.Options
+	opts.Context = timing.With(ctx, &p.batches.times.tables) // the tables report their times for Stats
+	opts.Alloc = p.tableAlloc
+	return d.then(view.Direct, p.cfg.restrict).open(opts, view.Direct)
+}
+
+// prepareReading completes Open once the dataset is open. It determines the columns, plans the steps, and tells the
+// tables which shards to prefetch.
+func (p *Pipeline) prepareReading(ctx context.Context) (err error) {
+	if p.reader, err = view.NewReader(p.set, p.tableAlloc); err != nil {
+		return err
+	}
+	if err := p.initColumns(ctx); err != nil {
+		return err
+	}
+	if err := p.assemble(); err != nil {
+		return err
+	}
+	if p.Steps() > 0 {
+		return p.schedulePrefetch(p.fresh)
+	}
+	return nil
+}
+
+// New returns a pipeline for a custom dataset. To pad, split, mix or pack the data, use [Own] instead.
+//
+// New uses only the SkipBad, Skipped and Alloc fields of Config.Options. Setting FillText or Images is an error.
+func New(data Data, cfg Config) (*Pipeline, error) {
+	p, err := newPipeline(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if len(cfg.FillText) > 0 || cfg.Images.options().ChangesPixels() {
+		return nil, fault.Optionf("pipeline: Config.FillText and Config.Images are not supported by New; " +
+			"omit them, or use Open to read files")
+	}
+	p.isCustomData = true
+	if p.set, err = cfg.restrict(view.Own(ownData{data, p.cfg})); err != nil {
+		return nil, err
+	}
+	if p.reader, err = view.NewReader(p.set, nil); err != nil {
+		return nil, err
+	}
+	if err := p.assemble(); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// newPipeline checks the options, and returns a pipeline without data.
+func newPipeline(cfg Config) (*Pipeline, error) {
+	if err := cfg.prepare(); err != nil {
+		return nil, err
+	}
+	if err := checkPlanOptions(cfg); err != nil {
+		return nil, err
+	}
+	p := &Pipeline{openData: openData{cfg: cfg}}
+	p.tableAlloc = &switchableAllocator{cfg.Alloc}
+	p.batches.openData = &p.openData
+	p.batches.plan = &p.current
+	return p, nil
+}
+
+// restrict applies Config.Select. It also prepares the dataset for a Config.Sampler, for which a sample number must
+// mean the same row in each epoch: Weighted and Mix, which normally draw new rows per epoch, then draw only once.
+func (c Config) restrict(s *view.Set) (*view.Set, error) {
+	if c.Select != nil || c.Sampler != nil {
+		const advice = "omit the option, and drop or repeat rows in the stream's transform"
+		if err := s.RefuseStreams("Config.Sampler or Config.Select", advice); err != nil {
+			return nil, err
+		}
+	}
+	if i := slices.IndexFunc(c.Select, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
+		return nil, fault.Optionf("pipeline: Config.Select index %d is out of range: the dataset has %d rows", c.Select[i], s.Len())
+	}
+	if c.Select != nil {
+		return s.Pick(c.Select), nil
+	}
+	if c.Sampler != nil {
+		return s.Fixed(), nil
+	}
+	return s, nil
+}
+
+// assemble creates the plan for a new run, and the loader that reads its steps.
+func (p *Pipeline) assemble() (err error) {
+	if p.cfg.Accumulation > 1 && p.hasBuckets() {
+		return fault.Optionf("pipeline: Config.Accumulation cannot be combined with bucketing; " +
+			"omit the option and accumulate gradients in the training loop, or use packing instead")
+	}
+	if err := p.checkDropBad(); err != nil {
+		return err
+	}
+	if p.fresh, err = newPlan(p.cfg, p.set); err != nil {
+		return err
+	}
+	p.current.Store(p.fresh)
+	p.warnOfLanes(p.fresh)
+	if p.cfg.Transform != nil {
+		p.batches.addTransform()
+	}
+	requestedPrefetch := p.cfg.Prefetch
+	if requestedPrefetch == 0 {
+		p.cfg.Prefetch = p.defaultPrefetch()
+	}
+	if p.set.HasStreams() {
+		p.arrangeStreams(p.fresh)
+		p.batches.counter.Store(newCounter(&p.openData, p.fresh))
+	}
+	p.skipper = newSkipper(&p.batches)
+	p.loader = loader.New(&p.current, p.fetch, p.newLoaderConfig(requestedPrefetch))
+	return nil
+}

@@ -1,0 +1,79 @@
+package pipeline
+
+import (
+	"github.com/shardfeed/shardfeed/loader"
+)
+
+// This file chooses the prefetch depth: the number of batches that are read ahead of the training loop.
+
+// LoaderConfig returns the Config of the pipeline's loader. Pass it to loader.New, with [Pipeline.Plan] and
+// [Pipeline.Read], to create a custom loader that shares the pipeline's tuning of workers and prefetching.
+func (p *Pipeline) LoaderConfig() loader.Config { return p.loader.Config() }
+
+// Prefetch returns the initial values of Config.Workers and Config.Prefetch, with defaults applied. It does not
+// fetch anything. A loader with this Config keeps both values fixed.
+func (p *Pipeline) Prefetch() loader.Config {
+	return loader.Config{Workers: p.cfg.Workers, Prefetch: p.cfg.Prefetch}
+}
+
+// newLoaderConfig returns the configuration for the pipeline's loader. requestedPrefetch is the depth that the user
+// has set, or 0. p.cfg.Prefetch is the depth to start with, which is the same unless the default applies.
+func (p *Pipeline) newLoaderConfig(requestedPrefetch int) loader.Config {
+	cfg := loader.Config{
+		Workers:       p.cfg.Workers,
+		AutoWorkers:   p.cfg.AutoWorkers,
+		Prefetch:      requestedPrefetch, // any value but 0 fixes the depth
+		PrefetchBytes: p.cfg.PrefetchBytes,
+	}
+	if requestedPrefetch == 0 { // start at the default depth, and let the loader increase it
+		cfg.MinPrefetch = p.cfg.Prefetch
+	}
+	if p.set.HasStreams() { // streams size their buffers by the depth, so it must stay fixed
+		cfg.Prefetch = p.cfg.Prefetch
+	}
+	return cfg
+}
+
+// defaultPrefetch returns the number of batches to read ahead if Config.Prefetch is 0.
+func (p *Pipeline) defaultPrefetch() int {
+	if p.set.Keeps() { // with Packing.Keep, a batch may be hundreds of megabytes, but is cheap to build
+		return 4
+	}
+	batchesIn := func(bytes int) int { return bytes / p.rowBytes() / p.plan().batches.Size }
+	// With many small batches ahead, the loop and the workers seldom wait for each other.
+	targetBytes := 8 << 20
+	if p.set.Packed() { // its batches are large, but quickly made
+		targetBytes = 32 << 20
+	}
+	const mostSmallBatches = 32
+	batches := min(mostSmallBatches, batchesIn(targetBytes))
+	batches = max(batches, 2*p.cfg.Workers) // keep all workers busy, even if batches are large
+	// The only possible processors are the image decoder and Config.Transform.
+	onlyDecodesImages := len(p.batches.processors) > 0 && p.cfg.Transform == nil
+	if onlyDecodesImages { // one batch of images already keeps all cores busy, so save memory
+		imageLimit := max(4, batchesIn(1<<30))
+		batches = min(batches, imageLimit)
+	}
+	return batches
+}
+
+// rowBytes estimates the size of a row in a batch.
+func (p *Pipeline) rowBytes() int {
+	const imageBytes = 1 << 19 // roughly one decoded image; also the estimate for rows of unknown size
+	table := p.firstTable()
+	if table == nil || p.hasBuckets() || p.columnsPending {
+		return imageBytes
+	}
+	bytes, ragged := 8, false // the estimate starts above 0, because the caller divides by it
+	for _, c := range p.columns {
+		bytes += c.RowBytes()
+		ragged = ragged || c.Ragged()
+		if c.Kind == "size" { // this column accompanies images of varying size
+			bytes += imageBytes
+		}
+	}
+	if ragged { // variable-length columns have no fixed size, so add the average stored size of a row
+		bytes += int(table.Bytes()) / max(1, table.Len())
+	}
+	return bytes
+}

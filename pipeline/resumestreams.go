@@ -1,0 +1,108 @@
+package pipeline
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file resumes a run whose dataset contains a stream. Cursors count optimizer steps here.
+//
+// A stream is read in lanes, which are parallel sequences of files. Each rank saves a bookmark (file position) for
+// each of its lanes, along with its counts of delivered rows. A cursor may combine those of several ranks: see
+// JoinCursors. streamstart.go decides where each lane continues.
+
+// streamCursor is the parsed form of a cursor.
+type streamCursor struct {
+	sampler.Cursor
+	state  streamstate.State // the sources, indexed by ID, and the history of their weights
+	marks  streamstate.Bookmarks
+	counts tally.RunCounts // one entry for each rank that the cursor covers
+}
+
+func parseStreamCursor(c sampler.Cursor) (saved streamCursor, err error) {
+	saved.Cursor = c
+	if saved.state, err = streamstate.Parse(c.Order); err != nil {
+		return saved, err
+	}
+	if saved.marks, err = saved.state.Bookmarks(c.Bookmarks); err != nil {
+		return saved, err
+	}
+	saved.counts, err = tally.Parse(c.Bookmarks, len(saved.state.Sources))
+	return saved, err
+}
+
+// resumeStreams returns the plan that continues a run from cursor c, and the position in that plan.
+func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+	saved, err := parseStreamCursor(c)
+	if err != nil {
+		return nil, c, err
+	}
+	if err := r.checkSettings(c); err != nil {
+		return nil, c, err
+	}
+	next, resumed, err := r.continueStreamPlan(saved)
+	if err != nil {
+		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
+	}
+	next, at, err := r.resumeAt(next, c, resumed.At, resumed.Warnings)
+	if err != nil {
+		return nil, c, err
+	}
+	err = next.stream.restoreStarts(saved, at, r.cfg)
+	return next, at, err
+}
+
+// continueStreamPlan compares the saved run with the current dataset. It returns the plan that continues the run, and
+// the result of the comparison.
+func (r resumer) continueStreamPlan(saved streamCursor) (*plan, streamstate.Next, error) {
+	data := streamstate.Data{
+		Data:             r.cfg.runData(r.set),
+		DropLast:         r.cfg.DropLast,
+		LaneChangeAdvice: func(id int) string { return r.laneChangeAdvice(saved, id) },
+	}
+	resumed, err := saved.state.Continue(data, saved.Cursor)
+	if err != nil {
+		return nil, resumed, err
+	}
+	if err := r.checkChanges(resumed.Changes); err != nil {
+		return nil, resumed, err
+	}
+	next, err := streamPlanOf(r.cfg, data.Data, resumed.Run)
+	return next, resumed, err
+}
+
+// laneChangeAdvice returns "" if the number of lanes of the source with the given ID may change now. Otherwise it
+// returns advice on how to make that possible.
+func (r resumer) laneChangeAdvice(saved streamCursor, id int) string {
+	switch {
+	case !saved.supportsLaneChange(id):
+		return "train with this version until every lane (parallel reader) has produced a row, save the state, " +
+			"and resume from it with Config.AllowChanges"
+	case !r.cfg.AllowChanges:
+		return "resume with Config.AllowChanges from a state saved at the end of an optimizer step"
+	}
+	return ""
+}
+
+// supportsLaneChange reports whether the bookmarks of a source have the details that a change of its number of lanes
+// requires. Older releases did not record them.
+func (c streamCursor) supportsLaneChange(id int) bool {
+	hasStarted := c.Epoch > 0 || c.Step > 0
+	if hasStarted && !c.marks.AreRecent() {
+		return false
+	}
+	// All ranks must reach the same decision, so inspect individual bookmarks only if the cursor has those of every rank.
+	hasAllRanks := c.hasCounts() && c.counts.MissingRanks() == nil
+	if !hasAllRanks {
+		return true
+	}
+	return bookmark.HasRecords(c.marks.Of(id), slices.Max(c.state.Sources[id].AllLanes()))
+}
+
+// hasCounts reports whether the cursor has the counts of at least one rank, and they are all from the same run.
+func (c streamCursor) hasCounts() bool { return len(c.counts) > 0 && c.counts.Conflict() == nil }

@@ -1,0 +1,102 @@
+package pipeline
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
+	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
+)
+
+// This file warns if ranks duplicate each other's work. A stream is read in lanes, which are parallel sequences of
+// files. If there are fewer lanes than ranks, several ranks share a lane, and each of them reads and transforms all
+// of that lane's rows.
+
+// warnOfSharedLanes warns if this rank reads at least 10% more rows than it uses. The warning names the stream that
+// wastes the most.
+func (d *openData) warnOfSharedLanes(plan *streamPlan) {
+	world := max(1, d.cfg.World)
+	shared := plan.sharedStreams(world)
+	var worst sharedStream
+	var totalWaste float64
+	for _, s := range shared {
+		totalWaste += s.waste
+		if s.waste > worst.waste {
+			worst = s
+		}
+	}
+	if totalWaste < 0.1 {
+		return
+	}
+	var overall string
+	if len(plan.Components) > 1 {
+		overall = fmt.Sprintf(" of this source (%.0f%% more rows overall)", 100*totalWaste)
+	}
+	d.cfg.Warn(fmt.Sprintf("several ranks read the same files: %d ranks share the %s of %s (%s), "+
+		"so this rank reads and transforms %.3g times its share%s. "+
+		"The batches are not affected. To avoid the duplicate work, %s",
+		world, plural(worst.lanes, "lane"), worst.Label(), plural(len(worst.Files), "file"), worst.readFactor, overall,
+		d.sharedLanesAdvice(shared, worst.lanes)))
+}
+
+// sharedStream is a stream of which this rank reads much more than its share.
+type sharedStream struct {
+	streamstate.Component
+	lanes      int     // on all ranks together
+	readFactor float64 // how many times its share this rank reads
+	waste      float64 // the extra rows read, as a fraction of this rank's rows from all sources
+}
+
+// sharedStreams returns the streams of which this rank reads at least 1.5 times its share.
+func (s *streamPlan) sharedStreams(world int) (shared []sharedStream) {
+	for _, component := range s.streams() {
+		lanes := s.Sources[component.ID].Lanes
+		first, end := s.rank.LanesOf(component.ID)
+		// For example, if 8 ranks share 2 lanes, each reads 1/2 of the data instead of 1/8: a factor of 4.
+		readFactor := float64(end-first) * float64(world) / float64(lanes)
+		if readFactor < 1.5 {
+			continue
+		}
+		waste := (readFactor - 1) * float64(component.Weight) / float64(s.totalWeight())
+		shared = append(shared, sharedStream{Component: component, lanes: lanes, readFactor: readFactor, waste: waste})
+	}
+	return shared
+}
+
+// sharedLanesAdvice says how to get more lanes than currentLanes.
+func (d *openData) sharedLanesAdvice(shared []sharedStream, currentLanes int) string {
+	if d.cfg.Order == "sequential" {
+		return "start a new run with shuffling enabled"
+	}
+	world := max(1, d.cfg.World)
+	if lanes := recommendLanes(world, shared); lanes > currentLanes {
+		return fmt.Sprintf("set Streaming.Lanes to %d for each stream, "+
+			"so that each document is transformed %s (when resuming, also set Config.AllowChanges)",
+			lanes, plural(world/lanes, "time"))
+	}
+	return "split the data into more files of similar size and start a new run"
+}
+
+// maxRanksPerLane is the most ranks that may share a lane in the result of recommendLanes.
+const maxRanksPerLane = 4
+
+// recommendLanes returns the number of lanes to recommend, or 0 if none is possible. It tries 1 to maxRanksPerLane
+// ranks per lane, so 8, 4 and 2 lanes for 8 ranks. It returns the first number among which all files can be divided
+// evenly, or else the last possible one.
+func recommendLanes(world int, streams []sharedStream) int {
+	lastPossible := 0
+	for ranksPerLane := 1; ranksPerLane <= maxRanksPerLane; ranksPerLane++ {
+		lanes := world / ranksPerLane
+		hasTooFewFiles := func(c sharedStream) bool { return len(c.Files) < lanes }
+		if world%ranksPerLane != 0 || lanes > bookmark.MaxLanes || slices.ContainsFunc(streams, hasTooFewFiles) {
+			continue
+		}
+		isUneven := func(c sharedStream) bool { return stream.Evenness(c.Files, lanes) < leastEvenness }
+		if !slices.ContainsFunc(streams, isUneven) {
+			return lanes
+		}
+		lastPossible = lanes
+	}
+	return lastPossible
+}

@@ -1,0 +1,81 @@
+package pipeline
+
+import (
+	"golang.org/x/sync/semaphore"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file configures the streams of a pipeline for its plan.
+//
+// A stream is read in lanes, which are parallel sequences of files. The global batch is divided into slots, which
+// draw their rows from the lanes: see sampler.Endless. With 8 slots and 2 lanes, 4 slots share each lane. In a
+// mixture, these slots use the stream at different times, so some get ahead of the others.
+
+// arrangeStreams configures each stream for a plan: its order, how many rows it buffers, and where it resumes.
+func (d *openData) arrangeStreams(p *plan) {
+	if p.stream == nil {
+		return
+	}
+	workers := d.cfg.Workers
+	if d.hasForeignTransform() {
+		workers *= 2 // so that the other processes find their next rows ready
+	}
+	if d.transforms == nil {
+		d.transforms = semaphore.NewWeighted(int64(workers))
+	}
+	for s, component := range p.stream.streams() { // a component is the stream's entry in the mixture
+		source := p.stream.Sources[component.ID]
+		order := stream.Order{
+			Seed:         sampler.Rand(d.cfg.Seed, 0, component.ID).Uint64(),
+			Lanes:        source.Lanes,
+			EarlierLanes: source.EarlierLanes,
+			FullRows:     source.FullRows,
+			Sequential:   d.cfg.Order == "sequential",
+			Files:        component.Files,
+			Folder:       component.Folder,
+		}
+		bufferedRows := d.bufferedRows(p, component.ID, component.Weight)
+		// Sections limits how many parts of a lane are produced concurrently.
+		s.Arrange(order, stream.Pace{Slack: bufferedRows, Workers: d.transforms, Sections: max(2, workers)})
+		s.Resume(p.stream.starts[component.ID])
+	}
+}
+
+// bufferedRows returns the number of rows that each lane of a stream must keep available, because they are requested
+// out of order. That has two causes: several steps are read at once, and slots that share a lane drift apart.
+func (d *openData) bufferedRows(p *plan, sourceID, weight int) int {
+	lanes := p.stream.Sources[sourceID].Lanes
+	hasLargeRows := d.set.Keeps() // the columns of Packing.Keep may contain images
+
+	batchesInFlight := d.cfg.Prefetch
+	if !hasLargeRows { // small rows can afford a safety margin
+		batchesInFlight += d.cfg.Prefetch/2 + 4
+	}
+	stepsInFlight := p.splitter.stepsOf(batchesInFlight) // in optimizer steps
+	rowsInFlight := stepsInFlight * p.sampler.Global * weight / p.stream.totalWeight()
+
+	slotDrift := p.stream.slotDrift(sourceID, p.stream.starts[sourceID])
+	if hasLargeRows && len(p.stream.Components) == 1 {
+		// Without a mixture, no slot gets far ahead, so save memory by leaving a margin of only 1 row per slot.
+		slotDrift -= (marginPerSlot - 1) * p.stream.Slots / lanes
+	}
+	return rowsInFlight/lanes + slotDrift
+}
+
+// marginPerSlot is the number of rows by which slotDrift lets each slot get further ahead.
+const marginPerSlot = 4
+
+// slotDrift returns how many rows of a lane may lie between the slowest and the fastest of its slots. That is their
+// distance at the start, which changes of the global batch size may have increased, plus a margin.
+func (s *streamPlan) slotDrift(sourceID int, start bookmark.Start) int {
+	distance := 0
+	for lane, slowest := range start.Passed {
+		fastest := start.Reached[lane]
+		distance = max(distance, fastest-slowest)
+	}
+	margin := marginPerSlot*s.Slots/s.Sources[sourceID].Lanes + 2
+	return distance + margin
+}

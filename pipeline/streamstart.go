@@ -1,0 +1,128 @@
+package pipeline
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file decides where the lanes of a resumed stream continue. A lane is a sequence of the stream's files, and
+// a bookmark is its saved position in them. The result is a bookmark.Start for each stream.
+//
+// A stream has "changed" if its transform, files, packed length or number of lanes differ from earlier in the run.
+// An unchanged stream needs no bookmarks, because it can be replayed from the beginning. A changed one does.
+
+// restoreStarts sets s.starts from a saved cursor. at is the step at which the run continues. Without
+// Config.AllowChanges, it fails if a changed stream lacks bookmarks.
+func (s *streamPlan) restoreStarts(saved streamCursor, at sampler.Cursor, cfg Config) error {
+	s.loaded = saved.marks
+	// Allowed lists the streams that may have changed unnoticed, in the lanes of other ranks.
+	if saved.coversAllRanks() { // every rank has reported its changes, so no doubt remains
+		s.loaded.Allowed = nil
+	}
+	passed := s.rank.Passed(at.Epoch, at.Step)
+	reached := s.rank.Reached(at.Epoch, at.Step)
+	ownOnly := saved.needsOnlyOwnBookmarks(cfg)
+	s.starts = map[int]bookmark.Start{}
+	for _, component := range s.streams() {
+		id := component.ID
+		start := bookmark.Start{
+			Marks:        saved.marks.Of(id),
+			Coverage:     saved.coverage(id),
+			Passed:       passed[id],
+			Reached:      reached[id],
+			Deals:        len(s.Sources[id].EarlierLanes), // how often the number of lanes has changed
+			OwnOnly:      ownOnly,
+			AllowChanges: cfg.AllowChanges,
+		}
+		start.FirstLane, start.EndLane = s.rank.LanesOf(id)
+		if err := start.Validate(slices.Max(s.Sources[id].AllLanes())); err != nil {
+			return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
+		}
+		start = start.RewindToBookmarks() // matters if steps were skipped after the state was saved
+		start = s.markChanges(id, start)
+		s.starts[id] = start
+		if err := s.checkBookmarks(id, start); err != nil {
+			return fmt.Errorf("sampler: cannot resume %s: %w", component.Label(), err)
+		}
+	}
+	return nil
+}
+
+// changedEarlier reports whether the stream with the given ID changed at an earlier resume.
+func (s *streamPlan) changedEarlier(id int) bool { return slices.Contains(s.loaded.Changed, id) }
+
+// markChanges returns start, adjusted for any changes to the stream with the given ID.
+func (s *streamPlan) markChanges(id int, start bookmark.Start) bookmark.Start {
+	start.Changed = s.changedEarlier(id) || s.Sources[id].HasChanged()
+	if s.changedEarlier(id) {
+		// A change can leave row numbers that are never requested, and so never bookmarked. Let a lane's
+		// bookmarks lag behind its position by up to Tolerance rows.
+		start.Coverage.Tolerance = s.slotDrift(id, start)
+	}
+	return start
+}
+
+// checkBookmarks fails if bookmarks that the stream with the given ID requires are missing.
+func (s *streamPlan) checkBookmarks(id int, start bookmark.Start) error {
+	if start.OwnOnly || start.AllowChanges { // missing bookmarks are acceptable
+		return nil
+	}
+	const hasChanged = "the stream has changed during this run"
+	var reason string // why the bookmarks are required
+	var err error
+	switch {
+	case s.changedEarlier(id):
+		reason = hasChanged
+		err = start.CanGoOn() // a lane cannot replay across a change, so each one that was read needs a bookmark
+	case start.Changed: // the lanes have yet to switch to the changed stream
+		reason = hasChanged
+		err = start.CanChange() // every lane must be able to switch exactly
+	case slices.Contains(s.loaded.Allowed, id):
+		reason = "the stream may have changed when the run was previously resumed"
+		start.OwnOnly = true // the bookmarks of this rank's lanes suffice
+		err = start.CanGoOn()
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", reason, err)
+	}
+	return nil
+}
+
+// Each rank saves its counts of delivered rows together with its bookmarks. The methods below use those counts to
+// tell whose bookmarks a cursor has, and how recent they are.
+
+// coverage returns how completely the bookmarks account for the rows delivered from the source with the given ID.
+func (c streamCursor) coverage(id int) bookmark.Coverage {
+	isIncomplete := func(rank tally.RankCounts) bool { return id < len(rank.Counts) && rank.Counts[id].Lost }
+	return bookmark.Coverage{
+		LacksRank: c.lacksRank(),
+		Stale:     c.isStale(),
+		Exact:     c.coversAllRanks() && !slices.ContainsFunc(c.counts, isIncomplete),
+	}
+}
+
+// lacksRank reports whether the cursor is known to lack the bookmarks of some rank.
+func (c streamCursor) lacksRank() bool { return c.hasCounts() && c.counts.MissingRanks() != nil }
+
+// isStale reports whether some rank's bookmarks are older than the cursor's position.
+func (c streamCursor) isStale() bool {
+	return slices.ContainsFunc(c.counts, func(rank tally.RankCounts) bool { return rank.Since != nil })
+}
+
+// coversAllRanks reports whether the cursor has up-to-date bookmarks from every rank.
+func (c streamCursor) coversAllRanks() bool { return c.hasCounts() && !c.lacksRank() && !c.isStale() }
+
+// needsOnlyOwnBookmarks reports whether this rank can do without the bookmarks of other ranks' lanes. Python
+// requests that when a rank continues from its own cursor in a new reader process.
+func (c streamCursor) needsOnlyOwnBookmarks(cfg Config) bool {
+	isThisRank := func(rank tally.RankCounts) bool { return rank.Rank == cfg.Rank && rank.World == max(1, cfg.World) }
+	isFromOtherRanks := c.lacksRank() && !slices.ContainsFunc(c.counts, isThisRank)
+	if cfg.AllowChanges && isFromOtherRanks {
+		return false
+	}
+	return c.marks.OwnOnly
+}
