@@ -23,7 +23,7 @@ the same calls as PyTorch, in the same order:
     training loop asks for the batch. With workers, it happens prefetch_factor * num_workers times at the start, and
     then once for each batch that the training loop receives.
 
-Iterator._draw_as_torch performs steps 1 to 3 through PyTorch's base class, and MapIteration.task performs step 4.
+BaseIterator._draw_as_torch performs steps 1 to 3 through PyTorch's base class, and MapIteration.task performs step 4.
 Frameworks patch these base class methods, so the arguments matter too. For example, SpeechBrain advances the sampler in
 __init__, and keeps that position only if _reset is called with first_iter=True.
 
@@ -52,7 +52,7 @@ the sampler's epoch, the global RNGs, and the RNGs that belong to the loader and
 Resuming a map-style Dataset
 
 load_state_dict keeps the record, and restores only the epoch and the loader's and samplers' RNGs from `now`. The next
-iter(loader) runs the replay (map_resume.py), which reads no samples and bypasses _next_index. It restores `start`,
+iter(loader) runs the replay (map_replay.py), which reads no samples and bypasses _next_index. It restores `start`,
 calls iter(sampler), restores `first`, and takes `drawn` batches of indices. Batches that the training loop had not
 received become the first tasks. Finally, it restores the program's global RNGs.
 
@@ -61,7 +61,7 @@ batches. The workers are two batches ahead, so `given` is 2 and `drawn` is 4. Th
 0 and 1, and submits 2 and 3. Batch 4 comes from the same sampler iterator, as in an uninterrupted run.
 
 resume_checks.py then compares the indices, the epoch length and the Dataset's structure with the saved run. A mismatch
-raises ValueError. There are several special cases:
+raises ValueError. map_resume.py handles several special cases:
 
   - If the samplers have a state_dict, a failed replay is retried with their saved states (sampler_states.py). If the
     training loop had modified the samplers, their latest states are loaded afterwards (sampler_trial.py).
@@ -78,7 +78,7 @@ raises ValueError. There are several special cases:
     fixes the number of calls, and lockstep.py adds dummy calls on ranks that make fewer.
 
 Augmentation is not replayed. MapReader seeds the global RNGs from each batch's position in the run, so a batch gets the
-same random numbers in any worker and after a restart (map_reader.py). With SHARDFEED_SEEDS=pytorch, each worker is
+same random numbers in any worker and after a restart (batch_seeds.py). With SHARDFEED_SEEDS=pytorch, each worker is
 seeded only once, as in PyTorch, so a resumed run has the same rows but different augmentation. seed_warnings.py warns
 if our seeding changes the meaning of a program.
 
@@ -95,7 +95,7 @@ For example, after five batches from two workers, the marks count 3 and 2 batche
 state from after two batches, reads the third again, and compares the checksum. Without one, it restores the RNGs and
 reads all three again. Worker 1 does the same for its two batches, and then produces the next batch.
 
-IterableIteration.resume coordinates this, and iterable_reader.py handles mismatches. The world size and the number of
+IterableIteration.resume coordinates this, and iterable_resume.py handles mismatches. The world size and the number of
 workers must be the same as in the saved run.
 
 
@@ -110,6 +110,6 @@ Invariants
   - A loader has only PyTorch's attributes. Its Position is stored separately (identity.py).
   - This is the only package that imports torch at import time.
 
-MapReader has fast paths for TensorDataset (tensor_dataset.py) and for torchvision's Datasets (image_folder.py and
-image_arrays.py). Both readers run all other code under a _deferred.Recorder, which moves image operations to Go.
+MapReader has fast paths for TensorDataset (tensor_dataset.py) and for torchvision's Datasets (batch_builders.py). Both
+readers run all other code under a _deferred.Recorder, which moves image operations to Go.
 """

@@ -1,13 +1,11 @@
-"""Keep a resumed run from repeating earlier epochs when its sampler has no `epoch` attribute that we can restore.
+"""Decide whether resuming must replay the saved iteration, that is, run the samplers through it again.
 
-History has two uses. It keeps checksums of the samplers' state_dicts from the start of the run and from
-load_state_dict. From these, resume_rules.py decides whether to replay, that is, to run the sampler through the saved
-iteration again. History also keeps a checksum of the first batch of each early epoch, and warns if that batch appears
-again after resuming.
+A replay brings stateful samplers to the end of a finished epoch, but it could undo changes that the program has made to
+them. To tell these cases apart, History keeps checksums of the samplers' state_dicts from the start of the run and from
+load_state_dict. It turns them into Facts, which select a rule in resume_rules.py.
 
 `saved` is always the Record from the checkpoint. These of its fields are used here:
 
-  - openings: the checksums of the first batches of the run's early epochs.
   - epoch: the sampler's `epoch` attribute, or None if it has none.
   - drew: whether the sampler used random numbers for its first batch.
   - over: whether the saved iteration had no batches left.
@@ -21,47 +19,26 @@ from __future__ import annotations
 from .._base.warning import warn
 from . import sampler_states
 from .record import Record, SamplerStates
-from .resume_rules import EPOCH_ADVICE, Action, Facts, rule_for
+from .resume_rules import Action, Facts, rule_for
 from .sampler_stack import SamplerStack
-
-# The number of first batches to remember. A sampler that loses its epoch counter restarts at the earliest of them.
-_MAX_FIRST_BATCHES = 8
-# The number of iterations to check after resuming. Checking many would find matches by chance.
-_CHECKED_ITERATIONS = 2
 
 
 class History:
-    """What a loader knows about the run's earlier iterations, including those before the run was resumed."""
+    """What a loader knows about the earlier states of its samplers, including those before the run was resumed."""
 
     def __init__(self) -> None:
         self._initial_checksum: int | None = None  # the checksum of the samplers' states at the start of the run
-        self._first_batch_checksums: tuple[int, ...] = ()  # saved as Record.openings
-        self._must_not_repeat: tuple[int, ...] = ()  # first batch checksums that trigger the warning
         self._checksum_at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
         # The samplers' attributes, if load_state_dict has advanced them to the end of the saved iteration.
         self._attributes_at_finish: sampler_states.Attributes | None = None
         self._has_iterated = False
-        self._iterations_since_load = 0
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
         """Restore the history from a loaded record."""
         self._checksum_at_load = sampler_states.checksum_in(samplers, saved)
         self._attributes_at_finish = None
-        self._must_not_repeat = ()
-        self._iterations_since_load = 0
-        if saved.rank != rank:  # the saved checksums describe a different rank's batches
-            return
-        self._first_batch_checksums = saved.openings
-        if saved.sampler_states is not None:
+        if saved.rank == rank and saved.sampler_states is not None:
             self._initial_checksum = saved.sampler_states.origin
-        # A sampler that counts epochs internally restarts its count in a new process, so watch it for repeats.
-        # counts_epochs_internally recognizes such a sampler by comparing two or more epochs. If only one has run,
-        # suspect any sampler whose state could not be saved.
-        has_unsaved_state = saved.sampler_states is not None and None in saved.sampler_states.start
-        has_only_one_epoch = len(saved.openings) == 1
-        may_count_epochs = has_unsaved_state and saved.epoch is None and has_only_one_epoch
-        if counts_epochs_internally(saved) or may_count_epochs:
-            self._must_not_repeat = saved.openings
 
     def states(self, samplers: SamplerStack) -> SamplerStates | None:
         """Return the samplers' states for an iteration that is about to begin, or None if they have none."""
@@ -72,19 +49,9 @@ class History:
             self._initial_checksum = sampler_states.checksum(start)
         return SamplerStates(start, self._initial_checksum)
 
-    def add(self, record: Record, first_batch_checksum: int) -> None:
-        """Remember the checksum of a new iteration's first batch, and warn if an epoch is being repeated."""
+    def note_first_batch(self) -> None:
+        """Note that an iteration has taken its first batch from the samplers."""
         self._has_iterated = True
-        if first_batch_checksum in self._must_not_repeat and self._iterations_since_load < _CHECKED_ITERATIONS:
-            warn(
-                "The resumed epochs may repeat earlier ones: the sampler returned the same first batch as in an "
-                "earlier epoch. If you call set_epoch, save the epoch number with the checkpoint and continue from "
-                f"it. Otherwise, make the sampler resumable. {EPOCH_ADVICE}"
-            )
-            self._must_not_repeat = ()
-        self._iterations_since_load += 1
-        self._first_batch_checksums = (*self._first_batch_checksums, first_batch_checksum)[:_MAX_FIRST_BATCHES]
-        record.openings = self._first_batch_checksums
 
     def may_finish(self, saved: Record, samplers: SamplerStack) -> bool:
         """Report whether load_state_dict should advance the samplers to the end of the saved epoch."""
@@ -103,10 +70,6 @@ class History:
         """Note that load_state_dict has replayed the saved iteration. `has_finished` means that no batch was left."""
         self._checksum_at_load = sampler_states.checksum_in(samplers, saved)
         self._attributes_at_finish = sampler_states.Attributes(samplers) if has_finished else None
-
-    def allow_repeats(self) -> None:
-        """Disable the warning. When the samplers' states determine the order, epochs may start with the same batch."""
-        self._must_not_repeat = ()
 
     def _program_may_have_set_epoch(self, samplers: SamplerStack) -> bool:
         """Report whether a change in the samplers' states may come from the program's call to set_epoch.
@@ -127,7 +90,8 @@ class History:
     def _facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
         """Collect the facts that select a rule. `record` is the new iteration. Facts documents each field."""
         states = saved.sampler_states
-        if not saved.over or states is None or not saved.has_sampler_states:
+        is_stateful_after_epoch = saved.over and saved.has_sampler_states
+        if states is None or not is_stateful_after_epoch:
             # These two facts are enough here. Computing the remaining ones would call the samplers' state_dict.
             return Facts(mid_epoch=not saved.over, is_stateful=saved.has_sampler_states)
         current_checksum = sampler_states.checksum_in(samplers, saved)
@@ -152,13 +116,3 @@ class History:
             untouched_since_load=is_untouched,
             may_hide_new_epoch=self._program_may_have_set_epoch(samplers),
         )
-
-
-def counts_epochs_internally(saved: Record) -> bool:
-    """Report whether the sampler appears to count epochs internally.
-
-    This is the case if every epoch started with a different batch, although the sampler has no `epoch` attribute and
-    used no random number generator that we know of.
-    """
-    all_epochs_differ = len(saved.openings) > 1 and len(set(saved.openings)) == len(saved.openings)
-    return all_epochs_differ and saved.epoch is None and not saved.drew

@@ -8,6 +8,8 @@ These Datasets are seeded once per batch, so the samples consume torch's random 
 the generator's state, transforms the samples in order, and reports how many 32-bit words each one consumed. We advance
 the real generator by that amount before running any user code for the sample. If the user code also consumes random
 numbers, Go used the wrong ones for the later samples, so Python recomputes them.
+
+Go stops at the first sample that it cannot produce. Python reads that sample, and Go continues after it.
 """
 
 from __future__ import annotations
@@ -19,15 +21,26 @@ import numpy
 import torch
 
 from .._base.hints import Array, Index, Sample, Transform, UserDataset
+from .._data.wrappers import parts_of
+from .._imaging import NativeRunner
 from .._imaging.engine import ImageRows, Series, Shape
 from .._native import Plan, Planner, arrays, folders
 from .._native.arguments import Refusal
 from .._native.plan import skip_draws
 from .._random.states import torch_state
 from .._random.threads import owns_generators
-from .tensor_dataset import as_rows, rows_in
+from .image_folder import has_image_folder
+from .tensor_dataset import as_rows, map_subset_rows
 
 _UNSUPPORTED_INDICES = "the indices from the sampler or a Subset are out of range or have an unsupported type"
+
+
+def uses_array_reader(dataset: UserDataset) -> bool:
+    """Report whether a Dataset contains an in-memory torchvision Dataset and no ImageFolder.
+
+    An ImageFolder is seeded per sample, but ImageArrayReader requires one seed per batch.
+    """
+    return any(map(arrays.kind_of, parts_of(dataset))) and not has_image_folder(dataset)
 
 
 class _DatasetRows(NamedTuple):
@@ -57,15 +70,16 @@ class ArraySamples(NamedTuple):
 class ImageArrayReader:
     """Reads batches with Go's help. It inspects the Dataset for each batch, since the program may modify it."""
 
-    def __init__(self, dataset: UserDataset, planner: Planner) -> None:
+    def __init__(self, dataset: UserDataset, runner: NativeRunner) -> None:
         self._dataset = dataset
-        self._planner = planner
-        self._runner = planner.runner
-        self._in_main_process = not planner.runner.is_worker()  # if so, results are copied out of shared memory
+        self._planner = Planner(runner)
+        self._runner = runner
+        self._in_main_process = not runner.is_worker()  # if so, results are copied out of shared memory
         self._fallback_reason = ""  # why the rest of this iteration runs in Python, or ""
 
     def begin_iteration(self) -> None:
         """Try Go again, even if the last iteration fell back to Python."""
+        folders.refusal(self._dataset)  # called only to refresh the cached checks for patched Dataset classes
         self._fallback_reason = ""
 
     def read(
@@ -86,44 +100,67 @@ class ImageArrayReader:
             reason = refusal.args[0]
             self._planner.drop_plans(reason)
             return None
-        plans = set(batch.plans)
-        # Go's images can stay in one tensor if they are not Pillow images ("picture") and no Python steps remain.
-        keeps_stacked = may_stack and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)
-        # The (image, target) samples that are kept outside Go's tensor, by offset. With keeps_stacked, these are only
-        # the ones that Python has read. Otherwise, all samples end up here.
-        separate: dict[int, Sample] = {}
+        if may_stack and all(map(_is_stackable, set(batch.plans))):
+            return self._read_stacked(batch, begin_sample, read_in_python)
+        return self._read_separately(batch, begin_sample, read_in_python)
+
+    def _read_separately(
+        self, batch: _Batch, begin_sample: Callable[[int], None], read_in_python: Callable[[int], Sample]
+    ) -> ArraySamples:
+        """Return a list of (image, target) samples."""
         count = len(batch.plans)
-        offset = 0
-        native_count = 0  # the number of samples that Go has produced
-        # Go runs until it reaches a sample that it cannot produce. Python reads that sample, and Go continues after it.
-        while offset < count:
-            # Run Go from `offset`. It returns the number of random words consumed by each sample that it produced.
-            word_counts = [] if self._fallback_reason else self._planner.run_series(batch.series, offset)
-            # If there is no user code to run, all of Go's results are valid, and only the generator must advance.
-            if keeps_stacked and all(each is None for each in batch.target_transforms):
-                skip_draws(sum(word_counts))
-                valid_count = len(word_counts)
-            else:
-                # This sets _fallback_reason if user code consumes random numbers. Python then reads the remainder.
-                valid = self._run_user_code(batch, offset, word_counts, begin_sample, targets_only=keeps_stacked)
-                valid_count = len(valid)
-                if keeps_stacked:
-                    batch.targets[offset : offset + valid_count] = valid
-                else:
-                    separate.update(enumerate(valid, offset))
-            native_count += valid_count
-            offset += valid_count
-            if offset < count:
+        samples: list[Sample] = []
+        python_count = 0
+        while len(samples) < count:
+            start = len(samples)
+            word_counts = self._run_go(batch, start)
+            samples += self._run_user_code(batch, start, word_counts, begin_sample, targets_only=False)
+            offset = len(samples)
+            if offset < count:  # Go has no valid result for this sample
                 begin_sample(offset)
-                separate[offset] = read_in_python(offset)
+                samples.append(read_in_python(offset))
+                python_count += 1
+        self._runner.count(count - python_count, python_count)  # for stats()
+        return ArraySamples(None, samples)
+
+    def _read_stacked(
+        self, batch: _Batch, begin_sample: Callable[[int], None], read_in_python: Callable[[int], Sample]
+    ) -> ArraySamples:
+        """Return Go's tensor of all images, and the targets. If Python had to read any sample, return a list."""
+        count = len(batch.plans)
+        from_python: dict[int, Sample] = {}  # by offset
+        offset = 0
+        while offset < count:
+            word_counts = self._run_go(batch, offset)
+            offset += self._transform_targets(batch, offset, word_counts, begin_sample)
+            if offset < count:  # Go has no valid result for this sample
+                begin_sample(offset)
+                from_python[offset] = read_in_python(offset)
                 offset += 1
-        self._runner.count(native_count, count - native_count)  # for stats()
-        if keeps_stacked and not separate:  # Go produced every image
+        self._runner.count(count - len(from_python), len(from_python))  # for stats()
+        if not from_python:
             stacked = torch.from_numpy(batch.series.rows.array)
             return ArraySamples(stacked.clone() if self._in_main_process else stacked, batch.targets)
-        # The images are not all in one tensor, so return individual samples, taking any missing ones from Go's tensor.
-        samples = [separate[k] if k in separate else (self._image(batch, k), batch.targets[k]) for k in range(count)]
+        samples = [
+            from_python[offset] if offset in from_python else (self._image(batch, offset), batch.targets[offset])
+            for offset in range(count)
+        ]
         return ArraySamples(None, samples)
+
+    def _run_go(self, batch: _Batch, start: int) -> list[int]:
+        """Run Go from offset `start`. For each sample that it produces, return the number of random words consumed."""
+        return [] if self._fallback_reason else self._planner.run_series(batch.series, start)
+
+    def _transform_targets(
+        self, batch: _Batch, start: int, word_counts: list[int], begin_sample: Callable[[int], None]
+    ) -> int:
+        """Update batch.targets for Go's results from offset `start`, and return how many of the results are valid."""
+        if all(each is None for each in batch.target_transforms):  # no user code runs, so only advance the generator
+            skip_draws(sum(word_counts))
+            return len(word_counts)
+        targets = self._run_user_code(batch, start, word_counts, begin_sample, targets_only=True)
+        batch.targets[start : start + len(targets)] = targets
+        return len(targets)
 
     def _run_user_code(
         self,
@@ -191,11 +228,7 @@ class ImageArrayReader:
                 "the transforms use a random number generator that other threads may be using at the same time"
             )
 
-        # Map each offset to its part. If two parts have the offsets [0, 2] and [1], the result is [0, 1, 0].
-        part_array = numpy.zeros(len(rows), numpy.int64)
-        for number, part in enumerate(parts):
-            part_array[part.offsets] = number
-        part_of_sample = part_array.tolist()
+        part_of_sample = _part_of_each_sample(parts, len(rows))
         if len(parts) > 1:  # the targets are grouped by part, so put them back in batch order
             offsets = numpy.concatenate([part.offsets for part in parts])
             targets = [targets[k] for k in offsets.argsort().tolist()]
@@ -212,17 +245,30 @@ class ImageArrayReader:
         if plan is None:
             raise Refusal("")  # the planner has already recorded the reason
         if not plan.shape.Height:
-            raise Refusal("the transforms produce images of random sizes")
+            raise Refusal("the transforms do not produce images of a fixed size")
         if plan.rest and plan.shape.Form == "picture":
-            raise Refusal("a Python transform requires the Pillow image as its input")
+            raise Refusal("a transform that runs in Python requires a Pillow image as its input")
         return plan
+
+
+def _is_stackable(plan: Plan) -> bool:
+    """Report whether Go's results can stay in one tensor: they are not Pillow images, and no Python steps remain."""
+    return plan.shape.Form != "picture" and not plan.rest
+
+
+def _part_of_each_sample(parts: list[_DatasetRows], count: int) -> list[int]:
+    """Map each offset to its part. If two parts have the offsets [0, 2] and [1], the result is [0, 1, 0]."""
+    part_numbers = numpy.zeros(count, numpy.int64)
+    for number, part in enumerate(parts):
+        part_numbers[part.offsets] = number
+    return part_numbers.tolist()
 
 
 def _parts(dataset: UserDataset, offsets: Array, rows: Array) -> list[_DatasetRows]:
     """Follow some rows through Subsets and ConcatDatasets, and group them by the Dataset that holds them."""
     class_name = folders.reader_of(dataset)
     if class_name == "Subset":
-        inner_rows = rows_in(dataset.indices, rows)
+        inner_rows = map_subset_rows(dataset.indices, rows)
         if inner_rows is None:
             raise Refusal(_UNSUPPORTED_INDICES)
         return _parts(dataset.dataset, offsets, inner_rows)

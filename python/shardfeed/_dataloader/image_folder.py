@@ -26,8 +26,7 @@ from pathlib import PosixPath
 from .._base.hints import Index, Sample, Transform, UserDataset
 from .._data.wrappers import parts_of
 from .._imaging import NativeRunner
-from .._native import NativeBatch, Plan, Planner, SampleJob, arrays, folders, loaders
-from .image_arrays import ImageArrayReader
+from .._native import NativeBatch, Plan, Planner, SampleJob, folders, loaders
 
 
 def has_image_folder(dataset: UserDataset) -> bool:
@@ -35,14 +34,6 @@ def has_image_folder(dataset: UserDataset) -> bool:
     # If torchvision is not imported, kind is the empty tuple, for which isinstance is always False.
     kind = getattr(sys.modules.get("torchvision.datasets"), "ImageFolder", ())
     return any(isinstance(part, kind) for part in parts_of(dataset))
-
-
-def uses_array_reader(dataset: UserDataset) -> bool:
-    """Report whether a Dataset contains an in-memory torchvision Dataset and no ImageFolder.
-
-    An ImageFolder is seeded per sample, but ImageArrayReader requires one seed per batch.
-    """
-    return any(map(arrays.kind_of, parts_of(dataset))) and not has_image_folder(dataset)
 
 
 class FolderSamples:
@@ -69,7 +60,7 @@ class FolderSamples:
 
 
 class ImageFolderReader:
-    """Sends the image files of each batch to Go. For in-memory Datasets, the caller uses array_reader instead.
+    """Sends the image files of each batch to Go.
 
     The Dataset is inspected again for each batch, so changes to it take effect just as they would in PyTorch.
     """
@@ -79,15 +70,10 @@ class ImageFolderReader:
         self._runner = runner
         self._planner = Planner(runner)
         self._fallback_reason = ""  # what to report for a row that has no supported ImageFolder, or ""
-        self.array_reader = ImageArrayReader(dataset, self._planner) if uses_array_reader(dataset) else None
 
     def begin_iteration(self) -> None:
         """Look up why Go may be unable to read the Dataset, such as a patch to its classes, for read to report."""
-        refusal = folders.refusal(self._dataset)
-        if self.array_reader is None:
-            self._fallback_reason = refusal
-        else:
-            self.array_reader.begin_iteration()
+        self._fallback_reason = folders.refusal(self._dataset)
 
     def read(self, rows: Sequence[Index], seed_of: Callable[[int], int]) -> FolderSamples:
         """Have Go produce the images of the rows that it supports. seed_of returns torch's seed for an offset.
@@ -122,8 +108,8 @@ class ImageFolderReader:
             if not plan.admits(path):
                 self._planner.refuse(
                     path,
-                    "the image may have metadata, which the transforms randomly keep or drop before your code "
-                    "receives it",
+                    "a Python transform may read the image's metadata (Image.info), which earlier transforms keep or "
+                    "drop at random",
                 )
                 continue
             jobs[offset] = SampleJob(plan, path, seed_of(offset))

@@ -3,7 +3,7 @@
 Each worker reads its own copy of the Dataset, and the training loop receives their batches round-robin. Every batch
 comes with a Mark, which is the position of that copy: the number of batches read, their checksum, and a bookmark from
 which reading can restart. The iteration's Record keeps the latest mark of each worker. To resume, each worker is sent
-its saved mark, and iterable_reader.py brings its copy back to that position.
+its saved mark, and iterable_resume.py brings its copy back to that position.
 
 These fields of a Record are used throughout:
 
@@ -20,8 +20,9 @@ from collections.abc import Iterator, Sequence
 
 from .._base.warning import warn
 from . import resume_checks
+from .bookmarks import holds_state
 from .fetching import Fetcher
-from .iterable_reader import UNCHECKED, BeginTask, ReadTask, ResumeProblem, holds_state
+from .iterable_tasks import UNCHECKED, BeginTask, ReadTask, ResumeProblem
 from .reader_spec import Result
 from .record import Mark, Progress, Record
 from .sampler_stack import SamplerStack, TorchLoader
@@ -94,14 +95,8 @@ class IterableIteration:
         """Restore each copy to its saved mark. Raise ValueError if its batches do not match the saved run."""
         assert saved.now is not None
         record = self.record
-        if saved.rank != record.rank:  # another rank's marks do not apply, so just skip the same number of batches
-            self._run_on_each_copy(
-                fetcher, [BeginTask(self._read_task, record.shared_seed) for _ in self._no_marks], raises=True
-            )
-            fetcher.begin(self)
-            while record.given < saved.given:
-                if fetcher.next() is None:  # next() calls self.note, which increments record.given
-                    break
+        if saved.rank != record.rank:  # another rank's marks do not apply
+            self._skip_batches(fetcher, saved.given)
             return
         record.progress = saved.progress
         record.previous = saved.previous
@@ -134,6 +129,15 @@ class IterableIteration:
             warn(_UNKNOWN_START)
         fetcher.begin(self)
 
+    def _skip_batches(self, fetcher: Fetcher, count: int) -> None:
+        """Start all copies at their first row, and discard `count` batches."""
+        tasks = [BeginTask(self._read_task, self.record.shared_seed) for _ in self._no_marks]
+        self._run_on_each_copy(fetcher, tasks, raises=True)
+        fetcher.begin(self)
+        while self.record.given < count:
+            if fetcher.next() is None:  # next() calls self.note, which increments record.given
+                break
+
     def _read_from_start(
         self, fetcher: Fetcher, tasks: list[BeginTask], missed_marks: list[Mark]
     ) -> list[ResumeProblem | None]:
@@ -148,12 +152,11 @@ class IterableIteration:
         # Every copy gets a task, but those that have already reached their marks do not read again.
         retries = [task._replace(from_start=True) if task.mark else task for task in tasks]
         problems = self._run_on_each_copy(fetcher, retries, raises=True)
-        if is_long or ResumeProblem.UNCHECKED in problems:  # one warning is enough; the caller warns of UNCHECKED
-            return problems
-        if all(mark.drew for mark in missed_marks):
-            # These copies use random numbers. Their state often omits only the shuffle, which is harmless.
-            return problems
-        _warn_of_replay(batches)
+        has_other_warning = is_long or ResumeProblem.UNCHECKED in problems  # the caller warns of UNCHECKED
+        # The state of a Dataset that uses random numbers often omits only the shuffle, which is harmless.
+        is_harmless = all(mark.drew for mark in missed_marks)
+        if not has_other_warning and not is_harmless:
+            _warn_of_replay(batches)
         return problems
 
     def is_live(self, worker: int) -> bool:

@@ -6,7 +6,7 @@ record.given those delivered to the training loop. map_resume.py resumes from su
 
 Each task has a key, "ROOT EPOCH REPEAT SHARD BATCH", from which the batch's random seed is derived. ROOT is the run's
 seed, REPEAT counts the immediately preceding iterations with the same EPOCH, SHARD identifies this rank's data, and
-BATCH is the batch's number in the epoch. map_reader.py has the exact definitions.
+BATCH is the batch's number in the epoch. batch_seeds.py has the exact definitions.
 """
 
 from __future__ import annotations
@@ -21,13 +21,15 @@ from torch.utils.data import DataLoader, Sampler, Subset
 from .._base.hints import Index
 from .._workers.copying import copy_row
 from . import sampler_states
+from .batch_seeds import BatchTask
 from .compact_orders import LARGE, compact_orders
 from .fetching import Fetcher
 from .fingerprint import extend, fingerprint, rows_in
-from .map_reader import BatchTask
-from .position import Position, count_repeat, max_rewind
+from .position import Position
 from .reader_spec import Result
 from .record import Progress, Record
+from .rewind_log import max_rewind
+from .run_seeds import count_repeat
 from .sampler_stack import SamplerStack, Snapshot, TorchLoader
 from .torch_iterator import TorchIterator, indices_of
 
@@ -63,17 +65,11 @@ class MapIteration:
         self._shard = _shard(loader, samplers, record.rank)
         self._indices: Iterator[Index] = iter(())
         self._pending: deque[BatchTask] = deque()  # tasks drawn while resuming, which are submitted first
-        # Whether a sampler has so many rows that its indices should be stored compactly (compact_orders.py).
-        self._is_large = any(
-            rows_in(vars(member).get(name)) >= LARGE
-            for member in samplers.members
-            if isinstance(member, Sampler)
-            for name in _ROW_ATTRIBUTES
-        )
-        self._has_begun = False  # whether begin() has been called; a replay runs before that
+        self._is_large = _has_many_rows(samplers)
+        self._is_running = False  # False until begin(), and so while a saved iteration is being replayed
         # For stateful samplers, record.recent keeps the indices of recent batches, so that state_dict can save them.
         self._delivered: deque[int] = deque()  # the numbers of the delivered batches that are still in record.recent
-        self._epoch: int | None = None  # the sampler's epoch when the last batch was drawn
+        self._last_epoch: int | None = None  # the sampler's epoch when the last batch was drawn
         record.progress = Progress(given=samplers.skip)  # batches that Accelerate skips count as delivered
         # A DataLoader subclass that overrides __len__ may split one infinite sampler into epochs of that length.
         overrides_len = type(loader).__len__ is not DataLoader.__len__
@@ -87,7 +83,7 @@ class MapIteration:
         elif self._samplers.skip:
             owner._sampler_iter = _lazily(self._samplers.outer)
         self._indices = indices_of(owner)
-        self._has_begun = True
+        self._is_running = True
         fetcher.begin(self)
 
     def is_live(self, worker: int) -> bool:
@@ -128,21 +124,22 @@ class MapIteration:
         """Draw the next batch that isn't skipped."""
         record = self.record
         if record.first is None:  # next() has not been called on the sampler's iterator yet
-            self._note_first()
-            self._epoch = record.epoch
+            self._snapshot_before_first_batch()
+            self._last_epoch = record.epoch
         # Like PyTorch, a running iteration calls next() even on an exhausted iterator. A replay stops at the end.
-        while self._has_begun or not record.exhausted:
+        while self._is_running or not record.exhausted:
             indices = self._next_indices()  # updates record.exhausted
             if indices is END:
                 break
-            task = self._task(indices)  # increments record.drawn
+            task = self._add_task(indices)
             if task.number == 0:
-                self._position.history.add(record, task.checksum)  # warns if a resumed run repeats an epoch
+                self._position.history.note_first_batch()
+                self._position.repeated_epochs.add(record, task.checksum)
             if task.number >= record.progress.given:  # earlier batches count as delivered, so they are skipped
                 return task
         return None
 
-    def _note_first(self) -> Snapshot:
+    def _snapshot_before_first_batch(self) -> Snapshot:
         """Record the generator and sampler states before the first batch. They may have changed since iter(sampler)."""
         record = self.record
         record.first = self._samplers.snapshot()
@@ -155,11 +152,11 @@ class MapIteration:
     def _next_indices(self) -> Index:
         """Return the sampler's next batch of indices, or END. Record any change of epoch since the last batch."""
         epoch = self._samplers.epoch()
-        is_new_epoch = epoch != self._epoch and not self.record.exhausted
+        is_new_epoch = epoch != self._last_epoch and not self.record.exhausted
         if epoch is not None and is_new_epoch:
             # A replay must set this epoch before the same batch.
             self.record.epochs[self.record.drawn] = epoch
-            self._epoch = epoch
+            self._last_epoch = epoch
 
         began = perf_counter()
         if self._is_large:  # for small datasets, the memory saved is not worth the context's overhead
@@ -169,7 +166,7 @@ class MapIteration:
             indices = next(self._indices, END)
         self._position.times.pacer.latest.sampling += perf_counter() - began
 
-        is_after_the_end = self.record.exhausted and self._has_begun
+        is_after_the_end = self.record.exhausted and self._is_running
         if is_after_the_end and indices is not END and self.record.workers:
             self._position.warn_once(_AFTER_THE_END)
         self.record.exhausted = indices is END
@@ -178,7 +175,7 @@ class MapIteration:
             self.record.drew = self._samplers.snapshot().has_drawn_since(self.record.first)
         return indices
 
-    def _task(self, indices: Index) -> BatchTask:
+    def _add_task(self, indices: Index) -> BatchTask:
         """Create the task for a batch of indices, and count the batch as drawn."""
         record = self.record
         if record.key is None:
@@ -206,11 +203,21 @@ class MapIteration:
             # workers. `passes` counts those reuses, so the key changes either way.
             return self.record.base_seed, self.record.passes, 0
         epoch = self._epoch_for_seeds(first_indices)
-        return self._position.root(self._samplers), epoch, count_repeat(self._samplers, epoch)
+        return self._position.seeds.root(self._samplers), epoch, count_repeat(self._samplers, epoch)
 
     def _epoch_for_seeds(self, first_indices: Index) -> int:
         """Return the sampler's epoch. If it has no attribute for that, return the checksum of its first batch."""
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
+
+
+def _has_many_rows(samplers: SamplerStack) -> bool:
+    """Report whether a sampler has so many rows that its indices should be stored compactly (compact_orders.py)."""
+    return any(
+        rows_in(vars(member).get(name)) >= LARGE
+        for member in samplers.members
+        if isinstance(member, Sampler)
+        for name in _ROW_ATTRIBUTES
+    )
 
 
 def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:

@@ -1,9 +1,7 @@
 """Track a DataLoader's position across iterations, and implement state_dict and load_state_dict.
 
 An iteration is one `for batch in loader`, and is described by a Record (record.py). record.given counts the batches
-delivered to the training loop. record.key is the (ROOT, EPOCH, REPEAT) from which the batches' seeds are derived: the
-run's seed, the epoch, and the number of iterations just before this one that had the same epoch. A peek is an iteration
-that reads only one batch, as in next(iter(loader)).
+delivered to the training loop. A peek is an iteration that reads only one batch, as in next(iter(loader)).
 
 A Position sees these calls, in this order:
 
@@ -16,12 +14,9 @@ A Position sees these calls, in this order:
 from __future__ import annotations
 
 import weakref
-from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
-
-import torch
+from typing import Any, NamedTuple
 
 from .._base.warning import warn
 from .._frameworks import resumes
@@ -30,35 +25,30 @@ from .._running import ranks
 from .._running.lifetime import Lifetime
 from .._running.stats import Times
 from . import sampler_states, typed_json
-from .dataset_state import SHUFFLE_BUFFER, DatasetState
-from .fingerprint import dataset_checksum, fingerprint
+from .dataset_state import DatasetState
+from .fingerprint import dataset_checksum
 from .history import History
-from .identity import ByIdentity
+from .huggingface_states import SHUFFLE_BUFFER
 from .record import Progress, Record, from_state, to_state
+from .repeated_epochs import RepeatedEpochs
+from .rewind_log import RewindLog
+from .run_seeds import RunSeeds, restore_repeats
 from .sampler_stack import SamplerStack, Snapshot, TorchLoader
 from .seed_warnings import SeedComparer
 from .shuffling import Shuffling
-from .torchdata_states import TorchdataState, is_of_torchdata
+from .torchdata_format import is_of_torchdata
+from .torchdata_states import TorchdataState
 
-_GUARANTEED_REWIND = 16  # the number of next() calls that state_dict(back=...) can always undo
 _STATE_PROBLEM = "state problem"  # the warn_once key shared by all warnings about states that cannot be saved
 _SHUFFLE_ADVICE = " If this is too slow, shuffle the data before you store it, and remove the call to shuffle()."
 
-# The (EPOCH, REPEAT) of each sampler's last iteration. This is global because several loaders may share a sampler.
-_repeats: ByIdentity[tuple[int, int]] = ByIdentity()
 
+class _PreviousIteration(NamedTuple):
+    """The values that Position's attributes of the same names had before the newest iteration began."""
 
-def max_rewind(record: Record) -> int:
-    """Return how many next() calls state_dict may have to undo. Accelerate may prefetch two batches per rank."""
-    return _GUARANTEED_REWIND + 2 * record.world_size
-
-
-def count_repeat(samplers: SamplerStack, epoch: int) -> int:
-    """Record an iteration with this epoch, and return REPEAT: how many iterations just before it had the same epoch."""
-    last, repeats = _repeats.get(samplers.epoch_sampler) or (None, 0)
-    repeats = repeats + 1 if last == epoch else 0
-    _repeats.set(samplers.epoch_sampler, (epoch, repeats))
-    return repeats
+    iterator: Callable[[], object]
+    current: Record
+    ahead: int
 
 
 class Position:
@@ -71,28 +61,28 @@ class Position:
     def __init__(self) -> None:
         # A pending TorchdataState is converted to a Record when the next iteration starts.
         self.pending: Record | TorchdataState | None = None
-        self.is_in_framework = False  # set by the hooks in _frameworks if a framework keeps its own count of steps
         self.current: Record | None = None  # the record of the most recently active iteration
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
-        self.ahead = 0  # the number of next() calls that Accelerate has made to prefetch; set by its hook
-        self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
-        self.times = Times()
-        self.lifetime = Lifetime("DataLoader")
-        # Normally "". When torch_iterator.py falls back to PyTorch's iterator, it stores advice on avoiding that here.
-        self.tracking_advice = ""
+        self._rewind_log = RewindLog()
+        self._before_peek: _PreviousIteration | None = None  # restored if the newest iteration is only a peek
+        self._resumed: tuple[Record, int] | None = None  # an iteration that resumed mid-epoch, and its first batch
         self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
+
+        # These are set from outside: by the hooks in _frameworks, and by torch_iterator.py.
+        self.is_in_framework = False  # whether a framework keeps its own count of steps
+        self.ahead = 0  # the number of next() calls that Accelerate has made to prefetch
+        self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
+        self.tracking_advice = ""  # while the loader falls back to PyTorch's iterator, advice on avoiding that
+
+        # These objects are kept here because they must outlive each iteration.
+        self.times = Times()  # for stats()
+        self.lifetime = Lifetime("DataLoader")  # for close()
+        self.seeds = RunSeeds()
+        self.shuffling = Shuffling()  # keeps saved copies of global generators that the program has not restored
+        self.history = History()  # decides whether resuming must run the sampler again
+        self.repeated_epochs = RepeatedEpochs()  # warns if epochs are repeated after resuming
         self.thread_warning = ThreadWarning()  # warns if other threads use the global generators
         self.comparer = SeedComparer()  # warns if our seeding changes the meaning of the program
-        self.shuffling = Shuffling()  # keeps saved copies of global generators that the program has not restored
-        self.history = History()  # detects epochs that are repeated after resuming
-        self._rewind_log: deque[tuple[Record, Progress]] = deque()  # the progress before each recent next() call
-        self._at_end = False  # whether the last next() call raised StopIteration
-        # The previous iteration's (iterator, current, ahead), which are restored if the newest is only a peek.
-        self._before_peek: tuple[Callable[[], object], Record, int] | None = None
-        self._resumed: tuple[Record, int] | None = None  # an iteration that resumed mid-epoch, and its first batch
-        self._roots: dict[int, int] = {}  # maps this process's seed to the saved run's seed
-        # A checksum of the first observed state of each sampler generator, by index. It is used in place of a seed.
-        self._first_states: dict[int, int] = {}
 
     @property
     def loaded(self) -> Record | None:
@@ -113,34 +103,33 @@ class Position:
 
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""
-        if self._at_end:
-            # Drop the call that raised StopIteration from the log. A training loop that prefetches across epochs
-            # counts only batches when it passes `back`.
-            self._rewind_log.pop()
-        self._at_end = False
-        self._before_peek = None if self.current is None else (self.iterator, self.current, self.ahead)
+        self._rewind_log.begin_iteration(record)
+        if self.current is None:
+            self._before_peek = None
+        else:
+            self._before_peek = _PreviousIteration(self.iterator, self.current, self.ahead)
         self.current = record
         self.iterator = weakref.ref(iterator)
         self.ahead = 0
-        self._rewind_log = deque(self._rewind_log, max_rewind(record))
         resumes.note_start(self.times, record.epoch, record.given if self.loaded is not None else 0)
 
     def leave(self, samplers: SamplerStack, iterator: object) -> None:
-        """Save the generator and sampler states in the current record, before `iterator` starts the next iteration.
-
-        Warn if the current iteration was a peek that consumed a loaded state.
-        """
+        """Save the generator and sampler states in the current record, before `iterator` starts the next iteration."""
         self._forget_peek()
         record = self.current
         if record is None:
             return
         record.now = self._snapshot(samplers)
         sampler_states.note_now(samplers, record)
+        self._warn_if_peek_used_state(record, iterator)
+
+    def _warn_if_peek_used_state(self, record: Record, next_iterator: object) -> None:
+        """Warn if `record` describes a peek that consumed a loaded state."""
         if self._resumed is None:
             return
         resumed_record, resumed_at = self._resumed
         stopped_after_one_batch = resumed_record is record and record.given == resumed_at + 1 and not record.over
-        is_abandoned = self.iterator() in (None, iterator)  # its iterator is gone, or is being reused
+        is_abandoned = self.iterator() in (None, next_iterator)  # its iterator is gone, or is being reused
         if stopped_after_one_batch and is_abandoned:
             warn(
                 f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because the "
@@ -156,10 +145,7 @@ class Position:
 
     def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
         """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
-        is_repeated_end = at_end and self._at_end
-        if not is_repeated_end:
-            self._rewind_log.append((record, before))
-        self._at_end = at_end
+        self._rewind_log.add(record, before, at_end)
         if record is not self.current:  # the program alternates between several iterators
             self.current = record
             self.iterator = weakref.ref(iterator)
@@ -179,7 +165,7 @@ class Position:
             return to_state(self.pending)
         if self.current is None:  # no iteration has begun
             return to_state(None)
-        record, progress = self._rewound(self.current, back)
+        record, progress = self._rewind_log.rewound(self.current, back, prefetched=self.ahead)
         _measure(record, samplers)
         # Store the samplers' state_dicts. An earlier iteration's record already got them in leave.
         sampler_problem = sampler_states.note_now(samplers, record) if record is self.current else ""
@@ -193,18 +179,6 @@ class Position:
         }
         now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
         return to_state(replace(record, progress=progress, now=now, recent=prefetched, origins=self.shuffling.origins))
-
-    def _rewound(self, current: Record, back: int) -> tuple[Record, Progress]:
-        """Return the iteration and its progress before the last `back` calls to next() and a framework's prefetches."""
-        back += min(self.ahead, len(self._rewind_log))
-        if back and self._rewind_log:  # before the first next() call, there is nothing to rewind
-            if back > len(self._rewind_log):
-                raise ValueError(
-                    "The back argument is too large: state_dict(back=...) can rewind by at most "
-                    f"{len(self._rewind_log)} batches."
-                )
-            return self._rewind_log[-back]
-        return current, current.progress
 
     def _warn_of_unsaved_states(self, record: Record, progress: Progress, problem: str) -> None:
         """Warn if a state_dict cannot be saved: a sampler's, because of `problem`, or an IterableDataset's."""
@@ -245,7 +219,6 @@ class Position:
         self.current = None
         self.ahead = 0
         self._rewind_log.clear()
-        self._at_end = False
         if saved is not None:
             self._restore_from(saved, samplers, rank, world_size)
 
@@ -253,20 +226,13 @@ class Position:
         """Restore what cannot wait for the next iteration: the epoch, the samplers' generators, and the seeds."""
         assert saved.now is not None
         samplers.set_epoch(_epoch_after(saved, samplers.epoch()))
-        if self.has_generators_of(saved, samplers):
+        if self.seeds.has_generators_of(saved, samplers):
             samplers.set_own_states(saved.now.own)
-        if saved.key is not None and samplers.epoch_sampler is not None:
-            _, epoch, repeat = saved.key
-            _repeats.set(samplers.epoch_sampler, (epoch, repeat))
+        restore_repeats(saved, samplers)
         self.shuffling.load(saved, world_size)
         self.history.load(saved, samplers, rank)
-        root_is_global_seed = samplers.epoch_sampler is not None and samplers.generator is None
-        if root_is_global_seed and saved.rank == rank and saved.key is not None:
-            # Make root() return the saved ROOT. It looks up torch's seed in _roots, so enter both possible seeds: the
-            # current one, and the saved one, in case the program restores torch's global generator after this call.
-            saved_root, _, _ = saved.key
-            saved_torch_seed = saved.seeds[0]
-            self._roots = {torch.initial_seed(): saved_root, saved_torch_seed: saved_root}
+        self.repeated_epochs.load(saved, rank)
+        self.seeds.restore_root(saved, samplers, rank)
 
     def has_loaded(self) -> bool:
         """Report whether a state is pending. Unlike `loaded`, this includes a TorchdataState."""
@@ -280,29 +246,6 @@ class Position:
         """Skip the rest of the loaded epoch, because the saved run had broken out of it after at least one batch."""
         if self.pending is not None and self.pending.given:
             self.pending.left = True
-
-    def root(self, samplers: SamplerStack) -> int:
-        """Return the ROOT seed: the program's seed, or the saved run's if this rank has loaded its own state."""
-        seed: int = (samplers.generator or torch).initial_seed()
-        return self._roots.get(seed, seed)
-
-    def seeds(self, samplers: SamplerStack) -> list[int]:
-        """Return numbers that identify the seeds of torch's global generator and of each sampler generator."""
-        seeds = [torch.initial_seed()]
-        for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_states())):
-            if isinstance(generator, torch.Generator):
-                seeds.append(generator.initial_seed())
-            else:
-                seeds.append(self._first_states.setdefault(number, fingerprint(state)))
-        return seeds
-
-    def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
-        """Report whether the saved generator states apply to this rank, because it saved them or shares them."""
-        return (
-            saved.seeds == self.seeds(samplers)
-            or saved.rank == ranks.rank_and_world_size()[0]
-            or samplers.is_synchronized()
-        )
 
     def _reuses_advanced_dataset(self, samplers: SamplerStack) -> bool:
         """Report whether the next iteration will reuse a stateful IterableDataset that has already been advanced."""
@@ -318,16 +261,13 @@ class Position:
             return
         if self.iterator() is not None:  # the newest iterator still exists, so it may read more batches
             return
-        outer_iterator, outer_record, outer_ahead = self._before_peek
+        outer = self._before_peek
         was_peek = self.current.given <= 1 and not self.current.over
         # Until its second batch, the outer iteration may be a peek too, as in `it = iter(loader); next(it)`.
-        outer_is_running = outer_iterator() is not None and outer_record.given > 1
+        outer_is_running = outer.iterator() is not None and outer.current.given > 1
         if was_peek and outer_is_running:
-            if self._rewind_log:
-                last_logged_record, _ = self._rewind_log[-1]
-                if last_logged_record is self.current:  # the peek's next() call
-                    self._rewind_log.pop()
-            self.iterator, self.current, self.ahead = outer_iterator, outer_record, outer_ahead
+            self._rewind_log.drop_last_call_of(self.current)
+            self.iterator, self.current, self.ahead = outer.iterator, outer.current, outer.ahead
             self._before_peek = None
 
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:

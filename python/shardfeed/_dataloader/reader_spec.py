@@ -15,13 +15,11 @@ from typing import Any, NamedTuple, Protocol
 
 import numpy
 import torch
-from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, graph_settings
+from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, default_collate, graph_settings
 from torch.utils.data._utils import collate, worker
 
 from .._base.hints import Collated, Collator, UserDataset, WorkerInit
-from .._batches.memory import is_dense
 from .._data.bad_rows import ALL
-from .._deferred import is_pending
 from .._imaging import NativeRunner, Report, Settings
 from .._workers.context import WorkerContext, prepare_worker
 from .._workers.errors import Failure
@@ -29,8 +27,10 @@ from .._workers.generators import GeneratorWatch
 from .._workers.init_generators import InitGenerators, Reseeding
 from .._workers.read_ahead.report import ReadAheadReport
 from .._workers.read_ahead.scheduler import Scheduler
+from .collating import stacking
+from .first_batch import FirstBatch
 from .record import Mark
-from .seed_warnings import FirstBatch
+from .tensor_dataset import is_tensor_dataset
 
 ReaderTask = Any  # a BatchTask for a map-style Dataset, and a BeginTask or ReadTask for an IterableDataset
 
@@ -117,6 +117,10 @@ class ReaderSpec:
         generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None
         return self.reader(self, context, generators)
 
+    def may_use_random_numbers(self) -> bool:
+        """Report whether reading a batch may use random numbers, which is the case if it runs any user code."""
+        return not (self.collate_fn is default_collate and is_tensor_dataset(self.dataset))
+
     def seed_datapipe(self, seed: int | None) -> None:
         """Give a DataPipe the seed that all ranks share."""
         if seed is not None:
@@ -154,23 +158,3 @@ def _seed_all_devices(seed: int) -> None:
             del sys_attributes["tracebacklimit"]
         else:
             sys_attributes["tracebacklimit"] = old_limit
-
-
-def stacking(context: WorkerContext) -> Callable[..., Collated]:
-    """Return default_collate's function for tensors in a worker. It stacks them in shared memory.
-
-    Tensors that aren't dense, or that differ in dtype, go to torch's own function, which converts them or raises its
-    error.
-    """
-
-    def stack(values: Any, collate_fn_map: Any = None) -> Any:
-        first = values[0]
-        if is_pending(first):  # a deferred image tensor, whose values Go has not computed yet
-            return torch.stack(values).contiguous()
-        if isinstance(first, numpy.ndarray):
-            return context.stacker.stack(values)
-        if is_dense(first) and all(getattr(value, "dtype", None) is first.dtype for value in values):
-            return context.stacker.stack(values)
-        return collate.collate_tensor_fn(values, collate_fn_map=collate_fn_map)
-
-    return stack

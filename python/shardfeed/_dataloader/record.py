@@ -95,7 +95,7 @@ class Record:
     world_size: int
     workers: int  # num_workers
     persistent: bool  # persistent_workers
-    seeds: list[int]  # the result of Position.seeds, which shows whether two ranks are seeded identically
+    seeds: list[int]  # the result of RunSeeds.identify, which shows whether two ranks are seeded identically
     base_seed: int  # the seed from which PyTorch derives the workers' seeds
     shared_seed: int | None  # PyTorch's seed for DataPipes, shared by all ranks
     passes: int  # the number of earlier iterations of the same persistent workers
@@ -117,7 +117,7 @@ class Record:
     checksum: int = 0  # the checksum of the indices of all drawn batches
     exhausted: bool = False  # whether the sampler's iterator has ended
     drew: bool = False  # whether the sampler used an RNG for its first batch
-    # The three numbers from which map_reader.py derives the batches' seeds: a seed of torch, a number that identifies
+    # The three numbers from which batch_seeds.py derives the batches' seeds: a seed of torch, a number that identifies
     # the epoch, and a count of the immediately preceding iterations with that epoch.
     key: tuple[int, int, int] | None = None
     share: Share | None = None  # how the sampler shards the rows; v0.4.0 and earlier did not store this
@@ -126,7 +126,7 @@ class Record:
     first_checksum: int | None = None  # a checksum of the first batch
     # For stateful samplers, the indices of the most recent batches, keyed by batch number.
     recent: dict[int, Any] = field(default_factory=dict)
-    # The first_checksum of each of the run's first few iterations, used to detect repeated epochs (history.py).
+    # The first_checksum of each of the run's first few iterations, used to detect repeated epochs (repeated_epochs.py).
     openings: tuple[int, ...] = ()
 
     # For an IterableDataset with a state_dict: each worker's last mark in the previous iteration.
@@ -193,6 +193,38 @@ def to_state(record: Record | None) -> dict[str, Any]:
     return {"version": _VERSION, "position": base64.b64encode(zlib.compress(text.encode(), 1)).decode()}
 
 
+def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
+    """Decode a rank's record from a state_dict. Return None if the state was saved before the first iteration."""
+    if not isinstance(state, Mapping):
+        raise TypeError(f"Expected a dict returned by state_dict(), but got {type(state).__name__}.")
+    if "version" not in state or "position" not in state:
+        raise ValueError(
+            f"Expected a dict returned by shardfeed.DataLoader.state_dict(), but got one with the keys {list(state)}."
+        )
+    if state["version"] != _VERSION:
+        raise ValueError(
+            f"The saved state has format version {state['version']!r}, but this release supports only version "
+            f"{_VERSION}. Upgrade shardfeed."
+        )
+    try:
+        compressed = base64.b64decode(_of_rank(state["position"], rank))
+        record: Record | None = typed_json.loads(zlib.decompress(compressed).decode(), _CLASSES)
+        is_complete = isinstance(record, Record) and isinstance(record.now, Snapshot)
+        if record is not None and not is_complete:
+            raise ValueError("the 'position' entry of the state_dict is incomplete or has the wrong type")
+    except (ValueError, TypeError, KeyError, zlib.error) as error:
+        raise ValueError(f"The saved state is corrupt ({error}). Load an earlier checkpoint.") from None
+    return record
+
+
+def _of_rank(position: str, rank: int) -> str:
+    """Extract one rank's record from a merged position. A rank that was not in the saved run gets the first record."""
+    if not isinstance(position, str) or ":" not in position:  # not merged, or corrupt, which the caller reports
+        return position
+    records = dict(word.split(":") for word in position.split())
+    return records.get(str(rank), next(iter(records.values())))
+
+
 def batches_to_compare(state: Mapping[str, Any]) -> int | None:
     """Return the state's count of delivered batches, which must be equal on all ranks, or None if ranks may differ."""
     record = from_state(state)
@@ -222,35 +254,3 @@ def of_all_ranks(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> 
     if len(set(positions.values())) == 1:  # identical positions are stored once, without a rank
         return {"version": _VERSION, "position": next(iter(positions.values()))}
     return {"version": _VERSION, "position": " ".join(f"{rank}:{position}" for rank, position in positions.items())}
-
-
-def _of_rank(position: str, rank: int) -> str:
-    """Extract one rank's record from a merged position. A rank that was not in the saved run gets the first record."""
-    if not isinstance(position, str) or ":" not in position:  # not merged, or corrupt, which the caller reports
-        return position
-    records = dict(word.split(":") for word in position.split())
-    return records.get(str(rank), next(iter(records.values())))
-
-
-def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
-    """Decode a rank's record from a state_dict. Return None if the state was saved before the first iteration."""
-    if not isinstance(state, Mapping):
-        raise TypeError(f"Expected a dict returned by state_dict(), but got {type(state).__name__}.")
-    if "version" not in state or "position" not in state:
-        raise ValueError(
-            f"Expected a dict returned by shardfeed.DataLoader.state_dict(), but got one with the keys {list(state)}."
-        )
-    if state["version"] != _VERSION:
-        raise ValueError(
-            f"The saved state has format version {state['version']!r}, but this release supports only version "
-            f"{_VERSION}. Upgrade shardfeed."
-        )
-    try:
-        compressed = base64.b64decode(_of_rank(state["position"], rank))
-        record: Record | None = typed_json.loads(zlib.decompress(compressed).decode(), _CLASSES)
-        is_complete = isinstance(record, Record) and isinstance(record.now, Snapshot)
-        if record is not None and not is_complete:
-            raise ValueError("the 'position' field is incomplete or has the wrong type")
-    except (ValueError, TypeError, KeyError, zlib.error) as error:
-        raise ValueError(f"The saved state is corrupt ({error}). Load an earlier checkpoint.") from None
-    return record

@@ -1,4 +1,4 @@
-"""Check that a loader can resume from a saved state, and warn if rows will be skipped or repeated.
+"""Check that a loader can resume from a saved state, and explain the mismatch if it cannot.
 
 Most functions compare two Records (record.py). `saved` comes from the checkpoint. `record` describes the new iteration,
 and is called `replayed` once the sampler or Dataset has been run again up to the saved position. Functions named
@@ -9,23 +9,18 @@ The record fields that are compared:
   - given, drawn: the numbers of batches delivered to the training loop, and taken from the sampler.
   - checksum, data: checksums of the drawn indices, and of the Dataset's structure.
   - length: the number of batches per epoch.
-  - over, left: whether the iteration has no batches left, and whether the training loop broke out of it.
-  - drew: whether the sampler used random numbers.
-  - progress.marks: for an IterableDataset, how far each worker has read.
-
-samplers.epoch_sampler is the sampler that has a set_epoch method, or None.
+  - over: whether the iteration has no batches left.
+  - progress.marks: for an IterableDataset, how far each worker has read. mark.drew means that it used random numbers.
 """
 
 from __future__ import annotations
 
 from .._base.hints import UserDataset
 from .._base.warning import warn
-from .._workers.generators import is_non_global_generator
 from .dataset_state import DatasetState
-from .fingerprint import fingerprint
-from .history import counts_epochs_internally
 from .record import Record, Share
-from .resume_rules import EPOCH_ADVICE, OWN_STATE_ADVICE, SKIP_ADVICE
+from .repeated_epochs import counts_epochs_internally
+from .resume_rules import OWN_STATE_ADVICE, SKIP_ADVICE
 from .sampler_stack import SamplerStack
 from .sampler_states import checksum
 from .shares import Order
@@ -52,7 +47,7 @@ def _epochs(saved: Record) -> list[int]:
     return [each.epoch for each in (saved.start, saved.first, saved.now) if each is not None and each.epoch is not None]
 
 
-def is_later(saved: Record, epoch: int | None) -> bool:
+def is_later_epoch(saved: Record, epoch: int | None) -> bool:
     """Report whether `epoch` is later than the saved epoch."""
     epochs = _epochs(saved)
     if epoch is None or not epochs:
@@ -60,8 +55,8 @@ def is_later(saved: Record, epoch: int | None) -> bool:
     return epoch > max(epochs)
 
 
-def has_set_later_epoch(saved: Record, epoch: int | None) -> bool:
-    """Report whether the program has set a later epoch than the saved one. Raise ValueError for an earlier epoch."""
+def check_epoch_is_later(saved: Record, epoch: int | None) -> bool:
+    """Like is_later_epoch, but raise ValueError for an earlier epoch, and warn if a later one skips saved batches."""
     epochs = _epochs(saved)
     if epoch is None or not epochs:
         return False
@@ -77,69 +72,6 @@ def has_set_later_epoch(saved: Record, epoch: int | None) -> bool:
             f"batches, start the training loop at epoch {saved.epoch}. {SKIP_ADVICE}"
         )
     return epoch > max(epochs)
-
-
-def _began_new_epoch(saved: Record) -> bool:
-    """Report whether the saved iteration is known not to repeat the epoch of the iteration before it."""
-    if saved.key is None:
-        return False
-    earlier_iterations_of_epoch = saved.key[2]
-    return earlier_iterations_of_epoch == 0
-
-
-def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, has_generators: bool) -> None:
-    """Warn if the iteration after a finished one is going to repeat earlier rows.
-
-    `has_generators` means that the saved states of the random number generators apply to this rank.
-    """
-    # A run that was already repeating its epoch, or that broke out of it, may stay in that epoch on purpose.
-    should_advance = _began_new_epoch(saved) and saved.epoch is not None and not saved.left
-    if should_advance and samplers.epoch() == saved.epoch:
-        assert saved.epoch is not None
-        warn(
-            f"The state was saved at the end of epoch {saved.epoch}, but the sampler is still set to that epoch, so "
-            f"the epoch will be repeated. Start the training loop at epoch {saved.epoch + 1}, and call set_epoch "
-            f"before each epoch. {SKIP_ADVICE}"
-        )
-    if saved.drew and not has_generators and samplers.epoch_sampler is None:
-        warn(
-            f"The loaded state was saved by rank {saved.rank}, which uses a different seed. As a result, rank "
-            f"{record.rank} may repeat the shuffle order of its first epochs. {OWN_STATE_ADVICE} If the world size "
-            "must change, use a sampler with set_epoch, such as DistributedSampler."
-        )
-    # With persistent workers or with no workers, the same Dataset object lives on from one epoch to the next.
-    reuses_dataset = saved.iterable and (saved.persistent or not saved.workers)
-    if reuses_dataset and saved.rank != record.rank and carries_state(samplers.outer):
-        warn(
-            f"The state was saved by rank {saved.rank}, so the IterableDataset on rank {record.rank} restarts from "
-            f"its first epoch. {OWN_STATE_ADVICE}"
-        )
-
-
-def warn_of_sampler(saved: Record, replayed: Record) -> None:
-    """Warn that the sampler did not reproduce a finished epoch, unless a change of rank or data explains it."""
-    same_rank = saved.rank == replayed.rank and saved.world_size == replayed.world_size
-    same_data = saved.length == replayed.length and saved.data == replayed.data
-    if same_rank and same_data:
-        warn(
-            "The sampler did not reproduce the order of the saved epoch, so its next epochs may repeat earlier "
-            f"ones.{_old_release_note(saved)} {EPOCH_ADVICE}"
-        )
-
-
-def warn_of_lost_states(saved: Record, replayed: Record) -> None:
-    """Warn that the samplers' states differ from the saved ones after the replay, and cannot be restored."""
-    if replayed.is_own(saved):  # a rank can restore its own states, unless the checkpoint is too old to have them
-        advice = (
-            "shardfeed v0.5.0 did not save these changes. To keep them, resume from a checkpoint saved by a later "
-            "version."
-        )
-    else:
-        advice = OWN_STATE_ADVICE
-    warn(
-        f"The sampler could not be fully restored: its state_dict differs from the one that rank {saved.rank} saved. "
-        f"Any changes that the training loop made to the sampler are lost. {advice}"
-    )
 
 
 def _replay_matches(saved: Record, replayed: Record) -> bool:
@@ -179,11 +111,11 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
         f"The sampler's first {saved.drawn} batches do not match the saved run. Resume with the same dataset, batch "
         "size, world size and sampler seed. Call set_epoch before iterating, and do not share the sampler's random "
         f"number generator with the training loop. {_OWN_STATE} A sampler that counts epochs internally must "
-        f"implement state_dict and load_state_dict using built-in types.{_old_release_note(saved)}"
+        f"implement state_dict and load_state_dict using built-in types.{old_release_note(saved)}"
     )
 
 
-def _old_release_note(saved: Record) -> str:
+def old_release_note(saved: Record) -> str:
     """Return a sentence to append to a message if the state is from v0.5.0 and has sampler states, or else ""."""
     states = saved.sampler_states
     if saved.has_sampler_states and states is not None and states.latest is None:  # v0.5.0 did not save `latest`
@@ -203,17 +135,19 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
         return ""
     if saved.over and saved.epoch is not None:  # no rows are left, and the program sets the next epoch
         return ""
-    problem = (
-        f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than the sampler on rank "
-        f"{replayed.rank}"
-    )
     is_fresh_sampler = checksum(new.start) == old.origin  # its state is the one with which the saved run began
-    if is_fresh_sampler and counts_epochs_internally(saved):
-        return f"{problem}. {_OWN_STATE}"  # this rank would restart from its first epoch
+    if is_fresh_sampler and counts_epochs_internally(saved):  # this rank would restart from its first epoch
+        return (
+            f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than the sampler on "
+            f"rank {replayed.rank}. {_OWN_STATE}"
+        )
     if is_fresh_sampler and saved.epoch is not None:
         return ""  # the sampler has an `epoch` attribute, so it differs only by harmless leftovers of an earlier epoch
     # The effect of the difference is unknown, so resume with a warning.
-    warn(f"{problem}, so this rank may receive different rows than in an uninterrupted run. {OWN_STATE_ADVICE}")
+    warn(
+        f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than the sampler on rank "
+        f"{replayed.rank}, so this rank may receive different rows than in an uninterrupted run. {OWN_STATE_ADVICE}"
+    )
     return ""
 
 
@@ -231,10 +165,9 @@ def resharding_mismatch(
     if _replay_matches(saved, replayed) and new.ranks == 1:
         return ""  # each rank reads all rows
     cannot_resume = f"Cannot resume mid-epoch after the world size changed from {old.ranks} to {new.ranks}"
-    # States from early releases have no share, so `old` is a guess that assumes the new global batch size. The guess is
-    # wrong if that size is not divisible by the old number of ranks: 4 ranks cannot have had a global batch of 6.
+    # States from early releases have no share, so `old` is a guess that assumes the new global batch size.
     old_is_guessed = saved.share is None
-    if not is_resized and (old.global_batch != new.global_batch or new.global_batch % old.ranks != 0):
+    if not is_resized and _global_batch_differs(old, new):
         saved_size_text = "" if old_is_guessed else f" of {old.global_batch}"
         return (
             f"{cannot_resume}: batch_size times the world size is now {new.global_batch}. Set batch_size to keep the "
@@ -265,6 +198,14 @@ def resharding_mismatch(
             f"global batch size is {old.global_batch}, or adjust gradient accumulation and the learning rate schedule."
         )
     return ""
+
+
+def _global_batch_differs(old: Share, new: Share) -> bool:
+    """Report whether the global batch size has changed.
+
+    If `old` is a guess, divisibility can still reveal a change: 4 ranks cannot have had a global batch of 6.
+    """
+    return old.global_batch != new.global_batch or new.global_batch % old.ranks != 0
 
 
 def _different_seeds_message(saved: Record, replayed: Record) -> str:
@@ -318,20 +259,6 @@ def iterable_mismatch(saved: Record, replayed: Record) -> str:
 def carries_state(dataset: UserDataset) -> bool:
     """Report whether an IterableDataset has a state_dict but no set_epoch, so that only its state tracks the epoch."""
     return DatasetState(dataset).is_usable and SamplerStack(dataset).epoch_sampler is None
-
-
-def order_of(record: Record, samplers: SamplerStack) -> int | None:
-    """Return a checksum that identifies a running iteration's shuffle order, or None if it appears not to shuffle."""
-    if record.iterable:  # there are no indices, so use the value that would seed the shuffle
-        return fingerprint([record.base_seed if record.epoch is None else record.epoch])
-    shuffles_by_epoch = samplers.epoch_sampler is not None and getattr(samplers.epoch_sampler, "shuffle", True)
-    signs_of_shuffling = [
-        record.drew,
-        shuffles_by_epoch,
-        any(is_non_global_generator(value) for value in samplers.attribute_values()),
-        samplers.epoch_sampler is None and record.sampler_states is not None,  # its state may count the epochs
-    ]
-    return record.first_checksum if any(signs_of_shuffling) else None
 
 
 def _world_size_message(saved: Record, record: Record) -> str:

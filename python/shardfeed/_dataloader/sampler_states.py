@@ -89,10 +89,10 @@ def differ(samplers: SamplerStack, saved: Record) -> bool:
     return states.now is not None and states.now != current_checksum
 
 
-def may_agree_by_chance(saved: Record, replayed: Record, was_changed: bool) -> bool:
+def may_agree_by_chance(saved: Record, replayed: Record, states_differed: bool) -> bool:
     """Report whether a replay started from the wrong sampler states, so that matching batches may be a coincidence.
 
-    `was_changed` means that the states also differed from the saved ones after the replay.
+    `states_differed` means that the states also differed from the saved ones after the replay.
     """
     expected, actual = saved.sampler_states, replayed.sampler_states
     if expected is None or actual is None:
@@ -102,7 +102,7 @@ def may_agree_by_chance(saved: Record, replayed: Record, was_changed: bool) -> b
     # The starting states differ, so the replay is suspect. It is trusted in one case only: it began with a newly
     # created sampler, and ended in the saved state.
     began_fresh = checksum(actual.start) == expected.origin
-    ended_as_saved = not was_changed
+    ended_as_saved = not states_differed
     return not (began_fresh and ended_as_saved)
 
 
@@ -130,6 +130,6 @@ def _value_ids(attributes: dict[str, Any]) -> list[int]:
 
 def stateful(samplers: SamplerStack) -> list[Any]:
     """Return the samplers that have state_dict and load_state_dict."""
-    if samplers.outer is samplers.dataset:  # iterable_reader.py handles the state of an IterableDataset
+    if samplers.outer is samplers.dataset:  # iterable_cursor.py handles the state of an IterableDataset
         return []
     return [member for member in samplers.members if has_state(type(member))]

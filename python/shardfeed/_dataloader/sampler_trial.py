@@ -22,6 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
+from typing import NamedTuple
 
 from .._base.hints import Index
 from .._base.warning import warn
@@ -54,6 +55,17 @@ def load_latest(samplers: SamplerStack, saved: Record) -> None:
         )
 
 
+class _Findings(NamedTuple):
+    """What a trial has shown about the samplers."""
+
+    replayed_batches: list[Index]  # the rest of the epoch, according to the replayed iterator
+    has_position: bool  # the state includes a position, as in cases 2 and 3
+    keeps_position: bool  # a loaded position stays in the sampler until the next iter(sampler)
+    loads_immediately: bool  # False if a loaded state is only set aside for __iter__, so that a running one misses it
+    same_batches: bool  # both iterators yielded the same batches
+    same_final_states: bool  # both left the samplers in the same states at the end of the epoch
+
+
 class SamplerTrial:
     """Determines which of the three cases applies. Creating it exhausts `replayed` and advances the samplers."""
 
@@ -61,29 +73,35 @@ class SamplerTrial:
         self._samplers = samplers
         self._saved = saved
         self._lockstep = lockstep
+        self._epoch_length = saved.length or 0
+        self._max_batches = _EXTRA_BATCHES + (self._epoch_length if self._epoch_length < _INFINITE_LENGTH else 0)
+        self.findings = self._run_both_iterators(replayed)
+
+    def _run_both_iterators(self, replayed: Iterator[Index]) -> _Findings:
+        samplers, saved, lockstep = self._samplers, self._saved, self._lockstep
         lockstep.enter(Stage.TRIAL)
-        length = saved.length or 0
-        self._max_batches = _EXTRA_BATCHES + (length if length < _INFINITE_LENGTH else 0)
         with samplers.undoing_draws():
             # Finish the epoch with the replayed iterator, and measure the epoch that follows it.
             self._restore_checkpoint()
-            # Some samplers only set a loaded state aside for their next __iter__, so the replayed iterator misses it.
-            self._loads_immediately = sampler_states.take(samplers) == saved.latest_states
-            self._replayed_batches = self._remaining_batches(replayed)
+            loads_immediately = sampler_states.take(samplers) == saved.latest_states
+            replayed_batches = self._remaining_batches(replayed)
             final_states = sampler_states.take(samplers)
             next_epoch_length = len(self._remaining_batches(lockstep.new_iterator()))
             # Finish the epoch again, with a new iterator.
             self._restore_checkpoint()
             new_batches = self._remaining_batches(lockstep.new_iterator())
-            self._same_final_states = final_states == sampler_states.take(samplers)
-        self._same_batches = list(map(fingerprint, new_batches)) == list(map(fingerprint, self._replayed_batches))
+            same_final_states = final_states == sampler_states.take(samplers)
+        same_batches = list(map(fingerprint, new_batches)) == list(map(fingerprint, replayed_batches))
         # Suppose that 4 of 10 batches were drawn before saving. If the state has a position, the new iterator yields 6.
         new_count = len(new_batches)
-        yields_only_remainder = new_count in (len(self._replayed_batches), length - saved.drawn)
-        self.has_position = saved.drawn > 0 and yields_only_remainder  # true in cases 2 and 3
-        # If the following epoch also had only 6, the sampler keeps a loaded position until the next iter(sampler).
-        # Two counts that were both cut off at _max_batches prove nothing.
-        self._keeps_position = next_epoch_length == new_count and new_count < self._max_batches
+        yields_only_remainder = new_count in (len(replayed_batches), self._epoch_length - saved.drawn)
+        has_position = saved.drawn > 0 and yields_only_remainder
+        # If the following epoch also had only 6, the sampler had kept the position. Two counts that were both cut off
+        # at _max_batches prove nothing.
+        keeps_position = next_epoch_length == new_count and new_count < self._max_batches
+        return _Findings(
+            replayed_batches, has_position, keeps_position, loads_immediately, same_batches, same_final_states
+        )
 
     def choose_iterator(self, replayed: Iterator[Index], is_exact: bool, skips_rest: bool) -> Iterator[Index]:
         """Load the latest states, and return the iterator for the rest of the epoch.
@@ -92,14 +110,14 @@ class SamplerTrial:
         `skips_rest` means that the training loop will skip the rest of the epoch.
         """
         load_latest(self._samplers, self._saved)
-        if not self.has_position:  # case 1
-            if not is_exact and self._replayed_batches and not skips_rest:
+        if not self.findings.has_position:  # case 1
+            if not is_exact and self.findings.replayed_batches and not skips_rest:
                 warn(UNCHECKED)
             return replayed
 
         # Case 2: the iterators agree. Assume so too if the replayed one never saw the loaded state.
-        iterators_agree = self._same_batches and self._same_final_states
-        if iterators_agree or not self._loads_immediately:
+        iterators_agree = self.findings.same_batches and self.findings.same_final_states
+        if iterators_agree or not self.findings.loads_immediately:
             return self._start_new_iterator(skips_rest)
 
         # The iterators disagree, so the state is incomplete. Only an exact replay is more reliable than the state.
@@ -108,22 +126,22 @@ class SamplerTrial:
             return self._start_new_iterator(skips_rest)
 
         # The rest is case 3, which yields the replayed batches.
-        if not self._keeps_position:  # the loaded position will not affect the next epoch
+        if not self.findings.keeps_position:  # the loaded position will not affect the next epoch
             return replayed
 
         # Case 3 explains different batches, but not different states at the end of the epoch.
-        if not self._same_final_states:
+        if not self.findings.same_final_states:
             warn(UNCHECKED)
         # A new iterator must consume the loaded position. If it yields the replayed batches anyway, use it directly.
         new = self._start_new_iterator(skips_rest)
-        return new if self._same_batches else self._replay_while_advancing(new)
+        return new if self.findings.same_batches else self._replay_while_advancing(new)
 
     def _start_new_iterator(self, skips_rest: bool) -> Iterator[Index]:
         """Return iter(sampler). If the training loop will not read from it, make it consume the loaded position now."""
         self._lockstep.enter(Stage.CONTINUE)
         with self._samplers.undoing_draws():
             new = self._lockstep.new_iterator()
-            must_consume_position = self._saved.exhausted or (skips_rest and self._keeps_position)
+            must_consume_position = self._saved.exhausted or (skips_rest and self.findings.keeps_position)
             if must_consume_position:  # a generator function reads its position only at the first next()
                 next(new, None)
             elif skips_rest and self._lockstep.is_active:  # match the next() call that other ranks may make above
@@ -143,7 +161,7 @@ class SamplerTrial:
 
     def _replay_while_advancing(self, new: Iterator[Index]) -> Iterator[Index]:
         """Yield the replayed batches, while advancing `new` to consume the sampler's loaded position."""
-        for indices in self._replayed_batches:
+        for indices in self.findings.replayed_batches:
             with self._samplers.undoing_draws():
                 next(new, None)
             yield indices

@@ -56,7 +56,13 @@ _SHARDING_ROWS = {
 }
 
 
-def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
+def share_of(samplers: SamplerStack, world_size: int) -> Share:
+    """Return this rank's Share."""
+    share, _ = _share_and_row_sampler(samplers, world_size)
+    return share
+
+
+def _share_and_row_sampler(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
     """Return this rank's Share, and the underlying sampler of single rows (None if the sharding is unknown)."""
     outer = samplers.outer  # the sampler that the loader iterates over, usually a batch sampler
     with suppress(AttributeError, TypeError):  # a subclass may lack the usual attributes
@@ -64,36 +70,43 @@ def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
             sampler = outer.sampler
             size = int(outer.batch_size)
             if iterates_as(sampler, _SHARDING_ROWS):
-                ranks = int(sampler.num_replicas)
-                pads = not sampler.drop_last
-                share = Share(
-                    kind="rows",
-                    rank=int(sampler.rank),
-                    ranks=ranks,
-                    global_batch=size * ranks,
-                    drop_last=bool(outer.drop_last),
-                    pads=pads,
-                )
-                return share, sampler
+                return _distributed_share(sampler, size, bool(outer.drop_last)), sampler
             if world_size == 1 and samplers.rank() is None:
                 return Share(kind="all", rank=0, ranks=1, global_batch=size, drop_last=bool(outer.drop_last)), sampler
         elif iterates_as(outer, _SHARDING_BATCHES) and iterates_as(outer.batch_sampler, BATCHING):
-            ranks = int(outer.num_processes)
-            share = Share(
-                kind="parts" if outer.split_batches else "batches",
-                rank=int(outer.process_index),
-                ranks=ranks,
-                global_batch=int(outer.batch_size if outer.split_batches else outer.batch_size * ranks),
-                drop_last=bool(outer.drop_last),
-                pads=bool(outer.even_batches),
-            )
-            return share, outer.batch_sampler.sampler
+            return _accelerate_share(outer), outer.batch_sampler.sampler
     return Share("unknown"), None
+
+
+def _distributed_share(sampler: Any, batch_size: int, drop_last: bool) -> Share:
+    """Return the Share of a DistributedSampler. `batch_size` and `drop_last` are those of its batch sampler."""
+    ranks = int(sampler.num_replicas)
+    return Share(
+        kind="rows",
+        rank=int(sampler.rank),
+        ranks=ranks,
+        global_batch=batch_size * ranks,
+        drop_last=drop_last,
+        pads=not sampler.drop_last,
+    )
+
+
+def _accelerate_share(shard: Any) -> Share:
+    """Return the Share of Accelerate's BatchSamplerShard."""
+    ranks = int(shard.num_processes)
+    return Share(
+        kind="parts" if shard.split_batches else "batches",
+        rank=int(shard.process_index),
+        ranks=ranks,
+        global_batch=int(shard.batch_size if shard.split_batches else shard.batch_size * ranks),
+        drop_last=bool(shard.drop_last),
+        pads=bool(shard.even_batches),
+    )
 
 
 def has_only_known_samplers(samplers: SamplerStack, world_size: int) -> bool:
     """Report whether all samplers come from PyTorch, torchdata or Accelerate, and so make no collective calls."""
-    _, row_sampler = share_of(samplers, world_size)
+    _, row_sampler = _share_and_row_sampler(samplers, world_size)
     return iterates_as(row_sampler, _YIELDING_INTEGERS | {"torch.SequentialSampler"})
 
 
@@ -152,7 +165,7 @@ class Order:
     """
 
     def __init__(self, samplers: SamplerStack, saved: Record, world_size: int) -> None:
-        share, sampler = share_of(samplers, world_size)
+        share, sampler = _share_and_row_sampler(samplers, world_size)
         samplers.restore(saved.start)  # the generator states from before iter(sampler)
         samplers.set_epoch(saved.epoch)
         sampler = copy.copy(sampler)  # use a copy, since the sampler may count its iterations

@@ -19,6 +19,13 @@ _NUMPY_DTYPES = frozenset(
 )
 
 
+def is_tensor_dataset(dataset: UserDataset) -> bool:
+    """Report whether a Dataset is a TensorDataset, possibly inside Subsets. Subclasses do not count."""
+    if type(dataset) is Subset:
+        return is_tensor_dataset(dataset.dataset)
+    return type(dataset) is TensorDataset
+
+
 def gather(dataset: UserDataset, indices: Index, context: WorkerContext) -> list[torch.Tensor] | None:
     """Return the same batch as default_collate, or None if the rows must be read one by one.
 
@@ -27,7 +34,7 @@ def gather(dataset: UserDataset, indices: Index, context: WorkerContext) -> list
     rows = as_rows(indices)
     # Unwrap any Subsets, translating the rows at each level.
     while rows is not None and _is_unmodified(dataset, Subset, "__getitems__"):
-        rows = rows_in(dataset.indices, rows)
+        rows = map_subset_rows(dataset.indices, rows)
         dataset = dataset.dataset
     if rows is None or not _is_unmodified(dataset, TensorDataset, "__getitem__"):
         return None
@@ -62,7 +69,7 @@ def as_rows(indices: Index) -> Array | None:
     return indices.astype(numpy.int64)
 
 
-def rows_in(subset_indices: Index, rows: Array) -> Array | None:
+def map_subset_rows(subset_indices: Index, rows: Array) -> Array | None:
     """Map rows of a Subset to rows of its Dataset. Return None if that is not possible.
 
     For example, with subset_indices [7, 4, 9], the rows [2, 0] become [9, 7].
@@ -80,7 +87,7 @@ def rows_in(subset_indices: Index, rows: Array) -> Array | None:
 def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor:
     """Return tensor[rows]. Raise TypeError if its values, class or layout might differ from stacking single rows."""
     if type(tensor) is not torch.Tensor:
-        raise TypeError("Batched indexing does not support subclasses of torch.Tensor.")
+        raise TypeError("The TensorDataset fast path does not support subclasses of torch.Tensor.")
     if not context.workers and tensor.dtype in _NUMPY_DTYPES:
         # Use numpy, because torch would wake its thread pool, which is slow on busy cores.
         array = tensor.numpy()  # raises for tensors that require gradients, are sparse, or are not on the CPU
@@ -89,7 +96,8 @@ def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor
     # Stacking non-contiguous images may preserve a channels-last layout, so leave those to default_collate.
     if not is_dense(tensor) or (tensor.dim() >= 4 and not tensor.is_contiguous()):
         raise TypeError(
-            "Batched indexing requires a dense CPU tensor, which must be contiguous if it has 4 or more dimensions."
+            "The TensorDataset fast path requires a dense CPU tensor, which must be contiguous if it has 4 or more "
+            "dimensions."
         )
     if context.workers and tensor[0].nbytes * len(rows) >= LARGE_BYTES:
         # Write a large batch directly into shared memory.

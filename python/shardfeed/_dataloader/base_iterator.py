@@ -1,0 +1,309 @@
+"""Start or resume a DataLoader's iteration, which is one `for batch in loader`. iterator.py then yields its batches.
+
+Starting an iteration creates these objects:
+
+  - A Record describes the iteration, and is what state_dict saves. record.given counts the batches delivered so far,
+    and record.passes counts the earlier iterations of the same persistent workers.
+  - An Iteration produces tasks, which are requests for one batch.
+  - A Fetcher runs the tasks, with or without workers.
+
+The Position belongs to the loader, and outlives its iterators. position.pending is the state passed to load_state_dict,
+until an iteration consumes it. position.loaded is the same object, once it is a Record rather than a torchdata state.
+
+Attributes that this file does not define, such as _base_seed, come from PyTorch's base class.
+"""
+
+from __future__ import annotations
+
+from collections import abc
+from contextlib import suppress
+from typing import cast
+
+from torch.utils.data import IterableDataset
+from torch.utils.data.dataloader import _BaseDataLoaderIter
+
+from .._running import ranks
+from .._workers.init_generators import Reseeding
+from . import pacing, reader_settings, resume_checks, resume_warnings
+from .compact_orders import compact_orders
+from .fetching import Fetcher, InLoopFetcher, Iteration
+from .iterable_iteration import IterableIteration, can_restore_workers
+from .iterable_reader import IterableReader
+from .map_iteration import MapIteration
+from .map_reader import MapReader
+from .map_resume import ResumedMapIteration, pad_whole_replay
+from .position import Position
+from .reader_spec import ReaderSpec
+from .record import Record, SamplerStates
+from .sampler_stack import SamplerStack, Snapshot, TorchLoader
+from .seed_warnings import LoaderSetup
+from .shares import has_only_known_samplers, share_of
+from .torch_iterator import indices_of, is_patched
+from .torchdata_states import TorchdataState
+from .worker_fetcher import AutoWorkerFetcher, WorkerFetcher
+
+
+class BaseIterator(_BaseDataLoaderIter):
+    """Starts iterations, and owns their fetcher."""
+
+    # _begin_iteration sets these attributes.
+    _iteration: Iteration
+    _samplers: SamplerStack
+    _setup: LoaderSetup  # identifies similar loaders, for warnings about seeds
+    _began_from: Record | None  # the loaded state from which this iteration began, if any
+    _carries_state: bool  # whether only the state_dict of an IterableDataset tracks the epoch
+
+    def __init__(self, position: Position) -> None:
+        # PyTorch's __init__ consumes random numbers, so it is called later, when an iteration begins.
+        self._position = position
+        self._fetcher: Fetcher | None = None  # None after close
+        self._torch_seeds = pacing.wants_torch_seeds()
+
+    def _begin_iteration(self, loader: TorchLoader) -> None:
+        """Resume from the loaded state if there is one, and otherwise start a new epoch."""
+        position = self._position
+        samplers = SamplerStack.of(loader)
+        torchdata_state = position.pending if isinstance(position.pending, TorchdataState) else None
+        if torchdata_state is not None:
+            position.pending = self._convert_torchdata_state(torchdata_state, loader, samplers)
+        self._began_from = position.loaded
+        self._setup = LoaderSetup(loader, samplers)
+        self._samplers = samplers
+        is_iterable = isinstance(loader.dataset, IterableDataset)
+        self._carries_state = is_iterable and resume_checks.carries_state(loader.dataset)
+        position.leave(samplers, self)  # completes the previous iteration's record
+        if self._began_from is not None:
+            # torchdata continues an unfinished iteration even if it has no batches left.
+            may_be_empty = torchdata_state is not None and not torchdata_state.left
+            self._begin_at(loader, samplers, self._began_from, may_be_empty)
+        elif self._has_workers():  # persistent workers are still running from the previous iteration
+            self._begin_epoch(loader, samplers, self._iteration.record.passes + 1)
+        else:
+            self._begin_epoch(loader, samplers, passes=0)
+
+    def _convert_torchdata_state(self, state: TorchdataState, loader: TorchLoader, samplers: SamplerStack) -> Record:
+        """Convert a state saved by torchdata to a Record, which can then be resumed like one of ours."""
+        self._base_seed = 0  # a placeholder until fill() sets record.base_seed
+        self._shared_seed = None
+        record = self._new_record(loader, samplers, passes=0, start=samplers.snapshot())
+        record.sampler_states = self._position.history.states(samplers)
+        with compact_orders():
+            state.fill(record, samplers)
+        return record
+
+    def _begin_epoch(self, loader: TorchLoader, samplers: SamplerStack, passes: int) -> None:
+        """Start an iteration at its first batch. `passes` counts the previous iterations of the same workers."""
+        position = self._position
+        # If a resumed program has not restored the global generators, shuffle with saved copies of them.
+        unrestored_generators = position.shuffling.begin()
+        with position.shuffling.drawing(unrestored_generators), compact_orders():
+            start, states = self._draw_as_torch(loader, samplers, passes)
+        record = self._new_record(loader, samplers, passes, start)
+        record.sampler_states = states
+        fetcher = self._start_fetcher(loader, record)
+        if record.iterable:
+            self._iteration = iterable = IterableIteration(loader, samplers, record, self._patched_indices())
+            iterable.begin(fetcher, position.current, self._began_from)
+        else:
+            self._iteration = iteration = MapIteration(loader, samplers, position, record, unrestored_generators)
+            iteration.begin(fetcher, self, is_resumed=False)
+
+    def _patched_indices(self) -> abc.Iterator[object] | None:
+        """Return PyTorch's placeholder indices for an IterableDataset if _next_index is patched, or else None."""
+        return indices_of(self) if is_patched(_BaseDataLoaderIter._next_index) else None
+
+    def _draw_as_torch(
+        self, loader: TorchLoader, samplers: SamplerStack, passes: int
+    ) -> tuple[Snapshot, SamplerStates | None]:
+        """Consume random numbers as PyTorch does: call iter(sampler), draw the base seed, and call iter(sampler) again.
+
+        Without workers, the last step is omitted. Reused persistent workers keep their base seed, so only the last step
+        remains. Return the snapshot and the samplers' states from before the last iter(sampler).
+        """
+        history = self._position.history
+        snapshot, states = samplers.snapshot(), history.states(samplers)
+        if loader.num_workers == 0:
+            super().__init__(loader)  # the first two steps
+            return snapshot, states
+        has_new_workers = passes == 0
+        if has_new_workers:
+            super().__init__(loader)
+            snapshot, states = samplers.snapshot(), history.states(samplers)
+        shared_seed = self._shared_seed
+        super()._reset(loader, has_new_workers)  # the last step; PyTorch also passes first_iter by position
+        if has_new_workers:  # for a DataPipe, __init__ and _reset both draw a shared seed; new workers get the first
+            self._shared_seed = shared_seed
+        return snapshot, states
+
+    def _begin_at(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, may_be_empty: bool) -> None:
+        """Resume a saved iteration, or start the next epoch if it has no batches left.
+
+        With `may_be_empty`, the saved iteration is resumed even if it has no batches left, as in torchdata.
+        """
+        resume_checks.check_kind(saved, isinstance(loader.dataset, IterableDataset))
+        self._shutdown_workers()  # running workers were not started with the saved base seed
+        self._initialize_with_saved_seeds(loader, samplers, saved)
+        record = self._new_record(loader, samplers, saved.passes, saved.start)
+        # Accelerate's skip_first_batches expects the rest of the saved epoch, even if that is empty.
+        skips_delivered_batches = samplers.skip > 0 and samplers.skip >= saved.given
+        may_be_empty |= skips_delivered_batches
+        if may_be_empty or self._position.history.needs_replay(saved, record, samplers):
+            has_resumed = self._resume(loader, samplers, saved, record, may_be_empty)
+            if has_resumed:
+                return
+        else:
+            # Other ranks may run their sampler through the saved epoch, so match their calls to iter(sampler).
+            pad_whole_replay(samplers, self._position, saved, record)
+
+        # The saved iteration does not continue, so start the next epoch.
+        has_generators = self._position.seeds.has_generators_of(saved, samplers)
+        resume_warnings.warn_of_next_epoch(saved, record, samplers, has_generators)
+        continues_workers = saved.persistent and record.persistent
+        if continues_workers and saved.iterable:
+            continues_workers = can_restore_workers(saved, record)
+        self._begin_epoch(loader, samplers, saved.passes + 1 if continues_workers else 0)
+
+    def _initialize_with_saved_seeds(self, loader: TorchLoader, samplers: SamplerStack, saved: Record) -> None:
+        """Initialize PyTorch's base class without consuming random numbers, and give it the saved seeds."""
+        # Hide a stateful sampler from the base class, whose call to iter(sampler) might count as an epoch.
+        with samplers.undoing_draws(), compact_orders():
+            super().__init__(loader if saved.sampler_states is None else cast(TorchLoader, _WithoutSampler(loader)))
+        self._index_sampler = loader._index_sampler
+        self._sampler_iter = iter(())  # free the unused iterator, which may contain a whole epoch's indices
+        self._base_seed = saved.base_seed
+        self._shared_seed = saved.shared_seed
+
+    def _resume(
+        self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record, may_be_empty: bool
+    ) -> bool:
+        """Resume a saved iteration. Report False if the next epoch must begin instead."""
+        if saved.iterable:
+            return self._resume_iterable(loader, samplers, saved, record)
+        # For a map-style Dataset, replay the sampler first, and start workers only if the iteration continues.
+        iteration = ResumedMapIteration(
+            loader, samplers, self._position, record, self._position.shuffling.unrestored_generators()
+        )
+        if not iteration.resume(saved, may_be_empty):
+            return False
+        fetcher = self._start_fetcher(loader, record)
+        self._iteration = iteration
+        iteration.begin(fetcher, self, is_resumed=True)
+        return True
+
+    def _resume_iterable(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> bool:
+        if resume_checks.check_epoch_is_later(saved, samplers.epoch()):
+            return False
+        resume_checks.check_iterable(saved, record, loader.dataset)
+        samplers.set_epoch(saved.epoch)
+        fetcher = self._start_fetcher(loader, record)
+        self._sampler_iter = iter(self._index_sampler)
+        self._iteration = iterable = IterableIteration(loader, samplers, record, self._patched_indices())
+        iterable.resume(fetcher, saved)
+        return True
+
+    def _new_record(self, loader: TorchLoader, samplers: SamplerStack, passes: int, start: Snapshot) -> Record:
+        """Create the Record of an iteration that has not produced any batches yet."""
+        rank, world_size = ranks.rank_and_world_size()
+        return Record(
+            iterable=isinstance(loader.dataset, IterableDataset),
+            rank=rank,
+            world_size=world_size,
+            workers=int(loader.num_workers),
+            persistent=bool(loader.persistent_workers),
+            seeds=self._position.seeds.identify(samplers),
+            base_seed=int(self._base_seed),
+            shared_seed=self._shared_seed,
+            passes=passes,
+            start=start,
+            share=share_of(samplers, world_size),
+            in_order=bool(getattr(loader, "in_order", True)) or loader.num_workers < 2,
+        )
+
+    def _has_workers(self) -> bool:
+        return isinstance(self._fetcher, WorkerFetcher) and self._fetcher.close.alive
+
+    def _start_fetcher(self, loader: TorchLoader, record: Record) -> Fetcher:
+        """Start workers, or a reader in this process, unless persistent workers are running."""
+        if self._fetcher is not None and self._has_workers():
+            return self._fetcher
+        position = self._position
+        has_our_seeds = not record.iterable and not self._torch_seeds  # whether shardfeed seeds each batch
+        samplers = SamplerStack.of(loader)
+        pacer = position.times.pacer  # decides the number of workers
+        pacer.begin(pacing.settings_of(loader, samplers, position))
+        if pacer.settings.auto:
+            pacer.start_with_at_most(self._known_length(record))
+        spec = self._reader_spec(loader, samplers, record, has_our_seeds)
+        fetcher: Fetcher
+        if record.workers:
+            fetcher_class = AutoWorkerFetcher if pacer.settings.auto else WorkerFetcher
+            fetcher = fetcher_class(loader, spec, self._pin_memory, pacer)
+        else:
+            thread_warning = position.thread_warning if has_our_seeds else None
+            fetcher = InLoopFetcher(spec, self._pin_memory, thread_warning, position.lifetime, pacer)
+        self._fetcher = fetcher
+        position.lifetime.own(self, BaseIterator._release, BaseIterator._wake)  # called when the loader is closed
+        return fetcher
+
+    def _reader_spec(
+        self, loader: TorchLoader, samplers: SamplerStack, record: Record, has_our_seeds: bool
+    ) -> ReaderSpec:
+        """Collect everything that a worker, or the main process, requires to read the Dataset."""
+        position = self._position
+        pacer = position.times.pacer
+        base_seed = reader_settings.base_seed_of_readers(record, self._torch_seeds, position.seeds, samplers)
+        resumed_at = reader_settings.resumed_at(record, samplers, skipped_by_patch=self._num_yielded)
+        return ReaderSpec(
+            reader=IterableReader if record.iterable else MapReader,
+            dataset=self._dataset,
+            collate_fn=self._collate_fn,
+            batched=self._auto_collation,
+            drop_last=self._drop_last,
+            reseeding=Reseeding(for_each_batch=pacer.settings.auto, resumed_at=resumed_at),
+            init=loader.worker_init_fn,
+            base_seed=base_seed,
+            shared_seed=record.shared_seed,
+            rank=record.rank,
+            world_size=record.world_size,
+            # Looking for generators that we don't seed takes time, so only the loader's first readers do it.
+            watches=has_our_seeds and position.times.batches == 0,
+            native=reader_settings.native_settings(loader, position.times.native),
+            sampled=reader_settings.sampled_rows(loader),
+            torch_seeds=self._torch_seeds,
+            # Whether the reader fills in result.first, which the main process compares between iterations.
+            compares=has_our_seeds and self._began_from is None and not position.comparer.has_warned,
+        )
+
+    def _known_length(self, record: Record) -> int | None:
+        """Return the batches per epoch, or None for a custom sampler, whose len() may be slow or a collective call."""
+        if has_only_known_samplers(self._samplers, record.world_size):
+            with suppress(OverflowError):  # the length of an endless RandomSampler
+                return len(self._samplers.outer)
+        return None
+
+    def _shutdown_workers(self) -> None:
+        if self._fetcher is not None:
+            self._fetcher.close()
+
+    def _wake(self) -> None:
+        """Interrupt a thread that is waiting for a batch. This is called when the loader is closed."""
+        if (fetcher := self._fetcher) is not None:
+            fetcher.wake()
+
+    def _release(self) -> None:
+        """Stop the fetcher. This is called once the loader is closed and no thread is using it."""
+        fetcher, self._fetcher = self._fetcher, None
+        if fetcher is not None:
+            fetcher.abort()
+
+
+class _WithoutSampler:
+    """A proxy for a loader that hides its sampler from PyTorch's iterator constructor."""
+
+    _index_sampler = ()
+
+    def __init__(self, loader: TorchLoader) -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._loader, name)

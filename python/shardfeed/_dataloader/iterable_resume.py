@@ -1,0 +1,202 @@
+"""Bring one worker's copy of an IterableDataset back to a saved position.
+
+A Mark is a position: the number of batches read (`reads`), and their checksum. mark.drew means that the Dataset uses
+random numbers. The mark's Bookmark is an earlier point from which reading can restart, and the opening is the bookmark
+from before iter(dataset). To replay is to restore the bookmark and read forward to the mark (iterable_cursor.py).
+
+A replay that loads the Dataset's state_dict may miss the mark. The Resumer then reports one of these problems:
+
+  - WRONG, normally. The main process then sends a task with from_start, to read from the first row to the mark.
+  - UNCHECKED, if the position appears to be right, but the batches differ each time and so cannot be verified.
+
+A result of None means that there is nothing to retry or warn about. It does not mean that the mark was reached: the
+main process checks that, and raises an error on a mismatch.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from .._base.warning import warn
+from .._random.seeds import keeping_seeds
+from .._workers.context import WorkerContext
+from .bookmarks import bookmarked_after_first_batch, has_state_after_first_batch, mid_iteration_state
+from .iterable_cursor import Cursor
+from .iterable_tasks import UNCHECKED, BeginTask, ReadTask, ResumeProblem
+from .reader_spec import ReaderSpec
+from .record import Mark
+
+
+class _Outcome(NamedTuple):
+    """Where a replay has ended, for comparison with another replay."""
+
+    reads: int
+    last_batch_checksum: int
+    dataset_state: str | None
+
+
+class Resumer:
+    """Moves a Cursor to a saved mark."""
+
+    def __init__(self, spec: ReaderSpec, context: WorkerContext, cursor: Cursor) -> None:
+        self._spec = spec
+        self._context = context
+        self._cursor = cursor
+        self._state = cursor.state  # saves and loads the Dataset's state_dict
+        # These two are kept from a failed attempt for the task with from_start that follows it.
+        self._state_before_load: str | None = None  # the Dataset's state before the saved one was loaded
+        self._failed_outcome: _Outcome | None = None  # the outcome of a replay that missed its mark
+
+    def resume(self, task: BeginTask, initial_state: str | None) -> ResumeProblem | None:
+        """Move to the task's mark, either by loading the Dataset's state or by reading from the start.
+
+        `initial_state` is the Dataset's state when a loader first used it, if that is known.
+        """
+        mark = task.mark
+        assert mark is not None and mark.bookmark is not None
+        if task.from_start:
+            return self._read_from_start(mark, task)
+        if mid_iteration_state(mark.bookmark) is None:
+            self.prepare_dataset(task)
+            return self._resume_from_opening(mark, task.read, opening_state=mark.bookmark.state or initial_state)
+        # The usual case for a Dataset with a state_dict: load the bookmark's state, and verify the batches after it.
+        self._state_before_load = initial_state or self._state.take_before_iter()
+        if self._try_replay(mark, task.read):
+            return None
+        if self._state_before_load is None:  # the load cannot be undone, so a retry is impossible
+            return None
+        self._failed_outcome = self._outcome()
+        # The replay missed the mark. Unless random numbers may be the cause, check whether the batches always vary.
+        return ResumeProblem.WRONG if mark.drew else self._diagnose_mismatch(mark, task.read)
+
+    def _resume_from_opening(self, mark: Mark, task: ReadTask, opening_state: str | None) -> ResumeProblem | None:
+        """Move to a mark whose bookmark is the opening. `opening_state` is the Dataset's state at that point.
+
+        Usually the Dataset is new, and one replay reaches the mark. But without workers, a program may load an earlier
+        checkpoint after it has advanced the Dataset. Only then is `opening_state` loaded, because it may be stale: many
+        Datasets reset their state only in __iter__.
+        """
+        if opening_state is not None and self._has_advanced_from(opening_state):
+            if mark.reads == 0:
+                problem = self._rewind(mark, task, opening_state)
+                self._cursor.replay(mark, task)
+                return problem
+            # Try without rewinding first. A Dataset that restarts by itself might keep a loaded state for too long.
+            if self._try_replay(mark, task):
+                return None
+            self._state.rewind(opening_state)
+            if self._try_replay(mark, task):
+                return None
+        # The usual case, and also the last attempt if rewinding did not help.
+        if self._try_replay(mark, task):
+            return None
+        if mark.drew or not has_state_after_first_batch(mark):
+            return None  # nothing is left to try, so the main process reports the mismatch
+        # The saved iteration did not start from a new Dataset's state, so trust the state from after its first batch.
+        self._cursor.replay(bookmarked_after_first_batch(mark), task)
+        return ResumeProblem.UNCHECKED
+
+    def _has_advanced_from(self, opening_state: str) -> bool:
+        """Report whether this process has already read from the Dataset, and changed its state by doing so."""
+        return self._state.was_read() and opening_state != self._state.take_opening()
+
+    def _rewind(self, mark: Mark, task: ReadTask, opening_state: str) -> ResumeProblem | None:
+        """Bring the Dataset to a mark before the first batch.
+
+        Such a mark has no checksum to verify. Instead, read the first batch several times, with and without loading the
+        opening state, and check that the result is reproducible.
+        """
+
+        def first_batch() -> _Outcome | None:
+            """Start the iteration again, and return the outcome of its first batch, or None if it is empty."""
+            self._cursor.replay(mark._replace(reads=1, ended=False), task)
+            return self._outcome() if self._cursor.reads else None
+
+        without_rewind = first_batch()
+        restarts_by_itself = without_rewind is not None and first_batch() == without_rewind
+        self._state.rewind(opening_state)
+        after_rewind = first_batch()
+        if restarts_by_itself:
+            return None if after_rewind == without_rewind else ResumeProblem.UNKNOWN_START
+        # The Dataset depends on the rewind. Check that a second one has the same effect, and then leave it rewound.
+        self._state.rewind(opening_state)
+        is_repeated = after_rewind is not None and first_batch() == after_rewind
+        self._state.rewind(opening_state)
+        return None if is_repeated else ResumeProblem.UNKNOWN_START
+
+    def _diagnose_mismatch(self, mark: Mark, task: ReadTask) -> ResumeProblem | None:
+        """Replay again, to distinguish a wrong state from nondeterministic batches, such as ones with timestamps."""
+        checksum = self._cursor.checksum
+        state = self._state.take()
+        if self._try_replay(mark, task):
+            return None
+        is_deterministic = self._cursor.checksum == checksum
+        if is_deterministic:
+            return ResumeProblem.WRONG
+        has_same_position = self._cursor.reads == mark.reads and self._state.take() == state
+        if not has_same_position:
+            return ResumeProblem.WRONG
+        # Only the batch's values vary. Adopt the saved checksum, so that the main process accepts the position.
+        self._cursor.checksum = mark.checksum
+        return ResumeProblem.UNCHECKED
+
+    def _read_from_start(self, mark: Mark, task: BeginTask) -> ResumeProblem | None:
+        """Undo a failed replay, and read from the first row to the mark without loading the saved state.
+
+        If this ends with the same batch and state as the failed replay, the saved state was correct after all. Only the
+        values in the batches differ from the saved run, so the result is UNCHECKED.
+        """
+        assert mark.bookmark is not None
+        if self._cursor.is_at(mark) or self._state_before_load is None:
+            return None
+        self._state.load(self._state_before_load)
+        self._state.huggingface.reset_all()
+        self.prepare_dataset(task)
+        start = mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading)
+        if self._try_replay(mark._replace(bookmark=start), task.read):
+            return None
+        ends_like_failed_replay = self._cursor.reads == mark.reads and self._outcome() == self._failed_outcome
+        if not ends_like_failed_replay:
+            return None  # the main process reports the mismatch
+        # Adopt the saved position, so that the main process accepts it.
+        self._cursor.bookmark, self._cursor.checksum = mark.bookmark, mark.checksum
+        return ResumeProblem.UNCHECKED
+
+    def _try_replay(self, mark: Mark, task: ReadTask) -> bool:
+        """Replay, and report whether that reached the mark."""
+        self._cursor.replay(mark, task)
+        return self._cursor.is_at(mark)
+
+    def _outcome(self) -> _Outcome:
+        return _Outcome(self._cursor.reads, self._cursor.last_batch_checksum, self._state.take())
+
+    def prepare_dataset(self, task: BeginTask) -> None:
+        """Do what precedes iter(dataset): restore what the previous iteration left behind, and seed a DataPipe."""
+        if task.previous is not None:
+            self._restore_previous(task.previous, task.read)
+        self._spec.seed_datapipe(task.shared_seed)
+
+    def _restore_previous(self, mark: Mark, task: ReadTask) -> None:
+        """Bring the Dataset, and a worker's generators, to where an earlier iteration left them."""
+        assert mark.bookmark is not None
+        samplers = self._cursor.samplers
+        epoch = samplers.epoch()
+        # Loading a state may undo the program's set_epoch. We can repeat that call only if the epoch is readable.
+        can_keep_epoch = samplers.epoch_sampler is None or epoch is not None
+        if self._context.workers:  # the program's set_epoch calls and RNGs are in a different process
+            self._repeat_end(mark, task)
+        elif can_keep_epoch:
+            # In the main process, replay with the earlier epoch, and then restore the program's RNGs and epoch.
+            with keeping_seeds():
+                samplers.set_epoch(mark.bookmark.opening.epoch)
+                self._repeat_end(mark, task)
+            if epoch != mark.bookmark.opening.epoch:
+                samplers.epoch_sampler.set_epoch(epoch)
+        self._state.huggingface.reset_all()
+
+    def _repeat_end(self, mark: Mark, task: ReadTask) -> None:
+        """Read the last batch of an earlier iteration again. Warn if it differs and that iteration stopped early."""
+        self._cursor.replay(bookmarked_after_first_batch(mark) if has_state_after_first_batch(mark) else mark, task)
+        should_match = not mark.ended and not mark.drew
+        if should_match and not self._cursor.is_at(mark):
+            warn(UNCHECKED)

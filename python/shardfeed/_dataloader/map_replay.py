@@ -1,0 +1,148 @@
+"""Replay a saved iteration over a map-style Dataset: run its sampler again, up to the saved position.
+
+A replay restores the random number generators (RNGs), calls iter(sampler), and draws (takes) as many batches of indices
+as the saved run had. No samples are read. map_resume.py decides which replays to run, and checks their results.
+
+`saved` is the Record from the checkpoint, and self.record is the one that a replay rebuilds. Their main fields are:
+
+  - drawn, checksum: the number of batches taken from the sampler, and the checksum of their indices.
+  - progress: which of those batches were delivered to the training loop.
+  - start, first: snapshots of the epoch and the RNGs before iter(sampler), and before the first next().
+  - sampler_states: the samplers' state_dicts, called "states", at those same two moments.
+"""
+
+from __future__ import annotations
+
+from .._random.seeds import borrowing_generators, keeping_seeds
+from .._random.states import States, get_states, set_states
+from .._random.threads import owns_generators, settable_torch_generator
+from .._workers.copying import copy_row
+from . import sampler_states
+from .fingerprint import dataset_checksum
+from .lockstep import Lockstep
+from .map_iteration import END, MapIteration
+from .record import Record, SamplerStates
+
+
+class ReplayedMapIteration(MapIteration):
+    """A MapIteration that can replay a saved one.
+
+    Each replay rebuilds three attributes: `record`, the sampler's iterator in _indices, and _pending, which has the
+    tasks for the batches that had been prefetched but not delivered.
+    """
+
+    _lockstep: Lockstep  # counts the calls to iter(sampler); the subclass sets it
+
+    def _replay(self, saved: Record, states: SamplerStates | None = None) -> bool:
+        """Replay the saved iteration from any thread, and report whether the sampler used an RNG.
+
+        Outside the main thread, the first attempt sets only a thread-private torch RNG. If the indices do not match,
+        the sampler may use Python's or numpy's global RNG, so a second attempt borrows those too.
+        """
+        if owns_generators():
+            return self._replay_once(saved, states)
+        record = self.record
+        program_states = get_states()
+        used_rng = self._replay_once(saved, states)
+        if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
+            return used_rng
+        if record.rank != saved.rank and _are_python_and_numpy_at(program_states):
+            return used_rng  # another rank's checksum is expected to differ, and no shared RNG was used
+        first_attempt_checksum = record.checksum
+        with borrowing_generators("sampler"):
+            used_rng = self._replay_once(saved, states)
+            if record.checksum != first_attempt_checksum:
+                # The first attempt consumed numbers from the program's RNGs, so undo that.
+                set_states(program_states)
+        return used_rng
+
+    def _replay_once(self, saved: Record, states: SamplerStates | None = None) -> bool:
+        """Restore the saved RNG states and draw the saved batches again. Report whether the sampler used an RNG.
+
+        If `states` is passed, it is loaded into the samplers first.
+        """
+        samplers, record = self._samplers, self.record
+        self._indices = iter(())  # an earlier replay's generator may change its sampler when it is closed
+        self._pending.clear()
+        record.drawn = record.checksum = 0
+        record.first_checksum = None
+        record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
+        root = self._position.seeds.root(samplers)  # read the seed before the replay sets another rank's RNG states
+        with settable_torch_generator(), keeping_seeds():
+            # Repeat the call to iter(sampler).
+            samplers.restore(saved.start)
+            states_before_first_next = self._load_start_states(saved, states)
+            before = samplers.snapshot()
+            self._indices = self._lockstep.new_iterator()
+            used_rng = samplers.snapshot().has_drawn_since(before)
+
+            # Repeat the calls to next(), if the saved run had made any.
+            if saved.first is not None:
+                samplers.restore(saved.first)
+                if states_before_first_next is not None:
+                    sampler_states.load(samplers, states_before_first_next)
+                first = self._snapshot_before_first_batch()
+                self._last_epoch = saved.epoch
+                self._draw_again(saved, root)
+                used_rng = used_rng or samplers.snapshot().has_drawn_since(first)
+        record.length = samplers.length(saved.start)
+        record.data = dataset_checksum(samplers.dataset)
+        return used_rng
+
+    def _load_start_states(self, saved: Record, states: SamplerStates | None) -> list[str | None] | None:
+        """Load the samplers' states from before iter(sampler). Return those to load before the first next()."""
+        samplers, record = self._samplers, self.record
+        saved_states = saved.sampler_states
+        if saved_states is not None and saved_states.is_loaded and record.is_own(saved):
+            # The record was converted from torchdata's state, and starts in the middle of the epoch.
+            sampler_states.load(samplers, saved_states.start, always=True)
+            record.sampler_states = saved_states
+            return None
+        if states is not None:
+            sampler_states.load(samplers, states.start)
+        record.sampler_states = self._position.history.states(samplers)
+        return None if states is None else states.first
+
+    def _draw_again(self, saved: Record, root: int) -> None:
+        """Draw the saved iteration's batches again, and queue those that had not been delivered.
+
+        `root` is this rank's seed for the run. If a different rank saved the state and the sampler has set_epoch, it
+        replaces that rank's seed in record.key, from which the batches' seeds are derived.
+        """
+        record = self.record
+        keeps_saved_key = saved.rank == record.rank or self._samplers.epoch_sampler is None
+        next_calls = saved.drawn + 1 if saved.exhausted else saved.drawn  # the extra call raised StopIteration
+        for number in range(next_calls):
+            self._samplers.set_epoch(saved.epochs.get(number))
+            indices = self._next_indices()
+            if indices is END:
+                return
+            if number == 0 and saved.key is not None:
+                if keeps_saved_key:
+                    record.key = saved.key
+                else:
+                    _, _, repeat = saved.key
+                    record.key = root, self._epoch_for_seeds(indices), repeat
+            task = self._add_task(indices)
+            if number >= record.progress.given and number not in record.progress.early:
+                # Copy the indices, since the sampler may reuse its list.
+                self._pending.append(task._replace(indices=copy_row(indices)))
+
+    def _take_saved_draws(self, saved: Record, wanted: list[int]) -> None:
+        """Replace the replayed batches with the saved ones. `wanted` lists the numbers of the undelivered batches."""
+        record = self.record
+        record.key = saved.key
+        self._pending.clear()
+        for number in wanted:
+            record.drawn = number  # _add_task takes the batch's number from here
+            self._pending.append(self._add_task(saved.recent[number]))
+        record.drawn = saved.drawn
+        record.checksum = saved.checksum
+        record.first_checksum = saved.first_checksum
+        record.exhausted = saved.exhausted
+        record.sampler_states = saved.sampler_states
+
+
+def _are_python_and_numpy_at(states: States) -> bool:
+    """Report whether the global RNGs of random and numpy have these states."""
+    return get_states()._replace(torch=None) == states._replace(torch=None)

@@ -1,0 +1,82 @@
+"""Keep track of the seeds of a training run, so that they stay the same after it resumes.
+
+If a sampler has set_epoch, the batches' seeds are derived from three numbers, which are saved in record.key:
+
+  - ROOT is the run's seed: that of the loader's generator, or else torch's.
+  - EPOCH identifies the sampler's epoch.
+  - REPEAT counts the iterations just before this one that had the same epoch.
+
+`saved` is the Record from a checkpoint. samplers.epoch_sampler is the sampler that has set_epoch, or None.
+"""
+
+from __future__ import annotations
+
+import torch
+
+from .._running import ranks
+from .fingerprint import fingerprint
+from .identity import ByIdentity
+from .record import Record
+from .sampler_stack import SamplerStack
+
+# The (EPOCH, REPEAT) of each sampler's last iteration. This is global because several loaders may share a sampler.
+_repeats: ByIdentity[tuple[int, int]] = ByIdentity()
+
+
+def count_repeat(samplers: SamplerStack, epoch: int) -> int:
+    """Record an iteration with this epoch, and return REPEAT: how many iterations just before it had the same epoch."""
+    last, repeats = _repeats.get(samplers.epoch_sampler) or (None, 0)
+    repeats = repeats + 1 if last == epoch else 0
+    _repeats.set(samplers.epoch_sampler, (epoch, repeats))
+    return repeats
+
+
+def restore_repeats(saved: Record, samplers: SamplerStack) -> None:
+    """Make count_repeat continue from a saved iteration."""
+    if saved.key is not None and samplers.epoch_sampler is not None:
+        _, epoch, repeat = saved.key
+        _repeats.set(samplers.epoch_sampler, (epoch, repeat))
+
+
+class RunSeeds:
+    """The seeds of one loader."""
+
+    def __init__(self) -> None:
+        self._roots: dict[int, int] = {}  # maps this process's seed to the saved run's seed
+        # A checksum of the first observed state of each sampler generator, by index. It is used in place of a seed.
+        self._first_states: dict[int, int] = {}
+
+    def root(self, samplers: SamplerStack) -> int:
+        """Return the ROOT seed: the program's seed, or the saved run's if this rank has loaded its own state."""
+        seed: int = (samplers.generator or torch).initial_seed()
+        return self._roots.get(seed, seed)
+
+    def restore_root(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
+        """Make root() return the saved ROOT, if that was torch's global seed and this rank saved it."""
+        root_is_global_seed = samplers.epoch_sampler is not None and samplers.generator is None
+        if not root_is_global_seed or saved.rank != rank:
+            return
+        if saved.key is not None:
+            # root() looks up torch's seed, so enter both possible seeds: the current one, and the saved one, in case
+            # the program restores torch's global generator after this call.
+            saved_root, _, _ = saved.key
+            saved_torch_seed = saved.seeds[0]
+            self._roots = {torch.initial_seed(): saved_root, saved_torch_seed: saved_root}
+
+    def identify(self, samplers: SamplerStack) -> list[int]:
+        """Return numbers that identify the seeds of torch's global generator and of each sampler generator."""
+        seeds = [torch.initial_seed()]
+        for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_states())):
+            if isinstance(generator, torch.Generator):
+                seeds.append(generator.initial_seed())
+            else:
+                seeds.append(self._first_states.setdefault(number, fingerprint(state)))
+        return seeds
+
+    def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
+        """Report whether the saved generator states apply to this rank, because it saved them or shares them."""
+        return (
+            saved.seeds == self.identify(samplers)
+            or saved.rank == ranks.rank_and_world_size()[0]
+            or samplers.is_synchronized()
+        )

@@ -1,0 +1,129 @@
+"""Read the fields of a state saved by torchdata's StatefulDataLoader (0.10 or 0.11), and reject unsupported states.
+
+With workers, torchdata saves the sampler's state only periodically, under the key "_snapshot", and counts the batches
+delivered since. Names that end in _at_snapshot refer to that moment. Without workers, the snapshot is always current.
+
+`samplers` is the loader's SamplerStack. samplers.outer is its batch sampler or, without one, its sampler.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from . import sampler_states
+from .sampler_stack import SamplerStack
+from .shares import BATCHING, iterates_as
+
+_SHUFFLING = {"shardfeed.EagerRandomSampler", "torchdata.RandomSampler"}
+
+# Advice for load_error.
+AT_THE_END = "Finish the epoch with torchdata, then switch to shardfeed"
+WITHOUT_STATE = f"{AT_THE_END} without loading the loader's state"
+SAME_LOADER = (
+    "Use shardfeed.StatefulDataLoader with the same dataset, world size and arguments as the saved run, and change "
+    "them only after saving a new checkpoint"
+)
+
+
+class SavedFields(NamedTuple):
+    """The parts of torchdata's state that say where the loader was."""
+
+    given: int  # the number of batches that the training loop had received
+    is_finished: bool  # whether the iteration had finished
+    base_seed: int | None  # saved only by a loader with workers
+    sampler_state: Any  # the sampler's state_dict, or None
+    iterator_state: Any  # the state_dict of the sampler's iterator, or None
+    is_v0_10: bool
+    batches_at_snapshot: int
+    rows_at_snapshot: int | None = None  # None if the saved loader did not use torchdata's BatchSampler
+
+
+def is_of_torchdata(state: object) -> bool:
+    """Report whether a state is torchdata's, with or without workers."""
+    return isinstance(state, Mapping) and ("_snapshot" in state or "_sampler_iter_yielded" in state)
+
+
+def read_fields(state: dict[str, Any], samplers: SamplerStack) -> SavedFields:
+    """Return the fields of a state. Raise ValueError if it is corrupt, or contains the state of a Dataset."""
+    try:
+        has_workers = "_snapshot" in state
+        if has_workers:
+            main = state["_snapshot"]["_main_snapshot"]
+            readers = list(state["_snapshot"]["_worker_snapshots"].values())
+        else:
+            main = state
+            readers = [state]
+        batches_at_snapshot = int(main["_sampler_iter_yielded"])
+        fields = SavedFields(
+            given=batches_at_snapshot + (state["_steps_since_snapshot"] if has_workers else 0),
+            is_finished=bool(state["_iterator_finished"]),
+            base_seed=main.get("_base_seed"),
+            sampler_state=main["_index_sampler_state"],
+            iterator_state=main["_sampler_iter_state"],
+            is_v0_10=main["_sampler_iter_state"] is None,
+            batches_at_snapshot=batches_at_snapshot,
+        )
+    except (KeyError, TypeError, AttributeError) as error:
+        raise load_error(
+            f"The state is corrupt, or was not saved by torchdata 0.10 or 0.11 ({error!r}).", WITHOUT_STATE
+        ) from None
+    is_iterable = samplers.outer is samplers.dataset  # an IterableDataset takes the place of the sampler
+    if is_iterable or any(reader.get("fetcher_state") is not None for reader in readers):
+        raise load_error(
+            "Loading a torchdata state requires a map-style Dataset; IterableDataset is not supported.",
+            WITHOUT_STATE,
+        )
+    if any(reader.get("dataset_state") is not None for reader in readers):
+        raise load_error(
+            "The saved state includes the Dataset's state_dict, which shardfeed does not load.",
+            f"Save the Dataset's state yourself. {WITHOUT_STATE}",
+        )
+    return _unwrap_batch_sampler(fields, samplers)
+
+
+def _unwrap_batch_sampler(fields: SavedFields, samplers: SamplerStack) -> SavedFields:
+    """If the states are those of torchdata's BatchSampler, replace them with its sampler's, which they contain."""
+    if fields.is_v0_10:  # the enclosing state belongs to the batch sampler
+        if not iterates_as(samplers.outer, BATCHING):  # a custom batch sampler's own state is stored in the same place
+            return fields
+        batch_state = fields.sampler_state
+    else:  # in 0.11, it belongs to the batch sampler's iterator
+        batch_state = fields.iterator_state
+    if not isinstance(batch_state, Mapping) or "samples_yielded" not in batch_state:
+        return fields
+    if not fields.is_v0_10 and fields.sampler_state is not None:
+        raise load_error(
+            "Restoring the states of both a batch sampler and its iterator is not supported.", WITHOUT_STATE
+        )
+    return fields._replace(
+        rows_at_snapshot=batch_state["samples_yielded"],
+        sampler_state=batch_state.get("sampler_state"),
+        iterator_state=batch_state.get("sampler_iter_state"),
+    )
+
+
+def matching_sampler(fields: SavedFields, samplers: SamplerStack) -> Any:
+    """Return the sampler that the saved states belong to, and check that it is of the saved kind."""
+    sampler: Any = samplers.outer if fields.rows_at_snapshot is None else getattr(samplers.outer, "sampler", None)
+    shuffle_keys = {"generator", "yielded"}  # the state of the iterator of torchdata's RandomSampler
+    has_shuffle = isinstance(fields.iterator_state, Mapping) and set(fields.iterator_state) == shuffle_keys
+    has_only_shuffle = has_shuffle and fields.sampler_state is None
+    if fields.iterator_state is not None and not has_only_shuffle:
+        raise load_error("Restoring the state of a custom sampler iterator is not supported.", WITHOUT_STATE)
+    cannot_load_state = fields.sampler_state is not None and not any(
+        sampler is each for each in sampler_states.stateful(samplers)
+    )
+    if sampler is None or cannot_load_state or has_shuffle != iterates_as(sampler, _SHUFFLING):
+        raise load_error("The state was saved with a different type of sampler than this loader has.", SAME_LOADER)
+    if has_shuffle and fields.is_v0_10 and sampler.generator is samplers.generator:
+        raise load_error(
+            "The state was saved by torchdata 0.10, which shuffles differently when the generator argument is set.",
+            WITHOUT_STATE,
+        )
+    return sampler
+
+
+def load_error(problem: str, advice: str) -> ValueError:
+    """Return the error for a state that cannot be loaded."""
+    return ValueError(f"Cannot load the state saved by torchdata. {problem} {advice}.")
