@@ -19,21 +19,27 @@ type Allowed struct {
 	order Order
 	seed  uint64
 
-	mu sync.Mutex
-	// epochs caches the sets of recent epochs. A set is represented as a function that returns the
-	// smallest allowed sample greater than or equal to its argument, or skipping.None.
-	epochs map[int]skipping.From
+	mu     sync.Mutex
+	epochs map[int]sampleSet // the sets of recent epochs
 }
+
+// A sampleSet is a set of samples, represented as a function. It returns the first member at or after
+// its argument, or skipping.None if there is none. For the set {2, 5}, it maps 2 to 2, 3 to 5, and 6 to None.
+type sampleSet = skipping.From
 
 // Allowed returns the samples that the order may read. Pass its After method to batch.ReplaceBadFrom.
 func (d Distributed) Allowed() *Allowed {
 	d.check()
-	return &Allowed{order: d.Order, seed: d.Seed, epochs: map[int]skipping.From{}}
+	return &Allowed{order: d.Order, seed: d.Seed, epochs: map[int]sampleSet{}}
 }
 
 // Has reports whether the order may read a sample in the epoch.
 func (a *Allowed) Has(epoch, sample int) bool {
-	return sample >= 0 && a.setFor(epoch)(sample) == sample
+	if sample < 0 {
+		return false
+	}
+	nextAllowed := a.setFor(epoch)
+	return nextAllowed(sample) == sample
 }
 
 // After yields the epoch's other allowed samples in increasing order, starting after sample and
@@ -43,19 +49,22 @@ func (a *Allowed) After(epoch, sample int) iter.Seq[int] {
 }
 
 // setFor returns the set for an epoch, computing it if necessary.
-func (a *Allowed) setFor(epoch int) skipping.From {
+func (a *Allowed) setFor(epoch int) sampleSet {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.epochs[epoch] == nil {
 		// Keep the adjacent epochs, because a loader prefetches across epoch boundaries.
-		maps.DeleteFunc(a.epochs, func(other int, _ skipping.From) bool { return other != epoch-1 && other != epoch+1 })
+		maps.DeleteFunc(a.epochs, func(other int, _ sampleSet) bool {
+			adjacent := other == epoch-1 || other == epoch+1
+			return !adjacent
+		})
 		a.epochs[epoch] = allowedBy(a.order, a.seed, epoch)
 	}
 	return a.epochs[epoch]
 }
 
 // allowedBy returns the samples that an order may read in an epoch.
-func allowedBy(order Order, seed uint64, epoch int) skipping.From {
+func allowedBy(order Order, seed uint64, epoch int) sampleSet {
 	if m := mixtureOf(order); m != nil {
 		return m.allowed(seed)
 	}
@@ -63,9 +72,9 @@ func allowedBy(order Order, seed uint64, epoch int) skipping.From {
 	case sequential, shuffled, torch, *interleaved, *streaming:
 		return skipping.Below(o.Len()) // these orders read every sample
 	case *weighted:
-		return o.allowedFrom
+		return o.nextAllowed
 	case *exclusion:
-		return o.allowedFrom
+		return o.nextAllowed
 	case *groups:
 		return setOf(slices.Clone(o.samples))
 	case *subset:
@@ -86,7 +95,7 @@ func allowedBy(order Order, seed uint64, epoch int) skipping.From {
 }
 
 // setOf returns the set of the given samples. It sorts the slice in place.
-func setOf(samples []int) skipping.From {
+func setOf(samples []int) sampleSet {
 	slices.Sort(samples)
 	return func(sample int) int {
 		if i, _ := slices.BinarySearch(samples, sample); i < len(samples) {
@@ -96,8 +105,8 @@ func setOf(samples []int) skipping.From {
 	}
 }
 
-// allowedFrom returns the first sample at or after the given one that has a positive weight.
-func (o *weighted) allowedFrom(sample int) int {
+// nextAllowed returns the first sample at or after the given one that has a positive weight.
+func (o *weighted) nextAllowed(sample int) int {
 	// o.cumulative holds running totals of the weights, so look for the next sample at which the total grows.
 	n := len(o.cumulative)
 	before := 0.0
@@ -111,29 +120,31 @@ func (o *weighted) allowedFrom(sample int) int {
 	return first
 }
 
-// allowedFrom returns the first sample at or after the given one that is not excluded.
-func (o *exclusion) allowedFrom(sample int) int {
-	i, _ := slices.BinarySearch(o.excluded, sample)
-	// Skip the run of consecutive excluded samples that starts at sample, if any. For example, with sample 4 and
-	// the excluded samples 4 5 9, the run ends at k = 2, because 9 > 4+2. The result is then 6.
-	run := sort.Search(len(o.excluded)-i, func(k int) bool { return o.excluded[i+k] > sample+k })
-	sampleOrNone := skipping.Below(o.all.Len()) // returns None past the last sample
-	return sampleOrNone(sample + run)
+// nextAllowed returns the first sample at or after the given one that is not excluded.
+func (o *exclusion) nextAllowed(sample int) int {
+	first, _ := slices.BinarySearch(o.excluded, sample)
+	excluded := o.excluded[first:] // the excluded samples at or after sample, in increasing order
+	// Count how many of them follow sample without a gap. For sample 4 and excluded 4 5 9, that is 2.
+	consecutive := sort.Search(len(excluded), func(k int) bool { return excluded[k] > sample+k })
+	if next := sample + consecutive; next < o.all.Len() {
+		return next
+	}
+	return skipping.None
 }
 
 // allowed returns the union of the allowed samples of the mixture's datasets. Their epochs do not line up
 // with the mixture's, so it always uses epoch 0 of each dataset.
-func (o *mixture) allowed(seed uint64) skipping.From {
-	components := make([]skipping.From, len(o.components))
-	for i, p := range o.components {
-		components[i] = allowedBy(p.Order, p.seed(seed), 0)
+func (o *mixture) allowed(seed uint64) sampleSet {
+	nextAllowedIn := make([]sampleSet, len(o.components))
+	for i, c := range o.components {
+		nextAllowedIn[i] = allowedBy(c.Order, c.seed(seed), 0)
 	}
 	return func(sample int) int {
-		for i, p := range o.components {
-			// Within the mixture, this dataset's samples are numbered from p.offset.
-			nextInDataset := components[i](max(0, sample-p.offset))
-			if nextInDataset < p.Rows { // false for skipping.None
-				return p.offset + nextInDataset
+		for i, c := range o.components {
+			// Within the mixture, this dataset's samples are numbered from c.offset.
+			nextInDataset := nextAllowedIn[i](max(0, sample-c.offset))
+			if nextInDataset < c.Rows { // skipping.None is larger than any sample
+				return c.offset + nextInDataset
 			}
 		}
 		return skipping.None
@@ -148,7 +159,7 @@ func mixtureOf(order Order) *mixture {
 	case slotMixture:
 		return o.mixture
 	case *staged:
-		return o.stages[len(o.stages)-1].mixture
+		return o.lastStage().mixture
 	}
 	return nil
 }

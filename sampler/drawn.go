@@ -12,37 +12,51 @@ import "fmt"
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position int) ([]map[int]int, error) {
-	o := &staged{global: slots, evenly: evenly}
 	drawn := make([]map[int]int, len(stages))
 	for i, given := range stages {
-		mixture, err := pastMixture(given)
+		s, err := startedStage(given, i)
 		if err != nil {
 			return nil, err
 		}
-		// mixture.n is the epoch length. Stages start and end at times, epoch*length + position,
-		// which must stay below maxTime to avoid overflow.
-		if given.Epoch < 0 || given.Epoch >= maxTime/mixture.n || given.Position < 0 {
-			return nil, fmt.Errorf("sampler: mixture stage %d cannot start at position %d of epoch %d: "+
-				"the position must not be negative, and the epoch must be between 0 and %d",
-				i, given.Position, given.Epoch, maxTime/mixture.n-1)
-		}
 		// A stage ends where the next one starts. The last one ends at the requested position.
-		s := stage{mixture: mixture, start: given.Epoch*mixture.n + min(given.Position, mixture.n)}
-		next := Stage{Epoch: epoch, Position: min(position, mixture.n)}
 		if i+1 < len(stages) {
-			next = stages[i+1]
+			err = s.endAt(stages[i+1].Epoch, stages[i+1].Position)
+		} else {
+			err = s.endAt(epoch, min(position, s.length))
 		}
-		if err := s.endAt(next); err != nil {
+		if err != nil {
 			return nil, err
 		}
-		// Subtract each source's draws before the stage's start from its draws before the stage's end.
-		// The schedule decides which source each position reads. It counts draws per slot, so add those up.
-		schedule := o.schedule(s, seed)
-		atStart, atEnd := schedule.drawsBefore(s.start), schedule.drawsBefore(s.end)
-		drawn[i] = map[int]int{}
-		for component, p := range s.components {
-			drawn[i][int(p.sourceID)] = total(atEnd(component)) - total(atStart(component))
-		}
+		drawn[i] = s.drawsBySource(newSchedule(s.mixture, slots, evenly, seed))
 	}
 	return drawn, nil
+}
+
+// startedStage converts the i-th Stage to its internal form, with a start but no end yet.
+func startedStage(given Stage, i int) (stage, error) {
+	mixture, err := pastMixture(given)
+	if err != nil {
+		return stage{}, err
+	}
+	s := stage{mixture: mixture}
+	validEpoch := given.Epoch >= 0 && given.Epoch < s.epochLimit()
+	if !validEpoch || given.Position < 0 {
+		return stage{}, fmt.Errorf("sampler: mixture stage %d cannot start at position %d of epoch %d: "+
+			"the position must not be negative, and the epoch must be between 0 and %d",
+			i, given.Position, given.Epoch, s.epochLimit()-1)
+	}
+	s.startAt(given.Epoch, given.Position)
+	return s, nil
+}
+
+// drawsBySource returns the number of samples that the stage draws from each source, by Source.ID.
+// The schedule decides which source each position draws from.
+func (s *stage) drawsBySource(schedule schedule) map[int]int {
+	atStart, atEnd := schedule.drawsBefore(s.startTime), schedule.drawsBefore(s.endTime)
+	draws := map[int]int{}
+	for i, c := range s.components {
+		// The schedule has one count for each row of the global batch, so add them up.
+		draws[int(c.sourceID)] = total(atEnd(i)) - total(atStart(i))
+	}
+	return draws
 }

@@ -10,21 +10,21 @@ import "slices"
 // has read its samples 0 to 9 and is split in two, one part reads 10, 12, ... and the other 11, 13, ...
 // A split therefore never repeats or loses a sample.
 type numbering struct {
-	sample      func(slot, k int) int // returns the k-th sample of a current slot
-	priorRows   []int                 // rows that each current slot read before the current weights took effect
-	splits      []slotSplit           // the splits since the source started or restarted, oldest first
-	retiredRows int                   // total rows read before the last split or restart
+	sample      slotLookup  // returns the k-th sample of a current slot
+	priorRows   []int       // rows that each current slot read before the current weights took effect
+	splits      []slotSplit // the splits since the source started or restarted, oldest first
+	retiredRows int         // total rows read before the last split or restart
 }
 
 // A slotSplit records the state of the slots just before a split.
 type slotSplit struct {
-	parts  int                   // number of new slots per old slot
-	counts []int                 // rows that each old slot had read
-	sample func(slot, k int) int // returns the k-th sample of an old slot
+	parts  int        // number of new slots per old slot
+	counts []int      // rows that each old slot had read
+	sample slotLookup // returns the k-th sample of an old slot
 }
 
 // restart starts over with a new assignment of samples, keeping only the total number of rows read.
-func (n *numbering) restart(sample func(slot, k int) int, slots int) {
+func (n *numbering) restart(sample slotLookup, slots int) {
 	*n = numbering{sample: sample, priorRows: make([]int, slots), retiredRows: n.retiredRows + total(n.priorRows)}
 }
 
@@ -48,28 +48,34 @@ func (n *numbering) originalSlots() int {
 	return len(n.splits[0].counts)
 }
 
-// turns returns a row count t such that every original slot has read its first t samples. counts holds
-// the rows read by each current slot. If ahead is not nil, it is called for each sample read beyond those.
-// For example, without splits, counts of 5 and 7 give t = 5, and ahead gets samples 5 and 6 of the second slot.
-func (n *numbering) turns(counts []int, ahead func(sample int)) int {
-	sample := n.sample
-	// Undo the splits one at a time, newest first.
-	for level := len(n.splits); ; level-- {
-		turns := slices.Min(counts)
-		for slot, count := range counts {
-			for k := turns; k < count && ahead != nil; k++ {
-				ahead(sample(slot, k))
-			}
+// commonPrefix returns a number of samples that every original slot has read without gaps, given the number of
+// rows that each current slot has read. If beyond is not nil, it is called for every other sample that was read.
+// For example, without splits, counts of 5 and 7 give 5, and beyond gets samples 5 and 6 of the second slot.
+func (n *numbering) commonPrefix(counts []int, beyond func(sample int)) int {
+	prefix := cutToShortest(counts, n.sample, beyond)
+	// Undo the splits, newest first.
+	for _, split := range slices.Backward(n.splits) {
+		// Every part has read prefix rows, so each old slot has advanced by prefix*parts rows without gaps.
+		oldCounts := slices.Clone(split.counts)
+		for slot := range oldCounts {
+			oldCounts[slot] += prefix * split.parts
 		}
-		if level == 0 {
-			return turns
-		}
-		// Every part has read at least turns rows, so its parent has advanced by turns*parts rows without gaps.
-		old := n.splits[level-1]
-		sample = old.sample
-		counts = slices.Clone(old.counts)
-		for slot := range counts {
-			counts[slot] += turns * old.parts
+		prefix = cutToShortest(oldCounts, split.sample, beyond)
+	}
+	return prefix
+}
+
+// cutToShortest returns the smallest of the slots' row counts. If beyond is not nil, it is called for each sample
+// that a slot has read past that count.
+func cutToShortest(counts []int, sample slotLookup, beyond func(sample int)) int {
+	shortest := slices.Min(counts)
+	if beyond == nil {
+		return shortest
+	}
+	for slot, count := range counts {
+		for k := shortest; k < count; k++ {
+			beyond(sample(slot, k))
 		}
 	}
+	return shortest
 }

@@ -38,6 +38,21 @@ type EndlessStage struct {
 	Restarts []int `json:"restarts,omitempty"`
 }
 
+// An epochPos is a point in a run: an epoch, and a row position within it. The exported API uses [2]int instead.
+type epochPos struct{ epoch, pos int }
+
+func (s EndlessStage) start() epochPos { return epochPos{s.From[0], s.From[1]} }
+func (s EndlessStage) end() epochPos   { return epochPos{s.To[0], s.To[1]} }
+
+// beginsAfter reports whether the stage starts later than the given point.
+func (s EndlessStage) beginsAfter(at epochPos) bool {
+	start := s.start()
+	if start.epoch != at.epoch {
+		return start.epoch > at.epoch
+	}
+	return start.pos > at.pos
+}
+
 // rotates reports whether the stage uses the rotating mode.
 func (s EndlessStage) rotates() bool { return s.Global != 0 }
 
@@ -57,15 +72,22 @@ func (s EndlessStage) Continues(before EndlessStage) bool {
 // Position returns the {epoch, position} at which a step starts, for the given global batch size. A step past
 // the end of the epoch maps to the start of the next one. A step before the stage maps to a position before From.
 func (s EndlessStage) Position(global, epoch, step int) [2]int {
+	at := s.stepStart(global, epoch, step)
+	return [2]int{at.epoch, at.pos}
+}
+
+// stepStart implements Position.
+func (s EndlessStage) stepStart(global, epoch, step int) epochPos {
 	if step >= ceilDiv(s.Length, global) {
-		return [2]int{epoch + 1, 0}
+		return epochPos{epoch + 1, 0}
 	}
-	return [2]int{epoch, step*global + s.shift(epoch)} // the shift is 0 unless the stage begins within this epoch
+	return epochPos{epoch, step*global + s.shift(epoch)} // the shift is 0 unless the stage begins within this epoch
 }
 
 // Step is the inverse of Position within an epoch.
 func (s EndlessStage) Step(global int, at [2]int) int {
-	return ceilDiv(at[1]-s.shift(at[0]), global)
+	epoch, pos := at[0], at[1]
+	return ceilDiv(pos-s.shift(epoch), global)
 }
 
 // shift returns how far the steps of an epoch are moved from their usual positions, the multiples of Global.
@@ -78,84 +100,13 @@ func (s EndlessStage) Step(global int, at [2]int) int {
 //	usual position   0   6  12  18
 //	moved position   -   -  10  16
 func (s EndlessStage) shift(epoch int) int {
-	if !s.rotates() || epoch != s.From[0] {
+	start := s.start()
+	if !s.rotates() || epoch != start.epoch {
 		return 0
 	}
-	remainingSteps := ceilDiv(s.Length-s.From[1], s.Global)
+	remainingSteps := ceilDiv(s.Length-start.pos, s.Global)
 	firstStep := ceilDiv(s.Length, s.Global) - remainingSteps
-	return s.From[1] - firstStep*s.Global
-}
-
-// beginsAfter reports whether the stage starts later than the given {epoch, position}.
-func (s EndlessStage) beginsAfter(at [2]int) bool { return slices.Compare(at[:], s.From[:]) < 0 }
-
-// fullStepTurn returns how far the extra rows have rotated when a rotating stage reaches the given {epoch, position}.
-// The rotation advances by one turn after each full step, and continues across epochs.
-//
-// For example, with Length 20, Global 6 and From {0, 10}:
-//
-//	{0, 10}  turn 2  the initial turn is the position divided by Global, rounded up
-//	{0, 16}  turn 3  after a full step
-//	{1, 0}   turn 3  after a short step, which does not count
-//	{1, 6}   turn 4  after a full step
-func (s EndlessStage) fullStepTurn(at [2]int) int {
-	if s.beginsAfter(at) {
-		return 0
-	}
-	epoch, pos := at[0], at[1]
-	firstEpoch, firstPos := s.From[0], s.From[1]
-	if epoch == firstEpoch {
-		return ceilDiv(pos, s.Global) // each full step adds Global to pos, and so adds one turn
-	}
-	initial := ceilDiv(firstPos, s.Global)
-	// These divisions round down, because a short last step does not count.
-	inFirstEpoch := (s.Length - firstPos) / s.Global
-	inWholeEpochs := (epoch - firstEpoch - 1) * (s.Length / s.Global)
-	inThisEpoch := pos / s.Global
-	return initial + inFirstEpoch + inWholeEpochs + inThisEpoch
-}
-
-// grid returns how the rows of the step at the given {epoch, position} are divided among the slots.
-// In the result, n is the step's row count, and each increase of turn moves the extra rows by one slot.
-func (s EndlessStage) grid(global, slots int, at [2]int) grid {
-	epoch, pos := at[0], at[1]
-	if rest := s.Length - pos; rest < global {
-		// The short last steps have a separate rotation, which advances once per epoch.
-		return grid{n: rest, slots: slots, turn: epoch % slots}
-	}
-	if !s.rotates() {
-		return grid{n: global, slots: slots}
-	}
-	return grid{n: global, slots: slots, turn: s.fullStepTurn(at) % slots}
-}
-
-// rowsSupplied returns how many rows a slot has supplied from the start of the stage to the given {epoch, position}.
-func (s EndlessStage) rowsSupplied(slots, slot int, at [2]int) int {
-	if s.beginsAfter(at) {
-		return 0
-	}
-	// rowsInTurns returns the slot's total over the turns [first, end), if all slots together supply n rows per turn.
-	rowsInTurns := func(n, first, end int) int {
-		atFirst := grid{n: n, slots: slots, turn: first}
-		atEnd := grid{n: n, slots: slots, turn: end}
-		return atEnd.rowsInEarlierTurns(slot) - atFirst.rowsInEarlierTurns(slot)
-	}
-	epoch, pos := at[0], at[1]
-	firstEpoch, firstPos := s.From[0], s.From[1]
-	if !s.rotates() {
-		// Fixed mode: only the short steps have extra rows, so a whole epoch counts as one turn. To the whole epochs,
-		// add the slot's pos/slots rows in this epoch, and subtract its firstPos/slots rows from before the stage.
-		return rowsInTurns(s.Length, firstEpoch, epoch) + (pos-firstPos)/slots
-	}
-	// Rotating mode: full steps and short steps rotate separately, so count them separately.
-	inFullSteps := rowsInTurns(s.Global, s.fullStepTurn(s.From), s.fullStepTurn(at))
-	if epoch == firstEpoch {
-		return inFullSteps
-	}
-	// A short step's turn is its epoch. The first one may differ in size, because that epoch's steps began at firstPos.
-	inFirstShortStep := rowsInTurns((s.Length-firstPos)%s.Global, firstEpoch, firstEpoch+1)
-	inLaterShortSteps := rowsInTurns(s.Length%s.Global, firstEpoch+1, epoch)
-	return inFullSteps + inFirstShortStep + inLaterShortSteps
+	return start.pos - firstStep*s.Global
 }
 
 // supports reports whether the stage can be read with the given global batch size.
@@ -181,12 +132,11 @@ func (s EndlessStage) valid(slots, sources int) bool {
 			return false
 		}
 	}
-	for _, at := range [][2]int{s.From, s.To} {
-		epoch, pos := at[0], at[1]
-		if !inRange(epoch, 0, LaneRows/s.Length) || !inRange(pos, 0, s.Length) {
+	for _, at := range []epochPos{s.start(), s.end()} {
+		if !inRange(at.epoch, 0, LaneRows/s.Length) || !inRange(at.pos, 0, s.Length) {
 			return false
 		}
-		if !s.rotates() && pos%slots != 0 {
+		if !s.rotates() && at.pos%slots != 0 {
 			return false
 		}
 	}

@@ -2,8 +2,6 @@ package sampler
 
 import (
 	"fmt"
-	"math/bits"
-	"math/rand/v2"
 	"slices"
 )
 
@@ -38,8 +36,8 @@ func Interleaved(rows []int, lanes int) Order {
 	}
 	lanes = min(lanes, o.shards())
 	if lanes > 0 {
-		o.laneLen, o.longer = o.Len()/lanes, o.Len()%lanes
-		o.start = o.laneStarts(lanes)
+		o.laneLen, o.longerLanes = o.Len()/lanes, o.Len()%lanes
+		o.start = o.staggeredStarts(lanes)
 	}
 	return o
 }
@@ -50,37 +48,48 @@ func Interleaved(rows []int, lanes int) Order {
 // For example, 10 rows in 3 lanes have the offsets 0-3, 4-6 and 7-9. If the lanes start at offsets 0, 5 and 9,
 // the epoch reads 0 5 9, 1 6 7, 2 4 8, 3: each lane wraps around to the rows that it skipped.
 type interleaved struct {
-	shardList       // the shards' boundaries in the dataset
-	laneLen   int   // number of rows per lane, rounded down
-	longer    int   // number of lanes, at the front, that have one extra row
-	start     []int // offset that each lane reads first; its length is the number of lanes
+	shardList         // the shards' boundaries in the dataset
+	laneLen     int   // number of rows per lane, rounded down
+	longerLanes int   // number of lanes, at the front, that have one extra row
+	start       []int // offset that each lane reads first; its length is the number of lanes
 }
 
-// lane returns the range [first, end) of a lane's offsets.
-func (o *interleaved) lane(lane int) (first, end int) {
-	first = lane*o.laneLen + min(lane, o.longer)
+// laneRange returns the range [first, end) of a lane's offsets.
+func (o *interleaved) laneRange(lane int) (first, end int) {
+	first = lane*o.laneLen + min(lane, o.longerLanes)
 	end = first + o.laneLen
-	if lane < o.longer {
+	if lane < o.longerLanes {
 		end++
 	}
 	return first, end
 }
 
-// laneStarts returns the offset at which each lane starts. Lanes start at
-// different rows of their shards, evenly spread, so that they change shards one
-// after the other. It assumes that shards have equal lengths.
+// staggeredStarts returns the offset at which each lane starts. Lanes start at evenly spread rows of their shards,
+// so that they move on to their next shards at different times. It assumes that all shards have the same size.
 //
 // For example, if 4 lanes each begin with a whole shard of 100 rows, they skip 0, 25, 50 and 75 rows.
-func (o *interleaved) laneStarts(lanes int) []int {
-	size := 0 // rows in the largest shard
+func (o *interleaved) staggeredStarts(lanes int) []int {
+	skips := o.rowsToSkip(lanes)
+	shift := max(0, -slices.Min(skips)) // added to every skip, so that none is negative
+	starts := make([]int, lanes)
+	for lane, skip := range skips {
+		first, end := o.laneRange(lane)
+		starts[lane] = first + int(uint(skip+shift)%uint(end-first)) // wraps around within the lane
+	}
+	return starts
+}
+
+// rowsToSkip returns the distance from the beginning of each lane to its ideal start, which may be negative.
+func (o *interleaved) rowsToSkip(lanes int) []int {
+	shardSize := 0 // rows in the largest shard
 	for shard := range o.shards() {
-		size = max(size, o.shardSize(shard))
+		shardSize = max(shardSize, o.shardSize(shard))
 	}
 
-	// Sort the lanes by how far into a shard their range begins.
+	// Sort the lanes by how far into a shard they begin.
 	rowInShard := func(lane int) int {
-		first, _ := o.lane(lane)
-		return first % size
+		first, _ := o.laneRange(lane)
+		return first % shardSize
 	}
 	sorted := make([]int, lanes)
 	for lane := range sorted {
@@ -88,22 +97,44 @@ func (o *interleaved) laneStarts(lanes int) []int {
 	}
 	slices.SortStableFunc(sorted, func(a, b int) int { return rowInShard(a) - rowInShard(b) })
 
-	// The i-th of these should start i/lanes of the way through a shard. Compute the rows to skip for that.
+	// The i-th of these should start i/lanes of the way through a shard.
 	skips := make([]int, lanes)
-	shift := 0 // added to every skip, so that none is negative
 	for i, lane := range sorted {
-		target := i*(size/lanes) + i*(size%lanes)/lanes // i*size/lanes, without overflow
-		skips[lane] = target - rowInShard(lane)
-		shift = max(shift, -skips[lane])
+		idealRow := i*(shardSize/lanes) + i*(shardSize%lanes)/lanes // i*shardSize/lanes, without overflow
+		skips[lane] = idealRow - rowInShard(lane)
 	}
+	return skips
+}
 
-	// Convert the skips to offsets, wrapping around within each lane.
-	start := make([]int, lanes)
-	for lane, skip := range skips {
-		first, end := o.lane(lane)
-		start[lane] = first + int(uint(skip+shift)%uint(end-first))
+// offsetAt returns the offset that a position reads.
+func (o *interleaved) offsetAt(pos int) int {
+	lane, indexInLane := pos%len(o.start), pos/len(o.start)
+	first, end := o.laneRange(lane)
+	offset := o.start[lane] + indexInLane
+	if uint(offset) >= uint(end) { // wrap around within the lane; uint, because the sum may overflow int
+		offset -= end - first
 	}
-	return start
+	return offset
+}
+
+// positionOf is the inverse of offsetAt.
+func (o *interleaved) positionOf(offset int) int {
+	lane := o.laneOf(offset)
+	indexInLane := offset - o.start[lane]
+	if indexInLane < 0 { // the lane reads this row after wrapping around
+		first, end := o.laneRange(lane)
+		indexInLane += end - first
+	}
+	return indexInLane*len(o.start) + lane
+}
+
+// laneOf returns the lane that contains an offset.
+func (o *interleaved) laneOf(offset int) int {
+	endOfLonger := o.longerLanes * (o.laneLen + 1)
+	if offset < endOfLonger {
+		return offset / (o.laneLen + 1)
+	}
+	return o.longerLanes + (offset-endOfLonger)/o.laneLen
 }
 
 func (o *interleaved) String() string {
@@ -116,113 +147,4 @@ func (o *interleaved) Epoch(seed uint64, epoch int) func(pos int) int {
 
 func (o *interleaved) Inverse(seed uint64, epoch int) func(sample int) int {
 	return o.shuffle(seed, epoch).inverse
-}
-
-// interleavedEpoch is the order of one epoch.
-type interleavedEpoch struct {
-	*interleaved
-	rows       rowKeys      // random keys for shuffling the rows within shards
-	order      *permutation // order of the shards
-	boundaries []boundary   // start of each shard in this order, then the end of the last
-	// lookup narrows the search for an offset's shard. The offsets are cut into blocks of 1<<blockBits rows,
-	// about the size of a shard. lookup[b] is the index in boundaries of the shard in which block b starts.
-	lookup    []int32
-	blockBits int
-}
-
-// boundary is the first offset and the first sample of a shard.
-type boundary struct{ offset, sample int }
-
-// shuffle shuffles the shards for an epoch, and builds the tables that map offsets to shards.
-func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
-	random := newGenerator("lanes/1", o.digest, seed, uint64(epoch))
-	s := &interleavedEpoch{
-		interleaved: o,
-		rows:        newRowKeys(&random),
-		order:       newPermutation(o.shards(), &random),
-		boundaries:  make([]boundary, o.shards()+1),
-	}
-	for i := range o.shards() {
-		shard := s.order.at(i)
-		s.boundaries[i].sample = o.firstSample(shard)
-		s.boundaries[i+1].offset = s.boundaries[i].offset + o.shardSize(shard)
-	}
-	s.blockBits = bits.Len(uint(o.Len() / max(1, o.shards())))
-	s.lookup = make([]int32, o.Len()>>s.blockBits+2) // one more for a partial block, and one for lookup[block+1]
-	i := 0
-	for block := range s.lookup {
-		blockStart := uint(block) << s.blockBits
-		for i+1 < o.shards() && uint(s.boundaries[i+1].offset) <= blockStart {
-			i++
-		}
-		s.lookup[block] = int32(i)
-	}
-	return s
-}
-
-// at returns the sample at a position.
-func (s *interleavedEpoch) at(pos int) int {
-	checkPosition(pos, s.Len())
-	lane := pos % len(s.start)
-	first, end := s.lane(lane)
-	offset := s.start[lane] + pos/len(s.start)
-	if uint(offset) >= uint(end) { // wrap around within the lane; uint, because the sum may overflow int
-		offset -= end - first
-	}
-	// Binary search for the shard that contains the offset.
-	block := offset >> s.blockBits
-	i, last := s.lookup[block], s.lookup[block+1]
-	for i < last {
-		if middle := (i + last + 1) / 2; s.boundaries[middle].offset <= offset {
-			i = middle
-		} else {
-			last = middle - 1
-		}
-	}
-	// Shuffle the row within that shard. A network is a keyed permutation of the given number of rows.
-	begin := s.boundaries[i]
-	shuffle := newNetwork(s.boundaries[i+1].offset - begin.offset)
-	return begin.sample + shuffle.forward(&s.rows.keys, s.rows.tweak(begin.sample), offset-begin.offset)
-}
-
-// inverse returns the position of a sample, by undoing the steps of at.
-func (s *interleavedEpoch) inverse(sample int) int {
-	checkSample(sample, s.Len())
-	shard := s.shardOf(sample)
-	begin := s.firstSample(shard)
-	shuffle := newNetwork(s.shardSize(shard))
-	row := shuffle.backward(&s.rows.keys, s.rows.tweak(begin), sample-begin)
-	offset := s.boundaries[s.order.inverse(shard)].offset + row
-
-	// Find the lane that contains the offset. First assume that it follows all the longer lanes, and subtract
-	// their extra rows.
-	lane := (offset - s.longer) / s.laneLen
-	if lane < s.longer { // it is one of the longer lanes after all
-		lane = offset / (s.laneLen + 1)
-	}
-	if offset < s.start[lane] { // the lane reads this row after wrapping around
-		first, end := s.lane(lane)
-		offset += end - first
-	}
-	indexInLane := offset - s.start[lane]
-	return indexInLane*len(s.start) + lane
-}
-
-// rowKeys holds the keys of the Feistel network (see Shuffled) that shuffles the rows within each shard.
-// All shards share the keys. A per-shard value, the tweak, is mixed in to give each its own permutation.
-type rowKeys struct {
-	keys keys
-	salt [2]uint64
-}
-
-func newRowKeys(random *rand.PCG) (k rowKeys) {
-	k.keys.draw(maxPairs, random)
-	k.salt = [2]uint64{random.Uint64(), random.Uint64() | 1}
-	return k
-}
-
-// tweak returns the tweak of the shard that starts with the sample.
-func (k *rowKeys) tweak(sample int) uint64 {
-	high, low := bits.Mul64(uint64(sample)^k.salt[0], k.salt[1])
-	return high ^ low
 }

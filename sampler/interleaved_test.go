@@ -24,11 +24,11 @@ func ragged(r *rand.Rand, shards, most int) []int {
 func (s *interleavedEpoch) laid() (order []int) {
 	var offsets []int
 	for i := range s.shards() {
-		shard := s.order.at(i)
+		shard := s.shardOrder.at(i)
 		n := s.first[shard+1] - s.first[shard]
 		w := newNetwork(n)
 		for row := range n {
-			offsets = append(offsets, s.first[shard]+w.forward(&s.rows.keys, s.rows.tweak(s.first[shard]), row))
+			offsets = append(offsets, s.first[shard]+w.forward(&s.rowKeys.keys, s.rowKeys.tweak(s.first[shard]), row))
 		}
 	}
 	lanes := make([][]int, len(s.start))
@@ -89,7 +89,7 @@ func (o rowsOf) String() string { return "rows" }
 
 func (o rowsOf) Epoch(shard uint64, epoch int) func(pos int) int {
 	random := newGenerator("lanes/1", 0, 0, uint64(epoch))
-	k, w := newRowKeys(&random), newNetwork(o.rows)
+	k, w := newSharedKeys(&random), newNetwork(o.rows)
 	if o.pairs > 0 {
 		w.pairs = o.pairs
 	}

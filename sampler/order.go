@@ -47,50 +47,41 @@ func ByName(name string, rows []int, lanes int) (Order, error) {
 // lanes is the number of shards that [Interleaved] and [Streaming] read at a time, and must be 0 for
 // other orders. It can also be specified in the name, as in "streaming:64".
 func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
-	if lanes == 0 { // take the number of lanes from a name such as "streaming:64"
-		baseName, suffix, _ := strings.Cut(name, ":")
-		if n, err := strconv.Atoi(suffix); err == nil {
-			name, lanes = baseName, n
-		}
+	if lanes == 0 {
+		name, lanes = cutLanes(name)
 	}
 	if name == "streaming:auto" {
-		return nil, errors.New("sampler: order streaming:auto is only supported in a pipeline that reads files; " +
-			"specify the number of lanes explicitly, for example streaming:64")
+		return nil, errors.New("sampler: the sampling order \"streaming:auto\" requires a pipeline that reads files; " +
+			"replace \"auto\" with the number of shards to read at a time, for example \"streaming:64\"")
 	}
-	n := 0
-	for shard, r := range rows {
-		n += r
-		if r < 0 {
-			return nil, fmt.Errorf("sampler: shard %d has a negative row count %d", shard, r)
-		}
-		if n < 0 {
-			return nil, fmt.Errorf("sampler: the total row count overflows int at shard %d, which has %d rows", shard, r)
-		}
+	n, err := totalRows(rows)
+	if err != nil {
+		return nil, err
 	}
-	// Two orders have two names each. Continue with the one that Order.String uses.
-	switch name {
-	case "shuffled":
-		name = "keyed"
-	case "interleaved":
-		name = "lanes"
-	}
-	switch {
-	case lanes < 0:
+	if lanes < 0 {
 		return nil, fmt.Errorf("sampler: invalid number of lanes %d: must be positive, or 0 for the default", lanes)
-	case name == "streaming" && global < 1:
-		return nil, errors.New("sampler: the streaming order requires a global batch size; pass one to ForBatch or Streaming")
-	case name == "streaming":
+	}
+
+	// These orders use lanes.
+	switch name {
+	case "streaming":
+		if global < 1 {
+			return nil, errors.New("sampler: the streaming order requires a global batch size; pass one to ForBatch or Streaming")
+		}
 		return Streaming(rows, global, lanes), nil
-	case lanes > 0 && name != "lanes": // the order named "lanes" is Interleaved
-		return nil, fmt.Errorf("sampler: sampling order %q does not support lanes; "+
+	case "interleaved", "lanes":
+		return Interleaved(rows, lanes), nil
+	}
+
+	// The other orders do not.
+	if lanes > 0 {
+		return nil, fmt.Errorf("sampler: sampling order %q does not support lanes (a limit on the shards read at a time); "+
 			"use \"interleaved\", or omit the number of lanes", name)
 	}
 	switch name {
-	case "lanes":
-		return Interleaved(rows, lanes), nil
 	case "sequential":
 		return Sequential(n), nil
-	case "keyed":
+	case "shuffled", "keyed":
 		return Shuffled(n), nil
 	case "torch":
 		return Torch(n), nil
@@ -100,6 +91,30 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 		known += ", or streaming:auto if several machines download the data"
 	}
 	return nil, fmt.Errorf("sampler: unknown order %q; use %s", name, known)
+}
+
+// cutLanes splits a name such as "streaming:64" into "streaming" and 64. It returns any other name unchanged, with 0.
+func cutLanes(name string) (baseName string, lanes int) {
+	baseName, suffix, _ := strings.Cut(name, ":")
+	lanes, err := strconv.Atoi(suffix)
+	if err != nil {
+		return name, 0
+	}
+	return baseName, lanes
+}
+
+// totalRows returns the sum of the shards' row counts.
+func totalRows(rows []int) (int, error) {
+	sum := 0
+	for shard, n := range rows {
+		if n < 0 {
+			return 0, fmt.Errorf("sampler: shard %d has a negative row count %d", shard, n)
+		}
+		if sum += n; sum < 0 {
+			return 0, fmt.Errorf("sampler: the total row count overflows int at shard %d, which has %d rows", shard, n)
+		}
+	}
+	return sum, nil
 }
 
 // Sequential returns the order 0, 1, …, n-1. It panics if n is negative.

@@ -90,7 +90,7 @@ func TestByName(t *testing.T) {
 		{"torch", []int{-1}, 0, "sampler: shard 0 has a negative row count -1"},
 		{"keyed", []int{1, math.MaxInt}, 0, "sampler: the total row count overflows int at shard 1, which has 9223372036854775807 rows"},
 		{"lanes", rows, -1, "sampler: invalid number of lanes -1: must be positive, or 0 for the default"},
-		{"keyed", rows, 3, "sampler: sampling order \"keyed\" does not support lanes; use \"interleaved\", or omit the number of lanes"},
+		{"keyed", rows, 3, "sampler: sampling order \"keyed\" does not support lanes (a limit on the shards read at a time); use \"interleaved\", or omit the number of lanes"},
 	} {
 		if order, err := sampler.ByName(tt.name, tt.rows, tt.lanes); err == nil || err.Error() != tt.want || order != nil {
 			t.Errorf("%v, %v, want %q", order, err, tt.want)

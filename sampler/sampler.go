@@ -100,7 +100,7 @@ func (d Distributed) Len() int {
 // or 1. Like Len, it counts batches or rows for Bucketed and Packed.
 func (d Distributed) Padded() int {
 	d.check()
-	return d.rankPositions().padded
+	return d.rankPositions().paddingCount
 }
 
 // Epoch yields the samples that this rank reads in the epoch, including
@@ -110,13 +110,24 @@ func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 	if skip < 0 {
 		panic(fmt.Sprintf("sampler: invalid skip %d: must not be negative", skip))
 	}
-	if !d.grouped() {
-		return d.deal(epoch, skip)
+	if d.grouped() {
+		return d.samplesOfGroups(epoch, skip)
 	}
-	// Bucketed and Packed have groups of varying size, so go through the steps to count the skipped samples.
+	return d.indices(epoch, skip)
+}
+
+// grouped reports whether the order yields groups of samples instead of single samples, as Bucketed and Packed do.
+func (d Distributed) grouped() bool {
+	_, ok := d.Order.(*groups)
+	return ok
+}
+
+// samplesOfGroups implements Epoch for Bucketed and Packed. Their groups vary in size, so it has to go
+// through the steps to count the skipped samples.
+func (d Distributed) samplesOfGroups(epoch, skip int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		toSkip := skip
-		for step := range d.steps(epoch, 0) {
+		for step := range d.stepsFrom(epoch, 0) {
 			skippedInStep := min(toSkip, len(step.Samples))
 			for _, sample := range step.Samples[skippedInStep:] {
 				if !yield(sample) {
@@ -128,21 +139,21 @@ func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 	}
 }
 
-// deal yields this rank's sample indices or, for Bucketed and Packed, its group indices.
-func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
+// indices yields this rank's sample indices or, for Bucketed and Packed, its group indices.
+func (d Distributed) indices(epoch, skip int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		own := d.rankPositions()
 		remaining := own.len() - skip
 		if remaining <= 0 {
 			return
 		}
-		toSamples := samplesOf(d.Order, d.Seed, epoch)
+		toSamples := sampleConverter(d.Order, d.Seed, epoch)
 		// Converting 32 positions at a time is faster than converting them one by one.
 		chunk := make([]int, min(remaining, 32))
 		for remaining > 0 {
 			chunk = chunk[:min(remaining, len(chunk))]
-			own.positions(chunk, own.len()-remaining) // fills chunk with the rank's next positions
-			toSamples(chunk)                          // replaces each position with its sample
+			own.fill(chunk, own.len()-remaining) // the rank's next positions
+			toSamples(chunk)                     // replaces each position with its sample
 			remaining -= len(chunk)
 			for _, sample := range chunk {
 				if !yield(sample) {
@@ -158,10 +169,10 @@ func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 // on any rank. Batches panics if Global is 0.
 func (d Distributed) Batches() batch.Plan {
 	d.checkGlobal()
-	p := batch.Plan{Samples: d.deal, Len: d.Len(), Padded: d.Padded(), Size: PerRank(d.Global, d.World, d.Rank)}
-	// Leftover tells the plan how many samples DropLast omits, so that all ranks stop at the same step.
-	// A single rank does not need it, and leaving it at 0 lets the caller change Size.
+	p := batch.Plan{Samples: d.indices, Len: d.Len(), Padded: d.Padded(), Size: PerRank(d.Global, d.World, d.Rank)}
 	if d.World > 1 {
+		// Tell the plan how many samples DropLast omits, so that all ranks stop at the same step.
+		// A single rank leaves this at 0, so that the caller may change Size.
 		p.Leftover = p.Len - d.fullSteps()*p.Size
 	}
 	if o, ok := d.Order.(*groups); ok {
@@ -172,8 +183,17 @@ func (d Distributed) Batches() batch.Plan {
 
 // fullSteps returns the number of steps in which every rank has a full batch.
 func (d Distributed) fullSteps() int {
-	d.Rank = (d.Global - 1) % d.world() // the rank with the last position of a step runs out first
-	return d.Len() / PerRank(d.Global, d.World, d.Rank)
+	// The rank that reads the last position of each step is the first to run out of samples.
+	last := d
+	last.Rank = (d.Global - 1) % d.world()
+	return last.Len() / PerRank(d.Global, d.World, last.Rank)
+}
+
+// stepsFrom yields this rank's steps of an epoch, starting at the given one. Unlike Batches, it also works
+// if Global is 0: a step then has one sample or group for each rank.
+func (d Distributed) stepsFrom(epoch, firstStep int) iter.Seq[batch.Step] {
+	d.Global = d.stepSize()
+	return d.Batches().Epoch(epoch, firstStep)
 }
 
 // Steps returns the number of steps in an epoch. It panics if Global is 0.
@@ -195,8 +215,7 @@ func PerRank(global, world, rank int) int {
 
 func (d Distributed) world() int { return max(1, d.World) }
 
-// stepSize returns the number of positions in a full step, after which the round-robin assignment restarts at
-// rank 0.
+// stepSize returns the number of positions that all ranks together read in a full step.
 func (d Distributed) stepSize() int {
 	if d.Global > 0 {
 		return d.Global

@@ -1,5 +1,12 @@
 #include "textflag.h"
 
+// This file is the AVX-512 version of network.roundPair in feistel.go, which splits a number into a high and
+// a low half. Each register holds eight numbers:
+//
+//	Z0  high half     Z4  lowKey     Z7      lowBits                Z10  mask of the low half
+//	Z1  low half      Z5  highKey    Z8, Z9  the factors of hash    Z11  64 - lowBits
+//	Z2, Z3  scratch   Z6  radix
+
 // HASH sets Z2 to hash(x ^ key). It changes Z3.
 #define HASH(x, key) \
 	VPXORQ  key, x, Z2  \
@@ -8,14 +15,14 @@
 	VPXORQ  Z3, Z2, Z2  \
 	VPMULLQ Z9, Z2, Z2
 
-// func round8(numbers *int, n int, a, b, radix uint64, low uint)
+// func round8(numbers *int, n int, lowKey, highKey, radix uint64, lowBits uint)
 TEXT ·round8(SB), NOSPLIT, $0-48
 	MOVQ         numbers+0(FP), SI
 	MOVQ         n+8(FP), DX
-	VPBROADCASTQ a+16(FP), Z4
-	VPBROADCASTQ b+24(FP), Z5
+	VPBROADCASTQ lowKey+16(FP), Z4
+	VPBROADCASTQ highKey+24(FP), Z5
 	VPBROADCASTQ radix+32(FP), Z6
-	MOVQ         low+40(FP), CX
+	MOVQ         lowBits+40(FP), CX
 	VPBROADCASTQ CX, Z7
 	MOVQ         $0x9e3779b97f4a7c15, AX
 	VPBROADCASTQ AX, Z8
@@ -24,21 +31,23 @@ TEXT ·round8(SB), NOSPLIT, $0-48
 	MOVQ         $1, AX
 	SHLQ         CX, AX
 	DECQ         AX
-	VPBROADCASTQ AX, Z10                 // the mask of r
+	VPBROADCASTQ AX, Z10
 	MOVQ         $64, AX
 	SUBQ         CX, AX
 	VPBROADCASTQ AX, Z11
 
 vector:
 	VMOVDQU64 (SI), Z1
-	VPSRLVQ   Z7, Z1, Z0  // l
+	VPSRLVQ   Z7, Z1, Z0
+
+	// Add the top bits of the high half's hash to the low half.
 	HASH(Z0, Z4)
 	VPSRLVQ   Z11, Z2, Z2
 	VPADDQ    Z2, Z1, Z1
-	VPANDQ    Z10, Z1, Z1 // r
-	HASH(Z1, Z5)
+	VPANDQ    Z10, Z1, Z1
 
-	// The high 64 bits of the product with the radix, which has 32 bits.
+	// Scale the low half's hash to [0, radix): take the top 64 bits of its product with the 32-bit radix.
+	HASH(Z1, Z5)
 	VPSRLQ   $32, Z2, Z3
 	VPMULUDQ Z6, Z2, Z2
 	VPMULUDQ Z6, Z3, Z3
@@ -46,11 +55,12 @@ vector:
 	VPADDQ   Z3, Z2, Z2
 	VPSRLQ   $32, Z2, Z2
 
-	// Add them to l, modulo the radix.
+	// Add that to the high half, modulo the radix.
 	VPADDQ  Z2, Z0, Z0
 	VPSUBQ  Z6, Z0, Z2
 	VPMINUQ Z2, Z0, Z0
 
+	// Join the halves, and move on to the next eight numbers.
 	VPSLLVQ   Z7, Z0, Z0
 	VPORQ     Z1, Z0, Z0
 	VMOVDQU64 Z0, (SI)

@@ -9,7 +9,7 @@ import (
 
 func TestVectorsAreDetected(t *testing.T) {
 	// macOS enables the registers at their first use, which only the library knows.
-	if want := cpu.X86.HasAVX512DQ; vectors != want && (vectors || runtime.GOOS != "darwin") {
-		t.Errorf("AVX-512: got %t, want %t", vectors, want)
+	if want := cpu.X86.HasAVX512DQ; useAVX512 != want && (useAVX512 || runtime.GOOS != "darwin") {
+		t.Errorf("AVX-512: got %t, want %t", useAVX512, want)
 	}
 }

@@ -2,6 +2,6 @@
 
 package sampler
 
-// roundVectors is the fallback for the SIMD shuffle in shuffled_amd64.go. It returns all numbers
+// roundPairSIMD is the fallback for the SIMD shuffle in shuffled_amd64.go. It returns all numbers
 // unprocessed, so the caller handles them one by one.
-func (*network) roundVectors(numbers []int, _, _ uint64) []int { return numbers }
+func (*network) roundPairSIMD(numbers []int, _, _ uint64) []int { return numbers }

@@ -82,8 +82,8 @@ func FuzzShuffled(f *testing.F) {
 func TestShuffledIsBijectiveForLongOrders(t *testing.T) {
 	for _, n := range []int{1e9, 1<<40 - 1, 1 << 40, 1<<40 + 1, 1<<62 + 1, math.MaxInt - 1, math.MaxInt} {
 		f := shuffled(n).permutation(3, 4)
-		if domain := float64(f.radix) * math.Exp2(float64(f.low)); domain < float64(n) || domain > 1.01*float64(n) || math.Abs(math.Log2(float64(f.radix))-float64(f.low)) > 1.01 {
-			t.Errorf("n %d: radices %d and 2^%d", n, f.radix, f.low)
+		if domain := float64(f.radix) * math.Exp2(float64(f.lowBits)); domain < float64(n) || domain > 1.01*float64(n) || math.Abs(math.Log2(float64(f.radix))-float64(f.lowBits)) > 1.01 {
+			t.Errorf("n %d: radices %d and 2^%d", n, f.radix, f.lowBits)
 		}
 		for i := range 10_000 {
 			pos := int(hash(uint64(i)) % uint64(n))
@@ -328,7 +328,7 @@ func TestShuffledOrdersAreUnrelated(t *testing.T) {
 
 func TestRounds(t *testing.T) {
 	for width := range 64 {
-		p := pairs(width)
+		p := pairsFor(width)
 		if p > maxPairs {
 			t.Errorf("%d bits need %d pairs of rounds, more than maxPairs, %d", width, p, maxPairs)
 		}

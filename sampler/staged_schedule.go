@@ -1,7 +1,5 @@
 package sampler
 
-import "slices"
-
 // A schedule decides which component (dataset) of a mixture each position draws from, for one seed.
 //
 // Draws are counted per slot. With streaming orders, a slot is one row of the global batch, and each slot
@@ -11,8 +9,8 @@ import "slices"
 type schedule interface {
 	// epoch returns a function that computes the draw at each position of an epoch.
 	epoch(epoch int) func(pos int) draw
-	// drawsBefore returns a function that counts how often each slot drew from a component before the given time.
-	drawsBefore(time int) func(component int) []int
+	// drawsBefore counts the draws before the given time.
+	drawsBefore(time int) drawCounts
 	// firstDrawsBySlot returns how many of the first n draws from a component were made by each slot.
 	firstDrawsBySlot(component, n int) []int
 }
@@ -24,22 +22,27 @@ type draw struct {
 	estimatedTotal  int // estimated number of earlier draws from the component by all slots
 }
 
-// schedule returns the schedule of a stage.
-func (o *staged) schedule(s stage, seed uint64) schedule {
-	if o.global == 0 { // no source has a streaming order
-		return roundSchedule{s.mixture, seed}
+// drawCounts returns how often each slot has drawn from a component.
+type drawCounts func(component int) (bySlot []int)
+
+// newSchedule returns the schedule of a mixture. slots is the global batch size of its streaming orders,
+// or 0 if there are none. evenly says whether any of them is StreamingEvenly.
+func newSchedule(m *mixture, slots int, evenly bool, seed uint64) schedule {
+	if slots == 0 {
+		return roundSchedule{m, seed}
 	}
-	// Each of the o.global slots picks its components with a binary tree, which has one leaf per component.
-	// o.evenly selects a variant of the tree that is more accurate with many components.
-	inSlots := slotMixture{s.mixture, o.global}
-	return slotSchedule{inSlots, inSlots.tree(seed, o.evenly)}
+	rule := strideByJoinOrder
+	if evenly {
+		rule = strideByHeight // builds a tree that is more accurate with many components
+	}
+	return slotSchedule{mixture: m, slots: slots, tree: slotMixture{m, slots}.mixingTree(seed, rule)}
 }
 
 // roundSchedule is the schedule of a mixture without streaming orders. Each epoch repeats a fixed
 // pattern of picks, called a round.
 type roundSchedule struct {
-	*mixture // n is its epoch length
-	seed     uint64
+	*mixture
+	seed uint64
 }
 
 func (s roundSchedule) epoch(epoch int) func(pos int) draw {
@@ -51,13 +54,13 @@ func (s roundSchedule) epoch(epoch int) func(pos int) draw {
 	}
 }
 
-func (s roundSchedule) drawsBefore(time int) func(component int) []int {
-	epoch, pos := time/s.n, time%s.n
+func (s roundSchedule) drawsBefore(time int) drawCounts {
+	epoch, pos := time/s.length, time%s.length
 	round, posInRound := pos/s.roundLen, pos%s.roundLen
 	// Count the completed epochs and rounds, and then the picks so far in the current round.
 	counts := make([]int, len(s.components))
-	for i, p := range s.components {
-		counts[i] = epoch*s.samplesPerEpoch(p) + round*p.perRound
+	for i, c := range s.components {
+		counts[i] = epoch*s.samplesPerEpoch(c) + round*c.perRound
 	}
 	for _, pick := range s.picks(s.seed, epoch).ofRound(round)[:posInRound] {
 		counts[pick.component]++
@@ -67,50 +70,45 @@ func (s roundSchedule) drawsBefore(time int) func(component int) []int {
 
 func (s roundSchedule) firstDrawsBySlot(_, n int) []int { return []int{n} }
 
-// slotSchedule is the schedule of a mixture with streaming orders. The tree picks each slot's next component.
+// slotSchedule is the schedule of a mixture with streaming orders.
 type slotSchedule struct {
-	slotMixture // n is its epoch length, and global is its number of slots
-	tree        tree
+	*mixture
+	slots int
+	tree  mixingTree // picks each slot's next component
 }
 
 func (s slotSchedule) epoch(epoch int) func(pos int) draw {
-	return func(pos int) draw { return s.at(epoch*s.n + pos) }
+	return func(pos int) draw { return s.at(epoch*s.length + pos) }
 }
 
 // at returns the draw at the given time.
 func (s slotSchedule) at(time int) draw {
-	epoch, pos := time/s.n, time%s.n
-	// The grid divides an epoch's positions among the slots. The slots take turns at getting the remainder,
-	// so the division depends on the epoch, which the grid calls its turn.
-	g := grid{n: s.n, slots: s.global, turn: epoch}
-	slot, step := g.slotOfPosition(pos), pos/g.slots
-	drawsOfSlot := g.rowsInEarlierTurns(slot) + step // in earlier epochs and in this one, from all components
+	epoch, pos := time/s.length, time%s.length
+	layout := slotLayout{length: s.length, slots: s.slots, epoch: epoch}
+	slot, step := layout.slotAndStep(pos)
+	drawsOfSlot := layout.samplesInEarlierEpochs(slot) + step // from all components
 	component, earlier := s.tree.pick(slot, drawsOfSlot)
-	estimate := mulDiv(time, s.components[component].Weight, s.sum) // time * weight / sum of weights
+	estimate := mulDiv(time, s.components[component].Weight, s.totalWeight) // time * weight / totalWeight
 	return draw{component: component, slot: slot, earlier: earlier, estimatedTotal: estimate}
 }
 
-func (s slotSchedule) drawsBefore(time int) func(component int) []int {
+func (s slotSchedule) drawsBefore(time int) drawCounts {
 	if time == 0 { // fast path for the common case of a single stage
-		return func(int) []int { return make([]int, s.global) }
+		return func(int) []int { return make([]int, s.slots) }
 	}
-	epoch, pos := time/s.n, time%s.n
-	g := grid{n: s.n, slots: s.global, turn: epoch}
-	allDraws := make([]int, s.global) // each slot's draws from all components
+	epoch, pos := time/s.length, time%s.length
+	layout := slotLayout{length: s.length, slots: s.slots, epoch: epoch}
+	allDraws := make([]int, s.slots) // each slot's draws from all components
 	for slot := range allDraws {
-		allDraws[slot] = g.rowsInEarlierTurns(slot) + g.countBefore(slot, pos)
+		allDraws[slot] = layout.samplesInEarlierEpochs(slot) + layout.samplesBefore(slot, pos)
 	}
-	return func(component int) []int {
-		counts := slices.Clone(allDraws)
-		s.tree.leaves[component].count(counts) // in place, reduces each count to the draws from this component
-		return counts
-	}
+	return func(component int) []int { return s.tree.countFrom(component, allDraws) }
 }
 
 // firstDrawsBySlot estimates when the component is drawn for the n-th time: with a quarter of the total weight,
 // at about time 4n. From there, it walks forward or backward until the count is exact.
 func (s slotSchedule) firstDrawsBySlot(component, n int) []int {
-	time := mulDiv(n, s.sum, s.components[component].Weight)
+	time := mulDiv(n, s.totalWeight, s.components[component].Weight)
 	counts := s.drawsBefore(time)(component)
 	missing := n - total(counts) // negative if the estimated time is too late
 	for ; missing > 0; time++ {
@@ -126,11 +124,4 @@ func (s slotSchedule) firstDrawsBySlot(component, n int) []int {
 		}
 	}
 	return counts
-}
-
-func total(counts []int) (sum int) {
-	for _, n := range counts {
-		sum += n
-	}
-	return sum
 }

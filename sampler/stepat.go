@@ -15,19 +15,23 @@ func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 	if d.grouped() {
 		return nil
 	}
-	own := d.rankPositions() // this rank's positions in the order; all after the first own.unpadded are padding
-	toSamples := samplesOf(d.Order, d.Seed, epoch)
+	own := d.rankPositions() // the positions in the order that this rank reads: regular ones, then any padding
+	toSamples := sampleConverter(d.Order, d.Seed, epoch)
 	return func(index int) batch.Step {
 		if n := ceilDiv(own.len(), own.batchSize); index < 0 || index >= n {
 			panic(fmt.Sprintf("sampler: step %d is out of range: this rank has %d steps", index, n))
 		}
+		// The step consists of the rank's positions number first to first+size-1.
 		first := index * own.batchSize
-		all := make([]int, min(own.batchSize, own.len()-first))
-		own.positions(all, first) // fills all, starting at the rank's position number first
-		// Convert the positions to samples in place, in chunks that fit in the L1 cache.
-		for chunk := range slices.Chunk(all, 1024) {
+		size := min(own.batchSize, own.len()-first)
+		padded := max(0, first+size-own.regularCount)
+
+		// Fill the slice with these positions, and convert them to samples in chunks that fit in the L1 cache.
+		samples := make([]int, size)
+		own.fill(samples, first)
+		for chunk := range slices.Chunk(samples, 1024) {
 			toSamples(chunk)
 		}
-		return batch.Step{Epoch: epoch, Index: index, Samples: all, Padded: max(0, first+len(all)-own.unpadded)}
+		return batch.Step{Epoch: epoch, Index: index, Samples: samples, Padded: padded}
 	}
 }

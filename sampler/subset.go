@@ -44,10 +44,10 @@ func (o *subset) Epoch(seed uint64, epoch int) func(pos int) int {
 
 // The next three methods implement slotted, so that a subset of a streaming order is a streaming order too.
 
-func (o *subset) slots() int { return slotsOf(o.order) }
-func (o *subset) even() bool { return streamsEvenly(o.order) }
+func (o *subset) slots() int          { return slotsOf(o.order) }
+func (o *subset) streamsEvenly() bool { return streamsEvenly(o.order) }
 
-func (o *subset) slotSequences(seed uint64) func(slot, k int) int {
+func (o *subset) slotSequences(seed uint64) slotLookup {
 	at := o.order.(slotted).slotSequences(seed)
 	return func(slot, k int) int { return o.samples[at(slot, k)] }
 }
@@ -65,7 +65,7 @@ func Exclude(order Order, samples []int) (Order, error) {
 	all, ok := order.(Invertible)
 	if !ok || slotsOf(order) > 0 { // in a streaming order, closing the gaps would move samples to other ranks
 		return nil, fmt.Errorf("sampler: Exclude does not support sampling order %v; "+
-			"apply Exclude to the underlying orders, omit the samples from the subset, or set their weights to 0", order)
+			"use Shuffled, Interleaved, Torch or Sequential, or leave the samples out with Subset or a weight of 0", order)
 	}
 	sorted := slices.Compact(slices.Sorted(slices.Values(samples)))
 	if n := len(sorted); n > 0 && (sorted[0] < 0 || sorted[n-1] >= order.Len()) {
@@ -89,30 +89,35 @@ func (o *exclusion) String() string {
 }
 
 func (o *exclusion) Epoch(seed uint64, epoch int) func(pos int) int {
-	at, inverse := o.all.Epoch(seed, epoch), o.all.Inverse(seed, epoch)
-	gaps := make([]int, len(o.excluded)) // positions of the excluded samples in the full order
-	for i, sample := range o.excluded {
-		gaps[i] = inverse(sample)
-	}
-	slices.Sort(gaps)
-	// Convert each gap, in place, to the number of kept samples before it. Gaps at 2 and 5 become 2 and 4,
-	// so positions 0 1 2 3 4 skip 0 0 1 1 2 gaps, and read positions 0 1 3 4 6 of the full order.
-	keptBefore := gaps
-	for i := range keptBefore {
-		keptBefore[i] -= i
-	}
+	at := o.all.Epoch(seed, epoch)
+	gaps := o.gaps(seed, epoch)
 	return func(pos int) int {
 		checkPosition(pos, o.Len())
-		gapsBefore, _ := slices.BinarySearch(keptBefore, pos+1) // counts the values that are at most pos
-		return at(pos + gapsBefore)
+		skipped, _ := slices.BinarySearch(gaps, pos+1) // the number of gaps at or before pos
+		return at(pos + skipped)
 	}
+}
+
+// gaps returns, in increasing order, the number of remaining samples that precede each excluded one in an epoch.
+// For example, if the full order is a b X c d Y e, and X and Y are excluded, the gaps are 2 and 4.
+func (o *exclusion) gaps(seed uint64, epoch int) []int {
+	positionInFullOrder := o.all.Inverse(seed, epoch)
+	gaps := make([]int, len(o.excluded))
+	for i, sample := range o.excluded {
+		gaps[i] = positionInFullOrder(sample)
+	}
+	slices.Sort(gaps)
+	for i := range gaps {
+		gaps[i] -= i // i of the preceding samples are excluded too
+	}
+	return gaps
 }
 
 // checkUngrouped returns an error if the order yields groups instead of samples, as Bucketed and Packed do.
 func checkUngrouped(order Order) error {
 	if _, ok := order.(*groups); ok {
-		return fmt.Errorf("sampler: order %v yields groups of samples, so it cannot be nested in another order; "+
-			"to skip samples, set their length to -1; to mix packed data, use pipeline.Mix", order)
+		return fmt.Errorf("sampler: the Bucketed or Packed order %v cannot be passed to Subset, Exclude or Mixture; "+
+			"set a sample's length to -1 to skip it, or use pipeline.Mix to mix packed data", order)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 	d.check()
 	var samples []int
 	if step >= 0 {
-		for s := range d.steps(epoch, step) { // starts at the requested step; take only that one
+		for s := range d.stepsFrom(epoch, step) { // take only the first step
 			samples = s.Samples
 			break
 		}
@@ -42,74 +42,87 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	d.check()
 	if d.grouped() {
-		return d.search(epoch, sample)
+		return d.searchAllSteps(epoch, sample)
 	}
-	n := d.Order.Len()
-	total := d.totalPositions() // positions that all ranks read, after padding or dropping
-	stepSize := d.stepSize()    // positions in a full step
-	// visit records where position pos of the order is read.
-	visit := func(pos int) {
-		if d.Contiguous() { // a streaming order, where each rank reads a contiguous range of a step
-			visits = append(visits, d.slotVisits(pos)...)
-			return
-		}
-		// With all other orders, the ranks take turns within a step. Padding repeats the order from its start:
-		// with 10 samples padded to 12, position 1 is read again as position 11.
-		for pos < total {
-			inStep := pos % stepSize
-			visits = append(visits, Visit{Step: pos / stepSize, Rank: inStep % d.world(), Row: inStep / d.world()})
-			if total-pos <= n { // pos+n >= total, written so that it cannot overflow
-				break
-			}
-			pos += n
-		}
-	}
-	if o, ok := d.Order.(Invertible); ok {
-		if sample >= 0 && sample < n {
-			visit(o.Inverse(d.Seed, epoch)(sample))
-		}
-		return visits
-	}
-	at := d.Order.Epoch(d.Seed, epoch)
-	for pos := range n {
-		if at(pos) == sample {
-			visit(pos)
+	for _, pos := range d.positionsOf(epoch, sample) {
+		if d.Contiguous() {
+			visits = append(visits, d.contiguousVisits(pos)...)
+		} else {
+			visits = append(visits, d.roundRobinVisits(pos)...)
 		}
 	}
 	return visits
 }
 
-// slotVisits returns where a position of a streaming order is read, followed by its repetitions as padding.
-func (d Distributed) slotVisits(pos int) (visits []Visit) {
-	var asPadding []Visit
-	for rank := range d.world() {
-		d.Rank = rank // d is a copy
-		// Search the rank's regular positions, which are in increasing order. own.unpadded is their number.
-		own := d.rankPositions()
-		i, found := sort.Find(own.unpadded, func(i int) int { return pos - own.position(i) })
-		if found {
-			visits = append(visits, Visit{Step: i / own.batchSize, Rank: rank, Row: i % own.batchSize})
+// positionsOf returns the positions at which the order has a sample in an epoch.
+func (d Distributed) positionsOf(epoch, sample int) (positions []int) {
+	n := d.Order.Len()
+	if o, ok := d.Order.(Invertible); ok {
+		if sample < 0 || sample >= n {
+			return nil
 		}
-		// After those, the rank may read one more position, own.padding. own.padded is 1 if it does, and 0 if not.
-		if own.padded > 0 && own.padding == pos {
-			asPadding = append(asPadding, Visit{Step: own.unpadded / own.batchSize, Rank: rank, Row: own.unpadded % own.batchSize})
+		return []int{o.Inverse(d.Seed, epoch)(sample)}
+	}
+	at := d.Order.Epoch(d.Seed, epoch)
+	for pos := range n {
+		if at(pos) == sample {
+			positions = append(positions, pos)
 		}
 	}
-	return append(visits, asPadding...)
+	return positions
 }
 
-// search finds the visits of a sample in a Bucketed or Packed order, by scanning every step of every rank.
-func (d Distributed) search(epoch, sample int) (visits []Visit) {
+// roundRobinVisits returns where a position is read, if the ranks take turns within each step.
+// Padding repeats the order from its start: with 10 samples padded to 12, position 1 is read again as position 11.
+func (d Distributed) roundRobinVisits(pos int) (visits []Visit) {
+	n, stepSize, world := d.Order.Len(), d.stepSize(), d.world()
+	end := d.totalPositions() // the length of the epoch after padding or dropping
+	for pos < end {
+		inStep := pos % stepSize
+		visits = append(visits, Visit{Step: pos / stepSize, Rank: inStep % world, Row: inStep / world})
+		if end-pos <= n { // pos+n >= end, written so that it cannot overflow
+			break
+		}
+		pos += n
+	}
+	return visits
+}
+
+// contiguousVisits returns where a position is read, if each rank reads a contiguous range of each step,
+// as with a streaming order. The regular visit comes first, followed by any repetitions as padding.
+func (d Distributed) contiguousVisits(pos int) []Visit {
+	var regular, asPadding []Visit
 	for rank := range d.world() {
-		d.Rank = rank
-		for step := range d.steps(epoch, 0) {
+		own := d.withRank(rank).rankPositions()
+		ithVisit := func(i int) Visit { return Visit{Step: i / own.batchSize, Rank: rank, Row: i % own.batchSize} }
+		// A rank reads its regular positions in increasing order, and then at most one position as padding.
+		if i, found := sort.Find(own.regularCount, func(i int) int { return pos - own.position(i) }); found {
+			regular = append(regular, ithVisit(i))
+		}
+		if own.paddingCount > 0 && own.paddingPosition == pos {
+			asPadding = append(asPadding, ithVisit(own.regularCount))
+		}
+	}
+	return append(regular, asPadding...)
+}
+
+// searchAllSteps finds the visits of a sample in a Bucketed or Packed order, by scanning every step of every rank.
+func (d Distributed) searchAllSteps(epoch, sample int) (visits []Visit) {
+	for rank := range d.world() {
+		for step := range d.withRank(rank).stepsFrom(epoch, 0) {
 			for row, s := range step.Samples {
 				if s == sample {
-					visits = append(visits, Visit{step.Index, d.Rank, row})
+					visits = append(visits, Visit{Step: step.Index, Rank: rank, Row: row})
 				}
 			}
 		}
 	}
 	slices.SortFunc(visits, func(a, b Visit) int { return cmp.Or(a.Step-b.Step, a.Rank-b.Rank, a.Row-b.Row) })
 	return visits
+}
+
+// withRank returns a copy of d for another rank.
+func (d Distributed) withRank(rank int) Distributed {
+	d.Rank = rank
+	return d
 }

@@ -1,0 +1,54 @@
+package sampler
+
+import (
+	"math/bits"
+	"slices"
+)
+
+// ceilDiv returns n/d rounded up, such as the number of batches of size d in n samples.
+func ceilDiv(n, d int) int {
+	if n%d > 0 {
+		return n/d + 1
+	}
+	return n / d
+}
+
+// gcd returns the greatest common divisor of a and b.
+func gcd(a, b int) int {
+	for b > 0 {
+		a, b = b, a%b
+	}
+	return a
+}
+
+// total returns the sum of counts.
+func total(counts []int) (sum int) {
+	for _, n := range counts {
+		sum += n
+	}
+	return sum
+}
+
+// mulDiv returns a·b/d, rounded down.
+func mulDiv(a, b, d int) int { return mulAddDiv(a, b, 0, d) }
+
+// mulDivCeil returns a·b/d, rounded up.
+func mulDivCeil(a, b, d int) int { return mulAddDiv(a, b, d-1, d) }
+
+// mulAddDiv returns (a·b+c)/d. The product may exceed an int.
+func mulAddDiv(a, b, c, d int) int {
+	high, low := bits.Mul64(uint64(a), uint64(b))
+	low, carry := bits.Add64(low, uint64(c), 0)
+	if high += carry; high >= uint64(d) {
+		high %= uint64(d) // let the quotient wrap around; Div64 would panic
+	}
+	q, _ := bits.Div64(high, low, uint64(d))
+	return int(q)
+}
+
+// findInterval returns the index of the interval that contains x, given the sorted starts of adjacent intervals.
+// For example, with the starts 0 4 9, the numbers 4 to 8 are in interval 1.
+func findInterval(starts []int, x int) int {
+	next, _ := slices.BinarySearch(starts, x+1)
+	return next - 1
+}

@@ -1,0 +1,60 @@
+package sampler
+
+import "math"
+
+// Bucketed returns an order for samples of different lengths, such as texts. It
+// puts samples of similar length into a batch, to be padded to the longest of
+// them. Each batch has as many samples as fit within the limit of tokens, including
+// padding. lengths holds the length of each sample; shards.Table.Lengths returns
+// it.
+//
+// [Distributed] assigns whole batches to the ranks. Its Global is the number of
+// batches in a step, such as one for each rank. If a rank gets several in a
+// step, batch.Step.Groups marks their boundaries.
+//
+// The samples are sorted into buckets by length. In each epoch, the samples of
+// a bucket are shuffled and split into batches, and all batches are shuffled.
+// The number of buckets is about the square root of the number of batches. More buckets would
+// reduce padding, but also randomness. [Distributed.Waste] returns the fraction of padding.
+//
+// Samples with a negative length are left out. Bucketed fails if a sample is
+// longer than tokens. It takes 12 bytes for each sample.
+func Bucketed(lengths []int, tokens int) (Order, error) {
+	o, err := newGroups("bucketed", lengths, tokens)
+	if err != nil {
+		return nil, err
+	}
+	// A bucket is a class (a range of samples that are shuffled among themselves), and a batch is a group.
+	o.classEnds, o.groupStarts = cutIntoBuckets(o.samples, lengths, tokens)
+	return o, nil
+}
+
+// cutIntoBuckets cuts samples, which are sorted longest first, into buckets, and each bucket into batches.
+// The results are indices into samples. batchStarts has a final entry for the end of the last batch.
+func cutIntoBuckets(samples, lengths []int, tokens int) (bucketEnds, batchStarts []int) {
+	perBucket := batchesPerBucket(lengths, tokens)
+	n := len(samples)
+	for next := 0; next < n; {
+		// The bucket's first sample is its longest, and so determines its batch size.
+		batchSize := tokens / max(1, lengths[samples[next]])
+		bucketEnd := n
+		if fillsBucket := batchSize <= (n-next)/perBucket; fillsBucket {
+			bucketEnd = next + batchSize*perBucket
+		}
+		for next < bucketEnd {
+			batchStarts = append(batchStarts, next)
+			next += min(batchSize, bucketEnd-next)
+		}
+		bucketEnds = append(bucketEnds, bucketEnd)
+	}
+	return bucketEnds, append(batchStarts, n)
+}
+
+// batchesPerBucket returns about the square root of the number of batches in an epoch.
+func batchesPerBucket(lengths []int, tokens int) int {
+	allTokens := 0.0
+	for _, n := range lengths {
+		allTokens += float64(max(0, n))
+	}
+	return max(1, int(math.Sqrt(allTokens/float64(tokens))))
+}

@@ -1,0 +1,99 @@
+package sampler
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+)
+
+// This file checks that a saved Cursor belongs to the current run. The cursor identifies its sampling order
+// by name, which includes the order's kind and parameters. Two examples:
+//
+//	keyed/1(400)
+//	streaming/1(400 in 4 shards 5e1d0c3b7a9f2468, 8 lanes, global batch 8)
+
+var (
+	// kindAndRows matches the start of such a name, and captures the kind and the row count: "keyed" and "400".
+	kindAndRows = lazy.Regexp(`^(sequential|keyed|torch|lanes|streaming|streaming-evenly)/\d+\((\d+)`)
+	// batchSizePart matches the part of a name that depends on the global batch size: ", 8 lanes, global batch 8".
+	batchSizePart = lazy.Regexp(`(, \d+ lanes)?, global batch \d+`)
+)
+
+// checkCursor returns an error if c is invalid, was saved with different settings, or is past the end of its epoch.
+func (d Distributed) checkCursor(c Cursor) error {
+	if c.Epoch < 0 || c.Step < 0 || c.Global < 1 {
+		return fmt.Errorf("sampler: the saved state is invalid (epoch %d, step %d, global batch size %d): "+
+			"epoch and step must not be negative, and the batch size must be at least 1",
+			c.Epoch, c.Step, c.Global)
+	}
+	if changes := d.changesSince(c); changes != nil {
+		return errors.New("sampler: the saved state does not match the current run: " + strings.Join(changes, "; "))
+	}
+	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
+		return fmt.Errorf("sampler: the saved state is at step %d of epoch %d, "+
+			"but an epoch has only %d steps with global batch size %d; "+
+			"resume from Cursor(%d, 0) to start the next epoch, and save step numbers that restart at 0 in each epoch "+
+			"and count whole global batches",
+			c.Step, c.Epoch, ceilDiv(n, c.Global), c.Global, c.Epoch+1)
+	}
+	return nil
+}
+
+// changesSince describes each setting that differs from the run that saved c and prevents resuming.
+func (d Distributed) changesSince(c Cursor) []string {
+	var changes []string
+	if savedRows, rows := rowCounts(c.Order, d.name()); savedRows != rows {
+		changes = append(changes, fmt.Sprintf("the dataset size changed from %s to %s rows; "+
+			"use the same files and options as the original run, or start a new run", savedRows, rows))
+	} else if !d.orderMatches(c) {
+		changes = append(changes, fmt.Sprintf("order changed from %v to %v", c.Order, d.name()))
+	}
+	if c.Seed != d.Seed {
+		changes = append(changes, fmt.Sprintf("seed changed from %v to %v", c.Seed, d.Seed))
+	}
+	if c.Tail != d.Tail {
+		changes = append(changes, fmt.Sprintf("tail changed from %v to %v", c.Tail, d.Tail))
+	}
+	return changes
+}
+
+// rowCounts extracts the row counts from the names of two orders of the same kind. It returns empty
+// strings if the kinds differ or a name has no row count.
+func rowCounts(savedName, name string) (savedRows, rows string) {
+	saved := kindAndRows().FindStringSubmatch(savedName)
+	current := kindAndRows().FindStringSubmatch(name)
+	const kindGroup, rowsGroup = 1, 2
+	if saved == nil || current == nil || saved[kindGroup] != current[kindGroup] {
+		return "", ""
+	}
+	return saved[rowsGroup], current[rowsGroup]
+}
+
+// orderMatches reports whether c was saved with the same order as d's, apart from the global batch size.
+func (d Distributed) orderMatches(c Cursor) bool {
+	if midEpoch := c.Step > 0; midEpoch && c.Global == d.Global {
+		return c.Order == d.name()
+	}
+	// Between epochs, the global batch size may change. For a change mid-epoch, Resume has a more specific error.
+	withoutBatchSize := func(name string) string { return batchSizePart().ReplaceAllString(name, "") }
+	return withoutBatchSize(c.Order) == withoutBatchSize(d.name())
+}
+
+// isPastEnd reports whether c.Step is too large for an epoch of n samples, with any number of ranks.
+// It tolerates two ways in which existing checkpoints overcount the steps of a finished epoch.
+func (c Cursor) isPastEnd(n int) bool {
+	// The training loop may have counted its final attempt to fetch a batch as one more step.
+	if c.Step-1 <= ceilDiv(n, c.Global) {
+		return false
+	}
+	// It may also have counted micro-batches whose size divides Global, with or without a short last one.
+	// For example, 100 samples are 13 steps with Global 8, but 25 micro-batches of 4.
+	for microBatch := 1; microBatch <= min(c.Global/2, 1<<20); microBatch++ {
+		if c.Global%microBatch == 0 && (c.Step == n/microBatch || c.Step == ceilDiv(n, microBatch)) {
+			return false
+		}
+	}
+	return true
+}

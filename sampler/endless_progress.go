@@ -1,0 +1,73 @@
+package sampler
+
+// This file reports how far an [Endless] order has read each of its sources. A stream's rows are stored in lanes
+// (sequences of files), and read by slots (independent sequences of samples) that each advance at their own rate.
+
+// Taken returns how many rows of each source all ranks together consumed before the given step.
+// The counts include rows omitted by [Drop], but not padding.
+func (r *EndlessRank) Taken(epoch, step int) []int {
+	rows := make([]int, len(r.order.Sources))
+	for source, bySlot := range r.rowsRead(epoch, step) {
+		// bySlot only goes back to the last time that the source was redistributed among the slots.
+		rows[source] = r.state.sources[source].retiredRows + total(bySlot)
+	}
+	return rows
+}
+
+// Passed returns a low-water mark for each lane of each stream: all rows below it were read before
+// the given step. Slots advance at slightly different rates, so a few later rows may have been read too.
+func (r *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
+	for source, bySlot := range r.rowsRead(epoch, step) {
+		bySource = append(bySource, r.lowWaterMarks(source, bySlot))
+	}
+	return bySource
+}
+
+// Reached returns a high-water mark for each lane of each stream: one more than the highest row that any
+// rank read before the given step, or 0. Some rows between Passed and Reached are still unread.
+// For example, if rows 0, 1, 2 and 5 of a lane were read, Passed is 3 at most, and Reached is 6.
+func (r *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
+	for source, bySlot := range r.rowsRead(epoch, step) {
+		reached := r.lowWaterMarks(source, bySlot)
+		r.visitRowsAhead(source, bySlot, func(lane, row int) { reached[lane] = max(reached[lane], row+1) })
+		bySource = append(bySource, reached)
+	}
+	return bySource
+}
+
+// Ahead lists, for each lane of each stream, the rows between Passed and Reached that were read before
+// the given step, in no particular order.
+func (r *EndlessRank) Ahead(epoch, step int) (bySource [][][]int) {
+	for source, bySlot := range r.rowsRead(epoch, step) {
+		ahead := make([][]int, r.order.Sources[source].Lanes)
+		r.visitRowsAhead(source, bySlot, func(lane, row int) { ahead[lane] = append(ahead[lane], row) })
+		bySource = append(bySource, ahead)
+	}
+	return bySource
+}
+
+// rowsRead returns the number of rows read before a step, indexed by source and then by slot.
+func (r *EndlessRank) rowsRead(epoch, step int) [][]int {
+	o := r.order
+	stage := o.currentStage()
+	start := stage.stepStart(o.Global, epoch, step)
+	rowsInStage := make([]int, r.state.slots())
+	for slot := range rowsInStage {
+		rowsInStage[slot] = stage.rowsSupplied(o.Slots, slot, start)
+	}
+	return r.state.rowsRead(rowsInStage)
+}
+
+// lowWaterMarks implements Passed for one source, given the number of rows that each slot has read from it.
+func (r *EndlessRank) lowWaterMarks(source int, bySlot []int) []int {
+	numbering := &r.state.sources[source]
+	readBySlowestSlot := numbering.commonPrefix(bySlot, nil)
+	return r.order.Sources[source].laneRowsAfter(numbering.originalSlots(), readBySlowestSlot)
+}
+
+// visitRowsAhead calls visit for each row of a source that was read although it is not below its lane's low-water mark.
+func (r *EndlessRank) visitRowsAhead(source int, bySlot []int, visit func(lane, row int)) {
+	if isStream := r.order.Sources[source].Lanes > 0; isStream {
+		r.state.sources[source].commonPrefix(bySlot, func(sample int) { visit(sample/LaneRows, sample%LaneRows) })
+	}
+}

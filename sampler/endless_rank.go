@@ -1,0 +1,144 @@
+package sampler
+
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// This file computes the batches of one rank of an [Endless] order. The rows of every step are divided twice:
+// among the slots (independent sequences of samples), and among the ranks. Both get contiguous ranges of rows.
+// For example, 8 rows may come from 4 slots and go to 2 ranks:
+//
+//	row    0 1 2 3 4 5 6 7
+//	slot   0 0 1 1 2 2 3 3
+//	rank   0 0 0 0 1 1 1 1
+
+// EndlessRank is the part of an [Endless] order that one rank reads. Several goroutines may use it
+// at once.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
+type EndlessRank struct {
+	order       *Endless
+	rank, world int
+	tail        Tail
+	state       endlessState // the read positions at the start of the current stage
+}
+
+// Deal returns the part of the order that one rank reads. It replays the earlier stages to find each source's position.
+func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
+	return &EndlessRank{order: o, rank: rank, world: max(1, world), tail: tail, state: o.replay(seed)}
+}
+
+// Steps returns the number of steps in an epoch, which is the same on all ranks.
+func (r *EndlessRank) Steps() int {
+	o := r.order
+	if r.tail == Drop && o.Len()%o.Global < r.world { // drop a short step that has fewer rows than there are ranks
+		return o.Len() / o.Global
+	}
+	return ceilDiv(o.Len(), o.Global)
+}
+
+// Step returns the rank's samples for one step. They always come from the rank's own slots. A short step is
+// padded by repeating the rank's last row or, if the rank has no rows in it, the row that it will read next.
+func (r *EndlessRank) Step(epoch, index int) batch.Step {
+	o := r.order
+	step := o.stepAt(o.currentStage().stepStart(o.Global, epoch, index))
+	result := batch.Step{Epoch: epoch, Index: index}
+	first, end := r.firstRowIn(step, r.rank), r.firstRowIn(step, r.rank+1)
+	for row := first; row < end; row++ {
+		result.Samples = append(result.Samples, r.sampleInRow(step, row))
+	}
+	if step.rows() != o.Global {
+		result.Samples, result.Padded = r.trimOrPad(step, result.Samples)
+	}
+	return result
+}
+
+// An endlessStep describes one step, over all ranks.
+type endlessStep struct {
+	start  epochPos
+	bySlot division // divides the step's rows among the slots
+}
+
+func (s endlessStep) rows() int { return s.bySlot.items }
+
+// stepAt returns the step of the current stage that begins at start.
+func (o *Endless) stepAt(start epochPos) endlessStep {
+	return endlessStep{start, o.currentStage().divideStep(o.Global, o.Slots, start)}
+}
+
+// sampleInRow returns the sample in a row of a step.
+func (r *EndlessRank) sampleInRow(step endlessStep, row int) int {
+	slot := step.bySlot.partOf(row)
+	return r.sampleOfSlot(step, slot, row-step.bySlot.itemsBefore(slot))
+}
+
+// sampleOfSlot returns the i-th sample that a slot supplies to a step, or -1 if the step precedes the current stage.
+func (r *EndlessRank) sampleOfSlot(step endlessStep, slot, i int) int {
+	o := r.order
+	stage := o.currentStage()
+	if stage.beginsAfter(step.start) {
+		return -1
+	}
+	source, sample := r.state.sample(slot, stage.rowsSupplied(o.Slots, slot, step.start)+i)
+	return o.Sources[source].First + sample
+}
+
+// trimOrPad adjusts the rank's samples in an epoch's short last step to the size that the tail policy requires.
+func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padded int) {
+	size := r.shortBatchSize(step)
+	if len(samples) >= size {
+		return samples[:size], 0
+	}
+	firstSlot, _ := r.ownSlots()
+	padding := r.sampleOfSlot(step, firstSlot, 0)
+	if len(samples) > 0 {
+		padding = samples[len(samples)-1]
+	}
+	padded = size - len(samples)
+	return append(samples, slices.Repeat([]int{padding}, padded)...), padded
+}
+
+// shortBatchSize returns the size of the rank's batch in a short step, which is never empty.
+func (r *EndlessRank) shortBatchSize(step endlessStep) int {
+	rows := make([]int, r.world)
+	for rank := range rows {
+		rows[rank] = r.firstRowIn(step, rank+1) - r.firstRowIn(step, rank)
+	}
+	size := rows[r.rank]
+	switch r.tail {
+	case Pad:
+		size = min(slices.Max(rows), PerRank(r.order.Global, r.world, r.rank))
+	case Drop:
+		size = slices.Min(rows)
+	}
+	return max(1, size)
+}
+
+// firstRowInFullBatch returns the index of a rank's first row within a full global batch.
+func (r *EndlessRank) firstRowInFullBatch(rank int) int {
+	return rank*(r.order.Global/r.world) + min(rank, r.order.Global%r.world)
+}
+
+// ownSlots returns the range [first, end) of slots that the rank reads.
+func (r *EndlessRank) ownSlots() (first, end int) {
+	o := r.order
+	first = mulDiv(r.firstRowInFullBatch(r.rank), o.Slots, o.Global)
+	end = mulDivCeil(r.firstRowInFullBatch(r.rank+1), o.Slots, o.Global)
+	return first, end
+}
+
+// firstRowIn returns the index of a rank's first row in a step. In a short step, it scales down the rank's range
+// so that the rank still reads only its own slots.
+func (r *EndlessRank) firstRowIn(step endlessStep, rank int) int {
+	o := r.order
+	row := r.firstRowInFullBatch(rank)
+	if o.currentStage().Global > 0 { // the rotating mode, where a full batch may not divide evenly among the slots
+		return step.bySlot.itemsBeforeFraction(row, o.Global)
+	}
+	// Count the slots before the rank's first row, plus a proportional part of the slot that contains it.
+	rowsPerSlot := o.Global / o.Slots
+	slot, rowInSlot := row/rowsPerSlot, row%rowsPerSlot
+	return step.bySlot.itemsBefore(slot) + ceilDiv(rowInSlot*step.bySlot.size(slot), rowsPerSlot)
+}

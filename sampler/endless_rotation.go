@@ -1,0 +1,76 @@
+package sampler
+
+// This file computes how many rows each slot (independent sequence of samples) supplies to the steps of an
+// [EndlessStage]. If a step's rows do not divide evenly, some slots supply an extra row. The step's turn says which:
+// with 6 rows and 4 slots, turn 0 is 2 1 2 1, and turn 1 is 1 2 1 2.
+//
+// Two rotations advance independently:
+//
+//   - The short step at the end of an epoch uses the epoch as its turn.
+//   - In a rotating stage, each full step uses the next turn. In a fixed stage, full steps have no extra rows.
+
+// divideStep returns how the rows of the step that begins at the given point are divided among the slots.
+func (s EndlessStage) divideStep(global, slots int, at epochPos) division {
+	if rowsLeft := s.Length - at.pos; rowsLeft < global { // a short step
+		return division{items: rowsLeft, parts: slots, turn: at.epoch % slots}
+	}
+	if !s.rotates() {
+		return division{items: global, parts: slots}
+	}
+	return division{items: global, parts: slots, turn: s.fullStepTurn(at) % slots}
+}
+
+// fullStepTurn returns the turn of the next full step when a rotating stage reaches the given point.
+// For example, with Length 20, Global 6, and a start at position 10 of epoch 0:
+//
+//	epoch   position   turn
+//	0       10         2      the initial turn is the position divided by Global, rounded up
+//	0       16         3      after a full step
+//	1       0          3      after a short step, which does not count
+//	1       6          4      after a full step
+func (s EndlessStage) fullStepTurn(at epochPos) int {
+	if s.beginsAfter(at) {
+		return 0
+	}
+	start := s.start()
+	if at.epoch == start.epoch {
+		return ceilDiv(at.pos, s.Global) // each full step adds Global to the position, and so adds one turn
+	}
+	initial := ceilDiv(start.pos, s.Global)
+	// Count the full steps since then. These divisions round down, which leaves out the short steps.
+	inFirstEpoch := (s.Length - start.pos) / s.Global
+	inWholeEpochs := (at.epoch - start.epoch - 1) * (s.Length / s.Global)
+	inThisEpoch := at.pos / s.Global
+	return initial + inFirstEpoch + inWholeEpochs + inThisEpoch
+}
+
+// rowsSupplied returns how many rows a slot has supplied from the start of the stage to the given point.
+func (s EndlessStage) rowsSupplied(slots, slot int, at epochPos) int {
+	if s.beginsAfter(at) {
+		return 0
+	}
+	start := s.start()
+	// share returns the slot's total over the turns [first, end), if all slots together supply the given rows per turn.
+	share := func(rows, first, end int) int {
+		atFirst := division{items: rows, parts: slots, turn: first}
+		atEnd := division{items: rows, parts: slots, turn: end}
+		return atEnd.itemsInEarlierTurns(slot) - atFirst.itemsInEarlierTurns(slot)
+	}
+
+	if !s.rotates() {
+		// Only the short steps have extra rows, so a whole epoch can be treated as one turn.
+		betweenEpochStarts := share(s.Length, start.epoch, at.epoch)
+		// Add the rows of this epoch so far, and remove those of the first epoch that precede the stage.
+		return betweenEpochStarts + (at.pos-start.pos)/slots
+	}
+
+	inFullSteps := share(s.Global, s.fullStepTurn(start), s.fullStepTurn(at))
+	if at.epoch == start.epoch {
+		return inFullSteps
+	}
+	// The first short step may differ in size from the later ones, because that epoch's steps began at start.pos.
+	firstShortSize, laterShortSize := (s.Length-start.pos)%s.Global, s.Length%s.Global
+	inFirstShortStep := share(firstShortSize, start.epoch, start.epoch+1)
+	inLaterShortSteps := share(laterShortSize, start.epoch+1, at.epoch)
+	return inFullSteps + inFirstShortStep + inLaterShortSteps
+}

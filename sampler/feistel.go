@@ -1,0 +1,111 @@
+package sampler
+
+import (
+	"math/bits"
+	"slices"
+)
+
+// A network is a Feistel network: given random keys, it permutes the numbers below n without storing a table.
+//
+// It splits a number into two halves, high·2^lowBits + low. Both have about √n possible values: low has lowBits bits,
+// and high is below radix. One round adds a hash of high to low, and the next adds a hash of low to high,
+// each wrapping around within its half. Every round can be undone, so no two numbers have the same result.
+//
+// The halves may cover a few more numbers than n. If a result is n or more, it goes through the network again.
+// For example, for n = 100, lowBits is 3 and radix is 13. That covers 0 to 103, so 100 to 103 go through again.
+type network struct {
+	n       uint64
+	radix   uint64 // exclusive upper bound of the high half
+	lowBits uint   // number of bits in the low half
+	pairs   int    // number of pairs of rounds
+}
+
+// newNetwork returns a network that permutes the numbers below n.
+func newNetwork(n int) network {
+	width := bits.Len64(max(uint64(n), 1) - 1) // bits in the largest number, n-1
+	lowBits := uint(width) / 2
+	radix := (uint64(n) + 1<<lowBits - 1) >> lowBits // n / 2^lowBits, rounded up
+	return network{n: uint64(n), radix: radix, lowBits: lowBits, pairs: int(pairsByWidth[width])}
+}
+
+// forward applies the permutation to a number. tweak is XORed into the keys, so that one set of keys
+// can produce many unrelated permutations.
+func (w *network) forward(keys *roundKeys, tweak uint64, from int) int {
+	lowBits, hashShift, lowMask := w.shiftsAndMask()
+	for x := uint64(from); ; {
+		high, low := x>>lowBits, x&lowMask
+		for i := range keys[:w.pairs] {
+			high, low = w.roundPair(keys[i].forLow^tweak, keys[i].forHigh^tweak, high, low, hashShift, lowMask)
+		}
+		if x = high<<lowBits | low; x < w.n {
+			return int(x)
+		}
+	}
+}
+
+// shiftsAndMask returns the values that all rounds use. Shifting a 64-bit hash right by hashShift leaves lowBits bits,
+// and lowMask selects the low half of a number.
+//
+// In this file, &63 on a shift count only lets the compiler omit a range check.
+func (w *network) shiftsAndMask() (lowBits, hashShift uint, lowMask uint64) {
+	lowBits = w.lowBits & 63
+	return lowBits, (64 - lowBits) & 63, 1<<lowBits - 1
+}
+
+// roundPair applies two rounds: the first changes the low half, and the second the high half.
+func (w *network) roundPair(lowKey, highKey, high, low uint64, hashShift uint, lowMask uint64) (uint64, uint64) {
+	low = (low + hash(high^lowKey)>>(hashShift&63)) & lowMask
+	add, _ := bits.Mul64(hash(low^highKey), w.radix) // scales the hash to [0, radix)
+	if high += add; high >= w.radix {
+		high -= w.radix
+	}
+	return high, low
+}
+
+// hash mixes x into the high bits of the result. The first factor is 2^64
+// divided by the golden ratio; the second is from degski's mixer.
+func hash(x uint64) uint64 {
+	x *= 0x9e3779b97f4a7c15
+	x ^= x >> 32
+	return x * 0xd6e8feb86659fd93
+}
+
+// backward is the inverse of forward. It undoes the rounds, last to first.
+func (w *network) backward(keys *roundKeys, tweak uint64, to int) int {
+	lowBits, hashShift, lowMask := w.shiftsAndMask()
+	for x := uint64(to); ; {
+		high, low := x>>lowBits, x&lowMask
+		for _, key := range slices.Backward(keys[:w.pairs]) {
+			lowKey, highKey := key.forLow^tweak, key.forHigh^tweak
+			added, _ := bits.Mul64(hash(low^highKey), w.radix)
+			if high < added {
+				high += w.radix
+			}
+			high -= added
+			low = (low - hash(high^lowKey)>>hashShift) & lowMask
+		}
+		if x = high<<lowBits | low; x < w.n {
+			return int(x)
+		}
+	}
+}
+
+// forwardAll replaces each number with the result of forward, for a tweak of 0. It applies each pair of rounds to
+// all numbers before starting the next, so that the processor can work on several at once.
+func (w *network) forwardAll(keys *roundKeys, numbers []int) {
+	lowBits, hashShift, lowMask := w.shiftsAndMask()
+	for i := range keys[:w.pairs] {
+		lowKey, highKey := keys[i].forLow, keys[i].forHigh
+		rest := w.roundPairSIMD(numbers, lowKey, highKey) // returns the numbers that it could not process
+		for k, x := range rest {
+			high, low := w.roundPair(lowKey, highKey, uint64(x)>>lowBits, uint64(x)&lowMask, hashShift, lowMask)
+			rest[k] = int(high<<lowBits | low)
+		}
+	}
+	// Results that are out of range go through the network again.
+	for i, x := range numbers {
+		if uint64(x) >= w.n {
+			numbers[i] = w.forward(keys, 0, x)
+		}
+	}
+}

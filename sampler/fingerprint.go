@@ -1,0 +1,32 @@
+package sampler
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"math/bits"
+)
+
+// Fingerprint returns a hash of what all ranks must agree on in the epoch: the
+// order and its samples, the seed, the tail and Global. Compare it between
+// ranks to find a rank with different data or settings, or keep it in a test to
+// notice that an order has changed.
+//
+// If the order is longer than 65,536, only that many samples, evenly spread,
+// are hashed.
+func (d Distributed) Fingerprint(epoch int) uint64 {
+	d.check()
+	h := sha256.New()
+	fmt.Fprintf(h, "%v %d %v %d %d\n", d.Order, d.Seed, d.Tail, d.Global, epoch)
+	n := d.Order.Len()
+	at := d.Order.Epoch(d.Seed, epoch)
+	hashed := min(n, 1<<16)
+	var sample [8]byte
+	for i := range hashed {
+		hi, lo := bits.Mul64(uint64(i), uint64(n)) // pos = i*n/hashed, without overflow
+		pos, _ := bits.Div64(hi, lo, uint64(hashed))
+		binary.BigEndian.PutUint64(sample[:], uint64(at(int(pos))))
+		h.Write(sample[:])
+	}
+	return binary.BigEndian.Uint64(h.Sum(nil))
+}

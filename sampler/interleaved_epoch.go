@@ -1,0 +1,93 @@
+package sampler
+
+import "math/bits"
+
+// interleavedEpoch is one epoch of an [Interleaved] order. The epoch shuffles the shards and concatenates them.
+// An offset is a row index into that concatenation, and a shard's place is its index in the shuffled order.
+//
+// A position becomes a sample in three steps: the position gives an offset (interleaved.offsetAt), the offset
+// gives a shard and a row in it, and the shard's own permutation shuffles that row.
+type interleavedEpoch struct {
+	*interleaved
+	rowKeys    sharedKeys   // random keys for shuffling the rows within shards
+	shardOrder *permutation // maps a place to its shard
+	starts     []shardStart // indexed by place, with a final entry for the end offset
+
+	// To find an offset's place quickly, the offsets are cut into blocks of 1<<blockBits rows, about the size
+	// of a shard. placeOfBlock holds the place of the shard in which each block starts.
+	placeOfBlock []int32
+	blockBits    int
+}
+
+// A shardStart holds the first offset and the first sample of a shard.
+type shardStart struct{ offset, sample int }
+
+// shuffle shuffles the shards for an epoch.
+func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
+	random := newGenerator("lanes/1", o.digest, seed, uint64(epoch))
+	e := &interleavedEpoch{
+		interleaved: o,
+		rowKeys:     newSharedKeys(&random),
+		shardOrder:  newPermutation(o.shards(), &random),
+		starts:      make([]shardStart, o.shards()+1),
+	}
+	for place := range o.shards() {
+		shard := e.shardOrder.at(place)
+		e.starts[place].sample = o.firstSample(shard)
+		e.starts[place+1].offset = e.starts[place].offset + o.shardSize(shard)
+	}
+	e.indexBlocks()
+	return e
+}
+
+// indexBlocks sets blockBits and placeOfBlock.
+func (e *interleavedEpoch) indexBlocks() {
+	meanShardSize := e.Len() / max(1, e.shards())
+	e.blockBits = bits.Len(uint(meanShardSize))
+	wholeBlocks := e.Len() >> e.blockBits
+	e.placeOfBlock = make([]int32, wholeBlocks+2) // one more for a partial block, and one for the block after it
+	place := 0
+	for block := range e.placeOfBlock {
+		blockStart := uint(block) << e.blockBits
+		for place+1 < e.shards() && uint(e.starts[place+1].offset) <= blockStart {
+			place++
+		}
+		e.placeOfBlock[block] = int32(place)
+	}
+}
+
+// placeOf returns the place of the shard that contains an offset, by a binary search within the offset's block.
+func (e *interleavedEpoch) placeOf(offset int) int32 {
+	block := offset >> e.blockBits
+	first, last := e.placeOfBlock[block], e.placeOfBlock[block+1]
+	for first < last {
+		if middle := (first + last + 1) / 2; e.starts[middle].offset <= offset {
+			first = middle
+		} else {
+			last = middle - 1
+		}
+	}
+	return first
+}
+
+// at returns the sample at a position.
+func (e *interleavedEpoch) at(pos int) int {
+	checkPosition(pos, e.Len())
+	offset := e.offsetAt(pos)
+	place := e.placeOf(offset)
+	start := e.starts[place]
+	rowShuffle := newNetwork(e.starts[place+1].offset - start.offset) // a keyed permutation of the shard's rows
+	shardTweak := e.rowKeys.tweak(start.sample)                       // gives each shard a different permutation
+	return start.sample + rowShuffle.forward(&e.rowKeys.keys, shardTweak, offset-start.offset)
+}
+
+// inverse returns the position of a sample, by undoing the steps of at.
+func (e *interleavedEpoch) inverse(sample int) int {
+	checkSample(sample, e.Len())
+	shard := e.shardOf(sample)
+	firstSample := e.firstSample(shard)
+	rowShuffle := newNetwork(e.shardSize(shard))
+	row := rowShuffle.backward(&e.rowKeys.keys, e.rowKeys.tweak(firstSample), sample-firstSample)
+	place := e.shardOrder.inverse(shard)
+	return e.positionOf(e.starts[place].offset + row)
+}

@@ -1,0 +1,73 @@
+package sampler
+
+import "slices"
+
+// A mixingTree decides which component (dataset) of a mixture each slot (row of the global batch) reads next.
+// It is a binary tree with one leaf per component. Each inner node alternates between its two children
+// in proportion to their weights. mixing_tree_build.go builds the tree.
+type mixingTree struct {
+	root   *treeNode
+	leaves []*treeNode // indexed by component
+}
+
+// A treeNode is a leaf or an inner node of a mixingTree.
+//
+// An inner node gives each slot a phase, from 0 to weight-1, which shifts its pattern. For example, if the
+// children have weights 1 and 2, phase 0 gives the pattern right right left, and phase 2 gives left right right.
+// The slots have evenly spread phases, so their rounding errors cancel out over a global batch.
+type treeNode struct {
+	weight    int // total weight of the leaves below
+	height    int // 0 for a leaf
+	parent    *treeNode
+	component int // only set in a leaf
+
+	// These fields are only set in an inner node.
+	left, right *treeNode
+	phase       func(slot int) int
+	allPhases   func() []int32 // the phase of every slot, computed on first use
+}
+
+// fromLeft returns how many of an inner node's first k samples come from its left child, in a slot with the given phase.
+func (n *treeNode) fromLeft(phase, k int) int {
+	return mulAddDiv(k, n.left.weight, phase, n.weight) // (k*left.weight + phase) / weight
+}
+
+// pick returns the component that supplies a slot's k-th sample, and how many samples it supplied to that slot before.
+func (t mixingTree) pick(slot, k int) (component, earlier int) {
+	node := t.root
+	earlier = k // the number of the slot's earlier samples that came from node
+	for node.left != nil {
+		phase := node.phase(slot)
+		earlierFromLeft := node.fromLeft(phase, earlier)
+		if nextIsFromLeft := node.fromLeft(phase, earlier+1) > earlierFromLeft; nextIsFromLeft {
+			node, earlier = node.left, earlierFromLeft
+		} else {
+			node, earlier = node.right, earlier-earlierFromLeft
+		}
+	}
+	return node.component, earlier
+}
+
+// countFrom returns, for each slot, how many of its first samples[slot] samples come from a component.
+func (t mixingTree) countFrom(component int, samples []int) []int {
+	counts := slices.Clone(samples)
+	t.leaves[component].keepOwnShare(counts)
+	return counts
+}
+
+// keepOwnShare reduces each slot's sample count, in place, from that of the whole tree to that of node n.
+func (n *treeNode) keepOwnShare(counts []int) {
+	parent := n.parent
+	if parent == nil {
+		return
+	}
+	parent.keepOwnShare(counts)
+	for slot, phase := range parent.allPhases() {
+		fromLeft := parent.fromLeft(int(phase), counts[slot])
+		if n == parent.left {
+			counts[slot] = fromLeft
+		} else {
+			counts[slot] -= fromLeft
+		}
+	}
+}

@@ -1,0 +1,91 @@
+package sampler
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync"
+)
+
+// This file builds a mixingTree, the binary tree that decides which dataset each slot (row of the global batch)
+// reads next. Each inner node alternates between its children by weight, and shifts that pattern by a different
+// amount for each slot: the slot's phase. The node's stride is the distance between the phases of adjacent slots,
+// as a fraction of all possible phases.
+
+// strides holds the fractional parts of the golden ratio and of the square roots of 2, 3, 7, 11, 13 and 19.
+// The multiples of each, modulo 1, are evenly spread and uncorrelated with those of the others.
+var strides = [...]float64{0.6180340, 0.4142136, 0.7320508, 0.6457513, 0.3166248, 0.6055513, 0.3588989}
+
+// A strideRule says which entry of strides each inner node uses.
+type strideRule int
+
+const (
+	// strideByJoinOrder gives the root entry 0, the node that was created before it entry 1, and so on.
+	strideByJoinOrder strideRule = iota
+	// strideByHeight uses the height of the node's taller child. A node and its parent then tend to round
+	// at unrelated slots, which is more accurate if there are many datasets.
+	strideByHeight
+)
+
+// mixingTreeRandom returns the generator for the tree of a mixture with the given epoch length.
+func mixingTreeRandom(epochLength int, seed uint64) rand.PCG {
+	return newGenerator("mixture/1 slots", uint64(epochLength), seed, 0)
+}
+
+// newMixingTree builds a tree with one leaf per weight. Like Huffman coding, it repeatedly joins the two lightest
+// subtrees. That keeps the tree shallow, which matters because every level adds a rounding error.
+func newMixingTree(weights []int, slots int, rule strideRule, random rand.PCG) mixingTree {
+	leaves := make([]*treeNode, len(weights))
+	for i, weight := range weights {
+		leaves[i] = &treeNode{weight: weight, component: i}
+	}
+	subtrees := slices.Clone(leaves)
+	for len(subtrees) > 1 {
+		slices.SortStableFunc(subtrees, func(a, b *treeNode) int { return a.weight - b.weight })
+		left, right, others := subtrees[0], subtrees[1], subtrees[2:]
+		strideIndex := len(others)
+		if rule == strideByHeight {
+			strideIndex = max(left.height, right.height)
+		}
+		parent := joinNodes(left, right)
+		parent.setPhases(slots, strides[strideIndex%len(strides)], &random)
+		subtrees = append(others, parent)
+	}
+	return mixingTree{root: subtrees[0], leaves: leaves}
+}
+
+// joinNodes returns a new parent for left and right.
+func joinNodes(left, right *treeNode) *treeNode {
+	parent := &treeNode{
+		weight: left.weight + right.weight,
+		height: 1 + max(left.height, right.height),
+		left:   left,
+		right:  right,
+	}
+	left.parent, right.parent = parent, parent
+	return parent
+}
+
+// setPhases gives each slot its phase in an inner node. It cuts the possible phases, 0 to n.weight, into one interval
+// per slot, and hands out the intervals in equal jumps from a random start. For example, with 5 slots and
+// stride 0.618, a jump is 3 intervals. From a start of 0, the slots get the intervals 0, 3, 1, 4 and 2.
+func (n *treeNode) setPhases(slots int, stride float64, random *rand.PCG) {
+	start := int(random.Uint64() % uint64(slots))
+	// The jump must be coprime to the number of slots, so that every interval is visited once.
+	jump := int(math.Round(stride * float64(slots)))
+	for gcd(jump, slots) != 1 {
+		jump++
+	}
+	weight := n.weight
+	n.phase = func(slot int) int {
+		interval := (start + slot*jump) % slots
+		return mulDiv(2*interval+1, weight, 2*slots) // its midpoint: (interval + 0.5) / slots * weight
+	}
+	n.allPhases = sync.OnceValue(func() []int32 {
+		phases := make([]int32, slots)
+		for slot := range phases {
+			phases[slot] = int32(n.phase(slot))
+		}
+		return phases
+	})
+}

@@ -1,0 +1,101 @@
+package sampler
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+)
+
+// This file decides which component (dataset) each position of a [Mixture] reads.
+//
+// An epoch consists of full rounds, followed by one incomplete round. A full round contains each component in
+// exact proportion to its weight, and all full rounds of an epoch visit the components in the same pattern.
+//
+// For example, with weights 3 and 1, a round has 4,096 positions: 3,072 for the first component and 1,024 for
+// the second. An epoch of 10,000 samples has two full rounds, and an incomplete one of 1,808 positions.
+
+// divideIntoRounds sets the length of a round, and the number of each component's samples in the rounds.
+func (o *mixture) divideIntoRounds() error {
+	if err := o.reduceWeights(); err != nil {
+		return err
+	}
+	const minRound = 4096 // long enough that the pattern does not repeat soon
+	samplesPerWeight := ceilDiv(minRound, o.totalWeight)
+	o.roundLen = samplesPerWeight * o.totalWeight
+	for _, c := range o.components {
+		c.perRound = samplesPerWeight * c.Weight
+	}
+	// The incomplete round gets the same number of samples from each component as the start of a full round would.
+	// That pattern uses no randomness, because the numbers must be the same in every epoch.
+	var noRandomness *rand.Rand
+	for _, pick := range o.roundPattern(o.lastRoundLen(), samplesInFullRound, noRandomness) {
+		o.components[pick.component].inLastRound++
+	}
+	return nil
+}
+
+// reduceWeights divides the weights by their greatest common divisor, and sets o.totalWeight.
+func (o *mixture) reduceWeights() error {
+	divisor := 0
+	for _, c := range o.components {
+		divisor = gcd(divisor, c.Weight)
+	}
+	if divisor == 0 {
+		return errors.New("sampler: at least one dataset in the mixture must have a positive weight")
+	}
+	for _, c := range o.components {
+		c.Weight /= divisor
+		if c.Weight > maxWeights-o.totalWeight {
+			return fmt.Errorf("sampler: the sum of the mixture weights exceeds %d; use smaller weights, such as 70 and 30", maxWeights)
+		}
+		o.totalWeight += c.Weight
+	}
+	return nil
+}
+
+func (o *mixture) fullRounds() int   { return o.length / o.roundLen }
+func (o *mixture) lastRoundLen() int { return o.length % o.roundLen }
+
+func samplesInFullRound(c *component) int { return c.perRound }
+func samplesInLastRound(c *component) int { return c.inLastRound }
+
+// samplesPerEpoch returns the number of a component's samples in each epoch.
+func (o *mixture) samplesPerEpoch(c *component) int { return o.fullRounds()*c.perRound + c.inLastRound }
+
+// epochPicks records which component each position of an epoch reads.
+type epochPicks struct {
+	*mixture
+	fullRound []pick // the pattern of every full round
+	lastRound []pick // the pattern of the incomplete round
+}
+
+// A pick says that a position reads the item-th sample of a component, counted from the start of the round.
+type pick struct{ component, item int32 }
+
+// picks chooses the random patterns of an epoch's rounds.
+func (o *mixture) picks(seed uint64, epoch int) *epochPicks {
+	pcg := newGenerator("mixture/1", uint64(o.length), seed, uint64(epoch))
+	random := rand.New(&pcg)
+	e := &epochPicks{mixture: o}
+	if o.fullRounds() > 0 {
+		e.fullRound = o.roundPattern(o.roundLen, samplesInFullRound, random)
+	}
+	e.lastRound = o.roundPattern(o.lastRoundLen(), samplesInLastRound, random)
+	return e
+}
+
+// at returns the component that a position reads, and how many of its samples come earlier in the epoch.
+func (e *epochPicks) at(pos int) (component, earlier int) {
+	round, posInRound := pos/e.roundLen, pos%e.roundLen
+	picked := e.ofRound(round)[posInRound]
+	inEarlierRounds := round * e.components[picked.component].perRound
+	return int(picked.component), inEarlierRounds + int(picked.item)
+}
+
+// ofRound returns the pattern of a round.
+func (e *epochPicks) ofRound(round int) []pick {
+	if round == e.fullRounds() {
+		return e.lastRound
+	}
+	return e.fullRound
+}

@@ -1,0 +1,118 @@
+package sampler
+
+// rankPositions describes which positions (indices into an epoch's sampling order) one rank reads.
+// They come in three parts: the rank's share of each full step, its share of the short last step,
+// and at most one repeated position as padding.
+//
+// For example, with 9 samples, a global batch size of 4 and 2 ranks:
+//
+//	         full steps   short step   padding
+//	rank 0   0 2, 4 6     8
+//	rank 1   1 3, 5 7                  0
+type rankPositions struct {
+	stepSize  int // number of positions in a full step, over all ranks
+	batchSize int // number of positions that the rank reads in a full step
+	stride    int // distance between the rank's positions within a step
+
+	offsetInFullStep int // offset of the rank's first position from the start of a full step
+	firstInShortStep int // the rank's first position in the short step
+	paddingPosition  int // the position that is repeated as padding, if any
+
+	fullStepsCount int // number of positions in all full steps together
+	regularCount   int // fullStepsCount plus the number of positions in the short step
+	paddingCount   int // 0 or 1
+}
+
+// rankPositions returns the positions of this rank.
+func (d Distributed) rankPositions() rankPositions {
+	n, stepSize, world := d.Order.Len(), d.stepSize(), d.world()
+	shortSize := n % stepSize // size of the short step, over all ranks
+	full, short := d.shareOfStep(stepSize), d.shareOfStep(shortSize)
+	if d.Tail == Drop {
+		short.count = shortSize / world // every rank keeps only as many positions as the rank with the fewest
+	}
+	own := rankPositions{
+		stepSize:         stepSize,
+		batchSize:        PerRank(stepSize, world, d.Rank),
+		stride:           full.stride,
+		offsetInFullStep: full.offset,
+		firstInShortStep: n - shortSize + short.offset,
+	}
+	own.fullStepsCount = n / stepSize * own.batchSize
+	own.regularCount = own.fullStepsCount + short.count
+
+	// Pad up to the largest batch of any rank in the short step, but not beyond this rank's usual batch size.
+	paddedBatchSize := min(own.batchSize, ceilDiv(shortSize, world))
+	if d.Tail == Pad && short.count < paddedBatchSize {
+		own.paddingCount = 1
+		if d.Contiguous() && own.regularCount > 0 {
+			// Repeat the rank's own last position, to avoid downloading another rank's shard.
+			own.paddingPosition = own.position(own.regularCount - 1)
+		} else {
+			// Continue past the end of the order, and wrap around to its start.
+			own.paddingPosition = (own.firstInShortStep + short.count*own.stride) % n
+		}
+	}
+	return own
+}
+
+// A stepShare is one rank's part of a step: count positions, stride apart, the first at offset from the step's start.
+type stepShare struct{ offset, stride, count int }
+
+// shareOfStep returns this rank's part of a step with the given number of positions.
+func (d Distributed) shareOfStep(size int) stepShare {
+	if d.Contiguous() { // a streaming order
+		start, end := d.rangeStart(size, d.Rank), d.rangeStart(size, d.Rank+1)
+		return stepShare{offset: start, stride: 1, count: end - start}
+	}
+	// All other orders assign the positions to the ranks round-robin.
+	return stepShare{offset: d.Rank, stride: d.world(), count: PerRank(size, d.world(), d.Rank)}
+}
+
+// rangeStart returns the offset of a rank's contiguous range within a step with the given number of positions.
+func (d Distributed) rangeStart(size, rank int) int {
+	world := d.world()
+	if equalBatchSizes := d.Global%world == 0; equalBatchSizes {
+		// Spread out the remainder: 4 ranks divide 6 positions as 2 1 2 1.
+		return mulDivCeil(rank, size, world) // rank*size/world, rounded up
+	}
+	// Give the remainder to the first ranks, which have the larger batch size: 2 2 1 1.
+	return size/world*rank + min(rank, size%world)
+}
+
+// len returns the number of positions that the rank reads in an epoch.
+func (own *rankPositions) len() int { return own.regularCount + own.paddingCount }
+
+// position returns the rank's i-th position in the epoch.
+func (own *rankPositions) position(i int) int {
+	switch {
+	case i < own.fullStepsCount:
+		step, row := i/own.batchSize, i%own.batchSize
+		return step*own.stepSize + own.offsetInFullStep + row*own.stride
+	case i < own.regularCount:
+		row := i - own.fullStepsCount
+		return own.firstInShortStep + row*own.stride
+	}
+	return own.paddingPosition
+}
+
+// fill sets dst to the rank's positions, starting at the i-th.
+func (own *rankPositions) fill(dst []int, i int) {
+	if reachesShortStep := len(dst) > own.fullStepsCount-i; reachesShortStep {
+		for k := range dst {
+			dst[k] = own.position(i + k)
+		}
+		return
+	}
+	// All positions lie in full steps, so avoid a division for each one.
+	step, row := i/own.batchSize, i%own.batchSize
+	firstInStep := step*own.stepSize + own.offsetInFullStep
+	for k := range dst {
+		dst[k] = firstInStep + row*own.stride
+		row++
+		if row == own.batchSize {
+			firstInStep += own.stepSize
+			row = 0
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package sampler
+
+// A slotLayout says which slot (row of the global batch) each position of an epoch belongs to.
+//
+// Each full step has one position for every slot. The remaining positions form a short last step, in which
+// only some slots take part. These slots are evenly spaced, so that all ranks have a share of the short step.
+// They change from epoch to epoch, so that no slot gets ahead. For example, with 10 positions and 4 slots:
+//
+//	position          0 1 2 3   4 5 6 7   8 9
+//	slot in epoch 0   0 1 2 3   0 1 2 3   0 2
+//	slot in epoch 1   0 1 2 3   0 1 2 3   1 3
+type slotLayout struct {
+	length int // number of positions in an epoch
+	slots  int
+	epoch  int
+}
+
+// wholeEpoch returns the division of all positions among the slots. In the example, epoch 0 has the sizes 3 2 3 2.
+func (l slotLayout) wholeEpoch() division {
+	return division{items: l.length, parts: l.slots, turn: l.epoch}
+}
+
+// shortStep returns the division of the short step among the slots. In the example, epoch 0 has the sizes 1 0 1 0.
+func (l slotLayout) shortStep() division {
+	return division{items: l.length % l.slots, parts: l.slots, turn: l.epoch}
+}
+
+// samplesInEpoch returns the number of samples that a slot reads in this epoch.
+func (l slotLayout) samplesInEpoch(slot int) int { return l.wholeEpoch().size(slot) }
+
+// samplesInEarlierEpochs returns the number of samples that a slot has read before this epoch.
+func (l slotLayout) samplesInEarlierEpochs(slot int) int {
+	return l.wholeEpoch().itemsInEarlierTurns(slot)
+}
+
+// isFullStep reports whether all slots take part in a step.
+func (l slotLayout) isFullStep(step int) bool { return l.length-step*l.slots >= l.slots }
+
+// slotAndStep returns the slot that a position belongs to, and the step in which it is read.
+func (l slotLayout) slotAndStep(pos int) (slot, step int) {
+	step, row := pos/l.slots, pos%l.slots
+	if l.isFullStep(step) {
+		return row, step
+	}
+	return l.shortStep().partOf(row), step
+}
+
+// position is the inverse of slotAndStep.
+func (l slotLayout) position(slot, step int) int {
+	if fullSteps := l.length / l.slots; step < fullSteps {
+		return step*l.slots + slot
+	}
+	return step*l.slots + l.shortStep().itemsBefore(slot)
+}
+
+// samplesBefore returns how many of this epoch's positions before pos belong to a slot.
+func (l slotLayout) samplesBefore(slot, pos int) int {
+	// The slot has one position in each earlier step, and possibly one in the step that contains pos.
+	step := pos / l.slots
+	takesPartInStep := step < l.samplesInEpoch(slot)
+	if takesPartInStep && l.position(slot, step) < pos {
+		return step + 1
+	}
+	return step
+}
+
+// locateInSlot finds a slot's k-th sample, with k counted across epochs of the given length.
+// It returns the layout of the epoch that reads the sample, and the step in that epoch.
+func locateInSlot(length, slots, slot, k int) (layout slotLayout, step int) {
+	layout = slotLayout{length: length, slots: slots}
+	layout.epoch = layout.wholeEpoch().turnOf(slot, k)
+	return layout, k - layout.samplesInEarlierEpochs(slot)
+}

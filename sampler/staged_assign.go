@@ -1,0 +1,116 @@
+package sampler
+
+import (
+	"slices"
+	"sync/atomic"
+)
+
+// This file decides which sample a [Staged] mixture reads each time it draws from a source.
+//
+// Draws are made by slots. With streaming orders, a slot is one row of the global batch, which reads its own
+// shards; otherwise there is a single slot. The mixture's schedule decides when each slot draws from the source.
+// The source's queue lists its unread samples, epoch by epoch and slot by slot.
+//
+// The two are matched one epoch at a time. If the queue's first epoch has 100 samples, it serves the next 100 draws,
+// whichever slots make them. A slot that draws more often than it has samples gets the leftovers of other slots.
+// So no sample of the next epoch is read before this one is finished.
+
+// An assigner matches the samples in one source's queue with the draws from that source during one stage.
+type assigner struct {
+	queue     sourceQueue
+	schedule  schedule
+	component int // index of the source in the schedule's mixture
+
+	// The schedule counts draws from the start of the run. The prior draws are those before the start of the stage.
+	priorBySlot []int
+	priorTotal  int
+}
+
+func newAssigner(queue sourceQueue, schedule schedule, component int, priorBySlot []int) assigner {
+	return assigner{queue, schedule, component, priorBySlot, total(priorBySlot)}
+}
+
+// An assignedEpoch is an epoch of the queue in which each slot has exactly one sample for each of its draws.
+type assignedEpoch struct {
+	unreadEpoch
+	firstDraw, endDraw []int // the epoch serves each slot's draws in [firstDraw[slot], endDraw[slot])
+}
+
+// assign matches the epoch at the given index in the queue with its draws.
+func (a assigner) assign(index int) assignedEpoch {
+	first := a.priorBySlot
+	if index > 0 {
+		first = a.drawsBeforeEpoch(index)
+	}
+	end := a.drawsBeforeEpoch(index + 1)
+	samples := a.queue.epochAt(index).rebalance(func(slot int) int { return end[slot] - first[slot] })
+	return assignedEpoch{unreadEpoch: samples, firstDraw: first, endDraw: end}
+}
+
+// drawsBeforeEpoch returns how many draws each slot has made when the epochs before the given index are used up.
+func (a assigner) drawsBeforeEpoch(index int) []int {
+	return a.schedule.firstDrawsBySlot(a.component, a.priorTotal+a.queue.samplesBefore(index))
+}
+
+// queueAfter returns what remains of the queue once each slot has made draws[slot] draws, including the prior ones.
+func (a assigner) queueAfter(draws []int) sourceQueue {
+	consumed := total(draws) - a.priorTotal
+	index := a.queue.epochIndexOf(consumed)
+	if atEpochBoundary := consumed == a.queue.samplesBefore(index); atEpochBoundary {
+		return a.queue.startingAt(index)
+	}
+	current := a.assign(index)
+	restOfCurrent := current.without(func(slot int) int { return draws[slot] - current.firstDraw[slot] })
+	queue := a.queue.startingAt(index + 1)
+	queue.partlyRead = slices.Concat([]unreadEpoch{restOfCurrent}, queue.partlyRead)
+	return queue
+}
+
+// A drawReader looks up the sample that an assigner gives to each draw. It is safe for concurrent use.
+type drawReader struct {
+	assigner
+	recent []atomic.Pointer[openEpoch] // recently used epochs, because positions may be read in any order
+}
+
+// An openEpoch is an assignedEpoch whose samples can be looked up.
+type openEpoch struct {
+	assignedEpoch
+	index  int // index in the queue
+	lookup slotLookup
+}
+
+func newDrawReader(a assigner) *drawReader {
+	epochsPerStep := a.queue.slots / a.queue.order.Len() // a tiny source goes through several epochs in one step
+	cacheSize := min(64, 4+4*epochsPerStep)              // the epochs of about four steps
+	return &drawReader{a, make([]atomic.Pointer[openEpoch], cacheSize)}
+}
+
+// sample returns the sample for a draw.
+func (r *drawReader) sample(d draw) int {
+	// Guess the epoch from the approximate number of earlier draws by all slots, and then move to the right one.
+	index := r.queue.epochIndexOf(max(0, d.estimatedTotal-r.priorTotal))
+	drawInSlot := d.earlier
+	for {
+		switch e := r.open(index); {
+		case drawInSlot < e.firstDraw[d.slot]:
+			index--
+		case drawInSlot >= e.endDraw[d.slot]:
+			index++
+		default:
+			owner, k := e.find(d.slot, drawInSlot-e.firstDraw[d.slot]) // owner is another slot if this is a leftover
+			return e.lookup(owner, k)
+		}
+	}
+}
+
+// open returns the epoch at the given index in the queue, from the cache if possible.
+func (r *drawReader) open(index int) *openEpoch {
+	entry := &r.recent[index%len(r.recent)]
+	e := entry.Load()
+	if e == nil || e.index != index {
+		assigned := r.assign(index)
+		e = &openEpoch{assignedEpoch: assigned, index: index, lookup: assigned.newLookup()}
+		entry.Store(e)
+	}
+	return e
+}

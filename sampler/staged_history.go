@@ -1,0 +1,137 @@
+package sampler
+
+import (
+	"crypto/sha256"
+	"fmt"
+)
+
+// A stage is a validated [Stage]: a mixture, and the period in which it applies.
+//
+// A time is a position counted across epochs: epoch*length + position. Each stage uses its own epoch length for that.
+// If the length changes from 100 to 50 at position 30 of epoch 2, the old stage ends at time 230,
+// and the new one starts at time 130.
+type stage struct {
+	*mixture                    // has the epoch length, and a component for each source with a positive weight
+	sources            []Source // only the sources that are still part of the last stage
+	startTime, endTime int      // endTime is not set in the last stage
+	alone              bool     // Stage.Alone
+}
+
+// maxTime limits times, so that arithmetic on them cannot overflow an int.
+const maxTime = 1 << 61
+
+// newHistory validates the stages of a run and converts them. current is the mixture of the last one.
+func newHistory(stages []Stage, current *mixture) (history []stage, err error) {
+	last := len(stages) - 1
+	sizes := newSourceSizes(stages[last].Sources)
+	for i, given := range stages {
+		s := stage{mixture: current, alone: given.Alone && i == 0}
+		if i < last {
+			if s.mixture, err = pastMixture(given); err != nil {
+				return nil, err
+			}
+		}
+		s.sources = sizes.tracked(given.Sources)
+		if err := sizes.update(s.sources, i); err != nil {
+			return nil, err
+		}
+		if i > 0 {
+			if err := history[i-1].endAt(given.Epoch, given.Position); err != nil {
+				return nil, err
+			}
+			s.startAt(given.Epoch, given.Position)
+		}
+		if given.Epoch >= s.epochLimit() {
+			return nil, fmt.Errorf("sampler: mixture stage %d cannot start at epoch %d: "+
+				"the epoch must be less than %d", i, given.Epoch, s.epochLimit())
+		}
+		history = append(history, s)
+	}
+	return history, nil
+}
+
+// pastMixture returns the mixture of an earlier stage. It can only be used to count draws, not to read samples.
+func pastMixture(s Stage) (*mixture, error) {
+	if s.Length < 1 {
+		return nil, fmt.Errorf("sampler: invalid Stage.Length %d: "+
+			"every stage except the last must specify its number of samples per epoch", s.Length)
+	}
+	o := &mixture{length: s.Length}
+	for _, source := range s.Sources {
+		if source.Weight > 0 {
+			o.components = append(o.components, &component{Dataset: source.Dataset, sourceID: uint64(source.ID)})
+		}
+	}
+	return o, o.divideIntoRounds()
+}
+
+// epochLimit returns the first epoch whose times could exceed maxTime.
+func (s *stage) epochLimit() int { return maxTime / s.length }
+
+// startAt sets the start of the stage. If its epochs are too short for the position, it starts with the next epoch.
+func (s *stage) startAt(epoch, position int) { s.startTime = epoch*s.length + min(position, s.length) }
+
+// endAt sets the end of the stage, which is where the next one starts.
+func (s *stage) endAt(epoch, position int) error {
+	s.endTime = epoch*s.length + position
+	validEpoch := epoch >= 0 && epoch < s.epochLimit()
+	validPosition := position >= 0 && position <= s.length
+	if !validEpoch || !validPosition || s.endTime < s.startTime {
+		return fmt.Errorf("sampler: a mixture stage cannot start at position %d of epoch %d: stages must be in order, "+
+			"with positions from 0 to %d and epochs from 0 to %d", position, epoch, s.length, s.epochLimit()-1)
+	}
+	return nil
+}
+
+// sourceSizes tracks the row counts of the last stage's sources through the earlier stages. The keys are source IDs.
+// Other sources are no longer read, so only their weights matter.
+type sourceSizes map[int]int
+
+func newSourceSizes(lastSources []Source) sourceSizes {
+	sizes := sourceSizes{}
+	for _, s := range lastSources {
+		sizes[s.ID] = 0
+	}
+	return sizes
+}
+
+// tracked returns those of the given sources that are part of the last stage.
+func (sizes sourceSizes) tracked(sources []Source) (kept []Source) {
+	for _, s := range sources {
+		if _, ok := sizes[s.ID]; ok {
+			kept = append(kept, s)
+		}
+	}
+	return kept
+}
+
+// update records the row counts in the given stage. It fails if a source has shrunk, or has a weight but no samples.
+func (sizes sourceSizes) update(sources []Source, stageIndex int) error {
+	for _, s := range sources {
+		if s.Rows < sizes[s.ID] {
+			return fmt.Errorf("sampler: source %d has %d rows in mixture stage %d, but previously had %d; "+
+				"rows cannot be removed from a source during a run", s.ID, s.Rows, stageIndex, sizes[s.ID])
+		}
+		if s.Weight > 0 && s.isEmpty() {
+			return fmt.Errorf("sampler: source %d has a positive weight in mixture stage %d, but contains no samples",
+				s.ID, stageIndex)
+		}
+		sizes[s.ID] = s.Rows
+	}
+	return nil
+}
+
+func (s Source) isEmpty() bool { return s.Rows == 0 || (s.Order != nil && s.Order.Len() == 0) }
+
+// hashHistory returns a hash for the order's name, so that runs with different stages get different names.
+// history is the result of newHistory for the given stages.
+func hashHistory(stages []Stage, history []stage) []byte {
+	h := sha256.New()
+	for i, given := range stages {
+		fmt.Fprintln(h, given.Epoch, given.Position, history[i].length, history[i].alone)
+		for _, s := range given.Sources {
+			fmt.Fprintln(h, s.ID, s.Weight)
+		}
+	}
+	return h.Sum(nil)
+}

@@ -1,0 +1,135 @@
+package sampler
+
+import (
+	"math/rand/v2"
+	"sync/atomic"
+)
+
+// shuffledShards computes the samples of a [Streaming] order for one seed. It shuffles the shards, concatenates
+// them, and cuts the result into lanes. Each lane supplies one or more adjacent slots (rows of the global batch).
+//
+// A shard's place is its index in the shuffled order, and an offset is a row index into the concatenation.
+// For example, take shards A, B and C of 4 rows each, shuffled to C A B, and two lanes of one slot each:
+//
+//	offset   0 1 2 3 4 5 | 6 7 8 9 10 11
+//	shard    C C C C A A | A A B B B  B
+//	         lane 0      | lane 1
+//
+// Lane 0 has two spans: all of C, and half of A. In each epoch, it reads them in a new random order, and the rows
+// within each shard are shuffled again. Lane 0 fills positions 0, 2, 4, ... of the epoch, and lane 1 the others.
+type shuffledShards struct {
+	*streaming
+	rowKeys     sharedKeys             // random keys for shuffling the rows within shards
+	shardOrder  *permutation           // maps a place to its shard
+	offsets     []int                  // first offset of each place, followed by the total number of rows
+	cachedLanes []atomic.Pointer[lane] // each lane, for the epoch in which it was last used
+}
+
+// A lane lists the rows that a range of adjacent slots reads in one epoch.
+type lane struct {
+	epoch      int
+	firstSlot  int
+	slots      int    // number of slots, and so of rows per full step
+	spans      []span // in reading order
+	spanStarts []int  // number of rows that the lane reads before each span
+}
+
+// A span is the part of one shard that belongs to a lane.
+type span struct {
+	shard    int
+	firstRow int     // start of the span among the shard's shuffled rows
+	shuffle  network // a keyed permutation; forward maps a shuffled row to its row in the shard
+	tweak    uint64  // varies that permutation by shard and epoch
+}
+
+// shuffleShards shuffles the shards for a seed.
+func (o *streaming) shuffleShards(seed uint64) *shuffledShards {
+	random := newGenerator("streaming/1", o.digest, seed, 0)
+	sh := &shuffledShards{
+		streaming:   o,
+		rowKeys:     newSharedKeys(&random),
+		shardOrder:  newPermutation(o.shards(), &random),
+		offsets:     make([]int, o.shards()+1),
+		cachedLanes: make([]atomic.Pointer[lane], o.lanes),
+	}
+	for place := range o.shards() {
+		shard := sh.shardOrder.at(place)
+		sh.offsets[place+1] = sh.offsets[place] + o.shardSize(shard)
+	}
+	return sh
+}
+
+// sample returns the sample that a slot reads in a step.
+func (sh *shuffledShards) sample(epoch int, layout slotLayout, slot, step int) int {
+	ln := sh.laneForSlot(epoch, layout, slot)
+	indexInLane := ln.rowsBefore(layout, slot, step)
+
+	// Find the span that contains this row, and map the row through its shard's shuffle.
+	spanIndex := findInterval(ln.spanStarts, indexInLane)
+	s := &ln.spans[spanIndex]
+	shuffledRow := s.firstRow + indexInLane - ln.spanStarts[spanIndex]
+	rowInShard := s.shuffle.forward(&sh.rowKeys.keys, s.tweak, shuffledRow)
+	return sh.firstSample(s.shard) + rowInShard
+}
+
+// rowsBefore returns how many rows the lane reads before the one for the given slot and step:
+// the rows of earlier steps, and those of its lower slots in this step.
+func (ln *lane) rowsBefore(layout slotLayout, slot, step int) int {
+	inEarlierSteps := step * ln.slots
+	if layout.isFullStep(step) {
+		return inEarlierSteps + slot - ln.firstSlot
+	}
+	// In the epoch's short last step, only some slots have a row.
+	short := layout.shortStep()
+	return inEarlierSteps + short.itemsBefore(slot) - short.itemsBefore(ln.firstSlot)
+}
+
+// laneForSlot returns the lane that supplies a slot in an epoch. The slot must have at least one sample.
+func (sh *shuffledShards) laneForSlot(epoch int, layout slotLayout, slot int) *lane {
+	laneIndex := sh.laneOf(slot)
+	ln := sh.cachedLanes[laneIndex].Load()
+	if ln == nil || ln.epoch != epoch {
+		ln = sh.buildLane(epoch, layout, laneIndex)
+		sh.cachedLanes[laneIndex].Store(ln)
+	}
+	return ln
+}
+
+// buildLane lists the spans that a lane reads in an epoch.
+func (sh *shuffledShards) buildLane(epoch int, layout slotLayout, laneIndex int) *lane {
+	firstSlot, endSlot := sh.firstSlot(laneIndex), sh.firstSlot(laneIndex+1)
+	ln := &lane{epoch: epoch, firstSlot: firstSlot, slots: endSlot - firstSlot}
+
+	// The lane covers the offsets [begin, end). It has one span for each shard that they overlap.
+	rowsBySlot := layout.wholeEpoch() // divides the offsets evenly among the slots
+	begin, end := rowsBySlot.itemsBefore(firstSlot), rowsBySlot.itemsBefore(endSlot)
+	firstPlace, lastPlace := findInterval(sh.offsets, begin), findInterval(sh.offsets, end-1)
+	numSpans := lastPlace - firstPlace + 1
+
+	// Add the spans in random order.
+	laneID := -1 - laneIndex // negative, to differ from all shard indices
+	spanOrder := newPermutation(numSpans, rand.NewPCG(sh.tweak(epoch, laneID), sh.digest))
+	rowsSoFar := 0
+	for i := range numSpans {
+		place := firstPlace + spanOrder.at(i)
+		shard := sh.shardOrder.at(place)
+		shardBegin, shardEnd := sh.offsets[place], sh.offsets[place+1]
+		spanBegin, spanEnd := max(begin, shardBegin), min(end, shardEnd)
+		ln.spans = append(ln.spans, span{
+			shard:    shard,
+			firstRow: spanBegin - shardBegin,
+			shuffle:  newNetwork(shardEnd - shardBegin),
+			tweak:    sh.tweak(epoch, shard),
+		})
+		ln.spanStarts = append(ln.spanStarts, rowsSoFar)
+		rowsSoFar += spanEnd - spanBegin
+	}
+	return ln
+}
+
+// tweak hashes an epoch and the ID of a shard or lane, to give each its own shuffle in every epoch.
+// Shards use their index as the ID. Lanes use -1, -2, ..., so that the two never collide.
+func (sh *shuffledShards) tweak(epoch, id int) uint64 {
+	epochHash := sh.rowKeys.tweak(epoch)
+	return sh.rowKeys.tweak(int(epochHash) + id)
+}
