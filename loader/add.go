@@ -4,12 +4,12 @@ package loader
 func (l *Loader[T]) Add(s Stats) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.stats.Steps += s.Steps
-	l.stats.Samples += s.Samples
-	l.stats.Bytes += s.Bytes
-	l.stats.Fetch += s.Fetch
-	l.stats.Idle += s.Idle
-	l.stats.Wait += s.Wait
-	l.stats.Work += s.Work
-	l.stats.Ready += s.Ready * float64(s.Steps) // s.Ready is a mean, but l.stats.Ready is a sum
+	l.totals.Steps += s.Steps
+	l.totals.Samples += s.Samples
+	l.totals.Bytes += s.Bytes
+	l.totals.Fetch += s.Fetch
+	l.totals.Idle += s.Idle
+	l.totals.Wait += s.Wait
+	l.totals.Work += s.Work
+	l.readySum += s.Ready * float64(s.Steps) // s.Ready is a mean per step
 }

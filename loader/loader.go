@@ -49,17 +49,17 @@ type Loader[T any] struct {
 	fetch Fetch[T]
 	cfg   Config
 
-	mu sync.Mutex
-	// stats holds running totals. Its Ready is a sum instead of a mean, and its Wait excludes ongoing waits.
-	stats Stats
-	// blocked maps each loop that is waiting for a batch to the time when it started waiting.
-	blocked map[*run[T]]time.Time
+	mu       sync.Mutex
+	totals   Stats   // running totals, without Ready and without the waits that are still in progress
+	readySum float64 // Stats.Ready, summed over all steps
+	// waitingSince maps each loop that is waiting for a batch to the time when it started waiting.
+	waitingSince map[*run[T]]time.Time
 }
 
 // New returns a loader that calls fetch for each step of the plan.
 func New[T any](plan Plan, fetch Fetch[T], cfg Config) *Loader[T] {
 	cfg.prepare(plan)
-	return &Loader[T]{plan: plan, fetch: fetch, cfg: cfg, blocked: map[*run[T]]time.Time{}}
+	return &Loader[T]{plan: plan, fetch: fetch, cfg: cfg, waitingSince: map[*run[T]]time.Time{}}
 }
 
 // Epoch yields the batches of one epoch, starting at step index skip. It is
@@ -84,31 +84,7 @@ func (l *Loader[T]) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[T, err
 // When the loop ends, the context of running fetches is cancelled. The loop
 // waits for them to return and releases batches that it didn't use.
 func (l *Loader[T]) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[T, error] {
-	schedule := func(ctx context.Context, r *run[T], at *stepPosition) error { return r.planEpochs(ctx, at, end) }
-	return l.loop(ctx, stepPosition{Epoch: first, Step: skip}, schedule)
-}
-
-// A stepPosition identifies a step by its epoch and its index within that epoch.
-type stepPosition struct{ Epoch, Step int }
-
-// A planner passes the steps of one range loop, in order, to the workers of r, which holds the loop's state.
-// It starts at *at and advances *at as it goes, so that the caller knows the failed step even after a panic.
-type planner[T any] func(ctx context.Context, r *run[T], at *stepPosition) error
-
-// loop runs a planner, beginning at step first, and yields the resulting batches.
-func (l *Loader[T]) loop(ctx context.Context, first stepPosition, schedule planner[T]) iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
-		workerCtx, cancel := context.WithCancel(ctx)
-		r := l.start(workerCtx) // starts the workers
-		r.goroutines.Go(func() { r.plan(workerCtx, first, schedule) })
-		defer r.end() // runs after cancel; waits for the goroutines and releases unused batches
-		defer cancel()
-		err := r.deliver(ctx, workerCtx, yield) // runs the loop body for each batch
-		if err != nil {
-			cancel() // stop fetching before the body handles the error
-			yield(*new(T), err)
-		}
-	}
+	return l.loop(ctx, stepPosition{Epoch: first, Step: skip}, planEpochs[T](l.plan, end))
 }
 
 // Error identifies the step at which loading failed or was cancelled. If the plan itself failed,

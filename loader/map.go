@@ -5,7 +5,6 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
 // Map calls prepare on the items of a source in parallel, ahead of the loop, and yields the results in the
@@ -62,24 +61,17 @@ func (m *Mapper[T]) Stats() Stats { return m.loader.Stats() }
 // Pace returns the current prefetch settings and wait times, as [Loader.Pace] does.
 func (m *Mapper[T]) Pace() Pace { return m.loader.Pace() }
 
-// planItems returns a planner, which reads the source and sends one task per item to the workers.
+// planItems returns the planner of a Mapper: the function that reads the source on its own goroutine, and sends
+// one task per item to the workers. It counts the items in at.Step, which is where a failure is reported.
 //
 // A task carries an item through prepare to the loop, and is then reused, so the number of tasks limits
 // prefetching. The planner reserves a task before reading each item, because an item cannot be put back.
-// It counts the items in at.Step, which is where a failure is reported.
 func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error)) planner[T] {
 	return func(ctx context.Context, r *run[T], at *stepPosition) error {
 		// unstarted is a semaphore with one entry for each item that no worker has started on. The size of such
 		// items is unknown, so their number stays limited by the initial prefetch depth, even if the depth grows.
 		unstarted := make(chan struct{}, r.pacer.Settings.Depth+1)
-		reserveTask := func() (*task[T], error) {
-			select {
-			case unstarted <- struct{}{}:
-			case <-ctx.Done():
-			}
-			return r.awaitTask(ctx) // fails if ctx is done
-		}
-		reserved, err := reserveTask()
+		reserved, err := r.reserveTask(ctx, unstarted)
 		if err != nil {
 			return err
 		}
@@ -97,7 +89,7 @@ func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 			}
 			r.send(t)
 			at.Step++
-			if reserved, err = reserveTask(); err != nil {
+			if reserved, err = r.reserveTask(ctx, unstarted); err != nil {
 				return err
 			}
 		}
@@ -105,48 +97,11 @@ func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 	}
 }
 
-// rowsOf returns the number of samples in a result, or 0 if it has no Rows method.
-func rowsOf(value any) int {
-	if b, ok := value.(interface{ Rows() int }); ok && !isNil(value) {
-		return b.Rows()
+// reserveTask adds an entry to the semaphore unstarted, and then waits for a free task. It fails once ctx has ended.
+func (r *run[T]) reserveTask(ctx context.Context, unstarted chan<- struct{}) (*task[T], error) {
+	select {
+	case unstarted <- struct{}{}:
+	case <-ctx.Done():
 	}
-	return 0
-}
-
-// retain keeps a reference-counted item valid after the source has moved on to the next one.
-func (t *task[T]) retain(item any) {
-	if counted, ok := item.(refCounted); ok && !isNil(item) {
-		counted.Retain()
-		t.item = item
-	}
-}
-
-// hasSeparateItem reports whether the task has retained an input item that is distinct from its result, value.
-func (t *task[T]) hasSeparateItem(value any) bool {
-	return t.item != nil && !isSameItem(t.item, value)
-}
-
-// size returns the memory that a task uses for its result and its retained item. As in Config.sizeOf,
-// 0 means unknown, and pace.Scarce means that the memory comes from a limited pool.
-func (t *task[T]) size(cfg *Config, value any, itemSize int) int {
-	resultSize := cfg.sizeOf(value)
-	switch {
-	case !t.hasSeparateItem(value):
-		return resultSize
-	case resultSize == 0: // the total is unknown too
-		return 0
-	case resultSize == pace.Scarce || itemSize == pace.Scarce:
-		return pace.Scarce
-	}
-	return resultSize + itemSize
-}
-
-// release releases the result of a task, which may be nil, and its retained item. If they are the same,
-// the result has taken over the item's reference.
-func (t *task[T]) release(value any) {
-	if t.hasSeparateItem(value) {
-		defer release(t.item)
-	}
-	t.item = nil
-	release(value)
+	return r.awaitFreeTask(ctx)
 }

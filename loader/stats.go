@@ -46,9 +46,9 @@ func (s Stats) WaitShare() float64 {
 func (l *Loader[T]) Stats() Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := l.stats
-	s.Ready /= float64(max(s.Steps, 1))   // l.stats.Ready is a sum over all steps
-	for _, waitStart := range l.blocked { // add the waits that are still in progress
+	s := l.totals
+	s.Ready = l.readySum / float64(max(s.Steps, 1))
+	for _, waitStart := range l.waitingSince { // add the waits that are still in progress
 		s.Wait += time.Since(waitStart)
 	}
 	return s
@@ -65,27 +65,29 @@ type Pace = pace.Report
 // Pace returns the current prefetch settings and wait times. It may be called at any time, but is slower than Stats.
 func (l *Loader[T]) Pace() Pace { return l.cfg.pacer.Report() }
 
+// The remaining methods update the statistics. A run is the state of one range loop over the Loader.
+
 // recordFetch records how long a worker waited for a step, and how long it then took to fetch it.
 func (l *Loader[T]) recordFetch(idle, fetch time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.stats.Idle += idle
-	l.stats.Fetch += fetch
+	l.totals.Idle += idle
+	l.totals.Fetch += fetch
 }
 
 // beginWait makes Stats include the wait of loop r, which is about to block.
 func (l *Loader[T]) beginWait(r *run[T], waitStart time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.blocked[r] = waitStart
+	l.waitingSince[r] = waitStart
 }
 
 // endWait records a finished wait and returns its duration. The caller must hold l.mu. Reading the clock
 // under the lock ensures that Stats.Wait never decreases.
 func (l *Loader[T]) endWait(r *run[T], waitStart time.Time) time.Duration {
 	wait := time.Since(waitStart)
-	delete(l.blocked, r)
-	l.stats.Wait += wait
+	delete(l.waitingSince, r)
+	l.totals.Wait += wait
 	return wait
 }
 
@@ -93,7 +95,7 @@ func (l *Loader[T]) endWait(r *run[T], waitStart time.Time) time.Duration {
 func (l *Loader[T]) endWaitWithoutBatch(r *run[T]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if waitStart, ok := l.blocked[r]; ok {
+	if waitStart, ok := l.waitingSince[r]; ok {
 		l.endWait(r, waitStart)
 	}
 }
@@ -107,10 +109,10 @@ func (l *Loader[T]) recordDelivery(r *run[T], waitStart time.Time, rows int, val
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.stats.Steps++
-	l.stats.Samples += rows
-	l.stats.Bytes += int64(bytes)
-	l.stats.Ready += float64(ready)
+	l.totals.Steps++
+	l.totals.Samples += rows
+	l.totals.Bytes += int64(bytes)
+	l.readySum += float64(ready)
 	return l.endWait(r, waitStart)
 }
 
@@ -118,5 +120,5 @@ func (l *Loader[T]) recordDelivery(r *run[T], waitStart time.Time, rows int, val
 func (l *Loader[T]) recordWork(work time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.stats.Work += work
+	l.totals.Work += work
 }

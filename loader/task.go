@@ -1,0 +1,92 @@
+package loader
+
+import (
+	"reflect"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
+)
+
+// A task carries one step from planning, through its fetch, until the loop is done with the batch. It is then reused.
+type task[T any] struct {
+	number int // sequence number of the step within the loop
+	step   batch.Step
+	stepAt func(index int) batch.Step // if set, the worker builds the full step from step.Index by calling it
+	fetch  Fetch[T]
+	done   chan result[T] // receives the result; has capacity 1
+
+	// item is only used by Map. It is the input item from which the batch is prepared, if that is reference counted.
+	item any
+}
+
+// A result is the outcome of one fetch.
+type result[T any] struct {
+	value T // the batch
+	err   error
+	rows  int // number of samples in the batch
+	took  time.Duration
+}
+
+// retain keeps an input item of Map valid after its source has moved on to the next one.
+func (t *task[T]) retain(item any) {
+	if counted, ok := item.(refCounted); ok && !isNil(item) {
+		counted.Retain()
+		t.item = item
+	}
+}
+
+// hasSeparateItem reports whether the task has retained an input item that is distinct from its batch, value.
+func (t *task[T]) hasSeparateItem(value any) bool {
+	return t.item != nil && !isSameItem(t.item, value)
+}
+
+// size returns the number of bytes that a task uses for its batch, value, and its retained item. All sizes
+// have two special values: 0 means unknown, and pace.Scarce means that the memory comes from a limited pool.
+func (t *task[T]) size(cfg *Config, value any, itemSize int) int {
+	batchSize := cfg.sizeOf(value)
+	switch {
+	case !t.hasSeparateItem(value):
+		return batchSize
+	case batchSize == 0: // the total is unknown too
+		return 0
+	case batchSize == pace.Scarce || itemSize == pace.Scarce:
+		return pace.Scarce
+	}
+	return batchSize + itemSize
+}
+
+// takeUnusedBatch returns the batch that was fetched but never delivered, or nil if there is none.
+func (t *task[T]) takeUnusedBatch() any {
+	select {
+	case res := <-t.done:
+		if res.err == nil {
+			return res.value
+		}
+	default:
+	}
+	return nil
+}
+
+// release releases the task's batch, value, which may be nil, and its retained item. If they are the same,
+// the batch has taken over the item's reference, so it is released only once.
+func (t *task[T]) release(value any) {
+	if t.hasSeparateItem(value) {
+		defer release(t.item)
+	}
+	t.item = nil
+	release(value)
+}
+
+// release calls v's Release method, if it has one.
+func release(v any) {
+	if r, ok := v.(interface{ Release() }); ok && !isNil(v) {
+		r.Release()
+	}
+}
+
+// isNil reports whether v is a nil pointer.
+func isNil(v any) bool {
+	p := reflect.ValueOf(v)
+	return p.Kind() == reflect.Pointer && p.IsNil()
+}
