@@ -12,71 +12,75 @@ import "sync"
 // channel also synchronizes receives with later sends, which would hide some missing waits in user code.
 // The list only synchronizes in one direction, from push to the goroutine, so all of them are reported.
 type workQueue struct {
-	mu   sync.Mutex    // held by push
+	mu   sync.Mutex    // protects last
 	last *link         // the empty link that the next push fills; nil once the queue is stopped
 	done chan struct{} // closed when the goroutine has reached the end of a stopped queue
 }
 
 // A link is a node of the list. The goroutine waits on an empty link until push fills it.
 type link struct {
-	set  chan struct{} // closed when the fields below are set
-	do   func()        // nil ends the queue
-	next *link
+	filled chan struct{} // closed when the fields below are set
+	do     func()        // nil marks the end of a stopped queue
+	next   *link
 }
+
+func newLink() *link { return &link{filled: make(chan struct{})} }
 
 func newWorkQueue() *workQueue {
-	s := &workQueue{last: &link{set: make(chan struct{})}, done: make(chan struct{})}
-	go s.run(s.last)
-	return s
+	q := &workQueue{last: newLink(), done: make(chan struct{})}
+	go q.run(q.last)
+	return q
 }
 
-// run calls the queued functions, starting at l, until the queue is stopped.
-func (s *workQueue) run(l *link) {
+// run calls the queued functions, starting at current, until the queue is stopped.
+func (q *workQueue) run(current *link) {
 	defer func() {
-		if l.do != nil {
-			go s.run(l.next) // l.do called runtime.Goexit, so continue on a new goroutine
+		// If run exits before the end of the queue, current.do has called runtime.Goexit.
+		if reachedEnd := current.do == nil; !reachedEnd {
+			go q.run(current.next)
 		}
 	}()
 	for {
-		<-l.set
-		if l.do == nil {
-			close(s.done)
+		<-current.filled
+		if current.do == nil {
+			close(q.done)
 			return
 		}
-		l.do()
-		l = l.next
+		current.do()
+		current = current.next
 	}
 }
 
-// push queues do. A nil function stops the queue. push returns false if the queue is already stopped.
-func (s *workQueue) push(do func()) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	l := s.last
-	if l == nil {
+// push queues do, which must not be nil. It returns false if the queue is stopped.
+func (q *workQueue) push(do func()) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.last == nil {
 		return false
 	}
-	if do == nil {
-		s.last = nil
-	} else {
-		s.last = &link{set: make(chan struct{})}
-	}
-	l.do, l.next = do, s.last
-	close(l.set)
+	current := q.last
+	q.last = newLink()
+	current.do, current.next = do, q.last
+	close(current.filled)
 	return true
 }
 
-// mark returns a channel that is closed when everything pushed so far has run.
-func (s *workQueue) mark() <-chan struct{} {
-	passed := make(chan struct{})
-	if !s.push(func() { close(passed) }) {
-		return s.done
+// flushed returns a channel that is closed when everything pushed so far has run.
+func (q *workQueue) flushed() <-chan struct{} {
+	reached := make(chan struct{})
+	if !q.push(func() { close(reached) }) {
+		return q.done
 	}
-	return passed
+	return reached
 }
 
-// end runs what is left in the queue and stops the goroutine.
-func (s *workQueue) end() {
-	s.push(nil)
-	<-s.done
+// stop runs what is left in the queue and ends the goroutine. It may be called again.
+func (q *workQueue) stop() {
+	q.mu.Lock()
+	if q.last != nil {
+		close(q.last.filled) // without a function, so the link marks the end
+		q.last = nil
+	}
+	q.mu.Unlock()
+	<-q.done
 }

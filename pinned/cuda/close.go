@@ -1,0 +1,135 @@
+package cuda
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/pinned/cuda/internal/cu"
+	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
+)
+
+// This file shuts down a Device, in two phases. Close waits for the queued work and rejects new work. The caller's
+// memory stays valid, so the GPU is only released once all of it is freed, which may be during a later call to Free.
+//
+// Driver calls run on the device thread, a dedicated OS thread that executes the functions sent to d.requests.
+// driver.Failed adds the name of the driver call to an error, and returns nil for nil.
+
+// Close waits for the copies and the compute queued so far, and destroys the
+// streams and modules. It fails if the caller has not freed everything. Such
+// memory stays valid, and the GPU is released when the last of it is freed.
+// Close may be called again.
+func (d *Device) Close() error {
+	d.gate.Lock()
+	firstCall := !d.closed
+	d.closed = true
+	d.gate.Unlock()
+	d.waits.Wait() // for the blocking driver calls that run outside the device thread
+	var err error
+	if firstCall {
+		err = d.doEvenIfClosed((*Thread).drain)
+	}
+	return errors.Join(err, d.finishClose())
+}
+
+// drain waits for the Device's copy and compute streams.
+func (t *Thread) drain() error {
+	copyStreamErr := driver.Failed("cuStreamSynchronize", t.d.copies.s.Synchronize())
+	computeStreamErr := driver.Failed("cuStreamSynchronize", t.d.compute.s.Synchronize())
+	copyErr := t.reapAllCopies() // report a failed copy, because the caller might never wait for it
+	// Later errors only repeat the first.
+	return cmp.Or(copyStreamErr, computeStreamErr, copyErr)
+}
+
+// freeAndFinishClose runs f, which frees a resource, on the device thread. If the Device is closed and that was
+// its last resource, it also releases the GPU.
+func (d *Device) freeAndFinishClose(f func(t *Thread) error) error {
+	if err := d.doEvenIfClosed(f); err != nil {
+		return err
+	}
+	d.gate.RLock()
+	closed := d.closed
+	d.gate.RUnlock()
+	if closed {
+		d.finishClose() // its error only lists what is left to free
+	}
+	return nil
+}
+
+// finishClose frees the remaining streams and modules of a closed Device. If no memory is in use, it also
+// releases the GPU and stops the device thread. Its error lists the resources that the caller has not freed.
+func (d *Device) finishClose() error {
+	leakErr := d.doEvenIfClosed((*Thread).cleanUp)
+	if leakErr == errClosed { // an earlier call has already stopped the device thread
+		return nil
+	}
+	if leakErr != nil {
+		leakErr = fmt.Errorf("cuda: resources were still in use when GPU %d was closed: %w", d.info.Ordinal, leakErr)
+	}
+	return d.stopIfUnused(leakErr)
+}
+
+// cleanUp frees the Device's spare staging buffers, and the streams and modules that the caller has left open.
+// Its error lists everything that the caller has not freed.
+func (t *Thread) cleanUp() error {
+	err := t.freeSpareStaging()
+	err = errors.Join(err, t.d.allocations.leakError())
+	for s := range t.d.allocations.streams {
+		t.CloseStream(s)
+	}
+	for m := range t.d.allocations.modules {
+		t.Unload(m)
+	}
+	return err
+}
+
+// stopIfUnused releases the GPU and stops the device thread, unless memory or a copy's event is still in use.
+// It returns leakErr, joined with any error from releasing the GPU.
+func (d *Device) stopIfUnused(leakErr error) error {
+	d.gate.Lock()
+	defer d.gate.Unlock()
+	releaseErr := make(chan error, 1)
+	gpuReleased := false
+	releaseIfUnused := func() {
+		var err error
+		// A fence only remains at this point if a goroutine is still waiting on its event.
+		inUse := len(d.allocations.host) + len(d.allocations.memory) + len(d.fences)
+		if inUse == 0 {
+			err = d.release()
+			gpuReleased = err == nil
+		}
+		releaseErr <- err
+	}
+	select {
+	case <-d.ended: // a concurrent call has already stopped the thread
+		return leakErr
+	case d.requests <- releaseIfUnused:
+	}
+	err := <-releaseErr
+	if gpuReleased {
+		close(d.requests)
+		<-d.ended
+	}
+	return errors.Join(leakErr, err)
+}
+
+// release destroys the Device's events and streams, and then releases the
+// context. If it fails, it may be called again.
+func (d *Device) release() error {
+	d.idleMu.Lock()
+	defer d.idleMu.Unlock()
+	for n := len(d.idleEvents); n > 0; n-- {
+		e := d.idleEvents[n-1].e // copy the handle, because DestroyEvent clears its argument even on failure
+		if err := cu.DestroyEvent(&e); err != nil {
+			return driver.Failed("cuEventDestroy", err)
+		}
+		d.idleEvents = d.idleEvents[:n-1]
+	}
+	for len(d.ownStreams) > 0 {
+		if err := d.ownStreams[0].destroy(); err != nil {
+			return err
+		}
+		d.ownStreams = d.ownStreams[1:]
+	}
+	return driver.Failed("cuDevicePrimaryCtxRelease", d.gpu.ReleasePrimaryCtx())
+}

@@ -1,0 +1,188 @@
+package cuda
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pinned"
+	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
+)
+
+// This file copies from host to device memory. Each copy is queued on the copy stream and followed by an event,
+// which tells when it has finished. Driver calls run on the Device's dedicated thread, through Device.Do.
+
+// Copy starts a copy of src to the beginning of dst; see pinned.Device. If src
+// was not allocated by AllocHost, it is first copied to a page-locked staging buffer, which the Device
+// keeps for later copies until Close.
+func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
+	if len(src) > dst.Len {
+		return nil, fmt.Errorf("cuda: cannot copy %d bytes to a device buffer of %d bytes", len(src), dst.Len)
+	}
+	f := &fence{d: d}
+	err := d.Do(func(t *Thread) error {
+		if !d.allocations.isDeviceMemory(dst) {
+			return fmt.Errorf("cuda: cannot copy %d bytes: the destination was not allocated by Alloc on GPU %d",
+				len(src), d.info.Ordinal)
+		}
+		t.reapFinishedCopies() // makes their staging buffers reusable
+		if len(src) > 0 && !d.allocations.isPageLocked(src) {
+			buffer, err := t.stagingBuffer(len(src))
+			if err != nil {
+				return err
+			}
+			n := copy(buffer, src)
+			src = buffer[:n]
+			f.staging = buffer
+		}
+		err := t.CopyIn(d.copies, dst.Addr, src)
+		if err == nil {
+			f.end, err = t.Record(d.copies)
+		}
+		d.fences = append(d.fences, f) // even after an error, so that the staging buffer is recycled
+		return err
+	})
+	return f, err
+}
+
+// stagingBuffer returns at least n bytes of page-locked memory. It reuses the buffers of finished copies,
+// because locking memory is slow and waits for the GPU.
+func (t *Thread) stagingBuffer(n int) ([]byte, error) {
+	d := t.d
+	fits := slices.IndexFunc(d.spareStaging, func(b []byte) bool { return len(b) >= n })
+	if fits >= 0 {
+		b := d.spareStaging[fits]
+		d.spareStaging = slices.Delete(d.spareStaging, fits, fits+1)
+		return b, nil
+	}
+	if err := t.freeSpareStaging(); err != nil { // all spare buffers are too small
+		return nil, err
+	}
+	return t.allocHost(n + n/4) // leave headroom, because batches vary in size
+}
+
+// freeSpareStaging frees the staging buffers that no copy uses.
+func (t *Thread) freeSpareStaging() error {
+	for len(t.d.spareStaging) > 0 {
+		if err := t.freeHost(t.d.spareStaging[0]); err != nil {
+			return err
+		}
+		t.d.spareStaging = t.d.spareStaging[1:]
+	}
+	return nil
+}
+
+// DelayCopies makes copies started later wait for the compute queued so far.
+func (d *Device) DelayCopies() error {
+	return d.Do(func(t *Thread) error {
+		computed, err := t.Record(d.compute)
+		if err != nil {
+			return err
+		}
+		defer computed.Release()
+		return t.Join(d.copies, computed) // makes the copy stream wait for the event
+	})
+}
+
+// A fence tracks the completion of one copy. All fields except d are only used on the device thread.
+type fence struct {
+	d       *Device
+	end     *Event // recorded after the copy; nil once the copy is known to have finished
+	err     error  // result of the copy, once end is nil
+	staging []byte // the staging buffer that the copy reads, if any
+	waiting int    // number of Wait calls that are using end
+}
+
+// DelayCompute makes compute queued later wait for the copy.
+func (f *fence) DelayCompute() error {
+	return f.d.Do(func(t *Thread) error {
+		if f.end == nil {
+			return f.err
+		}
+		return t.Join(f.d.compute, f.end)
+	})
+}
+
+// Wait blocks until the copy has finished, and returns its error. It returns early if ctx is done.
+func (f *fence) Wait(ctx context.Context) error {
+	end, err := f.addWaiter()
+	if end == nil {
+		return err
+	}
+	waitErr := f.d.Wait(ctx, end) // blocks outside the device thread
+
+	// Remove the waiter again. It may be the last thing that keeps a closed Device from releasing the GPU.
+	copyErr := f.d.freeAndFinishClose(func(t *Thread) error {
+		f.waiting--
+		if waitErr == errClosed { // Device.Wait is unavailable during Close, so wait here instead
+			waitErr = driver.Failed("cuEventSynchronize", end.e.Synchronize())
+		}
+		t.reapFinishedCopies()
+		return f.err
+	})
+	return cmp.Or(waitErr, copyErr)
+}
+
+// addWaiter returns the event of a running copy, and keeps it from being reused until f.waiting is decremented.
+// If the copy has already finished, it returns nil and the copy's result.
+func (f *fence) addWaiter() (end *Event, err error) {
+	err = f.d.doEvenIfClosed(func(t *Thread) error {
+		t.reapFinishedCopies() // this may finish f
+		if f.end == nil {
+			return f.err
+		}
+		end = f.end
+		f.waiting++
+		return nil
+	})
+	return end, err
+}
+
+// finish stores the result of the copy, and recycles its event.
+func (f *fence) finish(err error) {
+	f.err = err
+	f.end.Release()
+	f.end = nil
+}
+
+// reapFinishedCopies stores the results of finished copies and recycles their resources, oldest first.
+// It stops at the first copy that is still running.
+func (t *Thread) reapFinishedCopies() {
+	for t.canReapOldestCopy() {
+		if f := t.d.fences[0]; f.end != nil {
+			done, err := t.Done(f.end)
+			if running := !done && err == nil; running {
+				return
+			}
+			f.finish(err)
+		}
+		t.removeOldestCopy()
+	}
+}
+
+// reapAllCopies is like reapFinishedCopies, but for Close, which has already waited for all copies.
+// It returns the first error among them.
+func (t *Thread) reapAllCopies() (firstErr error) {
+	for t.canReapOldestCopy() {
+		if f := t.d.fences[0]; f.end != nil {
+			_, err := t.Done(f.end)
+			f.finish(err)
+			firstErr = cmp.Or(firstErr, err)
+		}
+		t.removeOldestCopy()
+	}
+	return firstErr
+}
+
+// canReapOldestCopy reports whether there is a copy, and no Wait call is using its event.
+// Such a call reaps the copy itself when it is done.
+func (t *Thread) canReapOldestCopy() bool { return len(t.d.fences) > 0 && t.d.fences[0].waiting == 0 }
+
+// removeOldestCopy forgets the oldest copy, and makes its staging buffer reusable.
+func (t *Thread) removeOldestCopy() {
+	if buffer := t.d.fences[0].staging; buffer != nil {
+		t.d.spareStaging = append(t.d.spareStaging, buffer)
+	}
+	t.d.fences = t.d.fences[1:]
+}

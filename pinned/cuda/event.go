@@ -1,0 +1,165 @@
+package cuda
+
+import (
+	"cmp"
+	"context"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/shardfeed/shardfeed/pinned/cuda/internal/cu"
+	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
+)
+
+// In this file, driver.Failed adds the name of the driver call to an error, and returns nil for nil.
+
+// Event marks a place in a stream: the end of the work that was queued when the
+// event was recorded.
+type Event struct {
+	e     cu.Event
+	d     *Device
+	timed bool // the event stores a timestamp
+}
+
+// Record records an event after the work that is queued on s. The caller
+// releases it.
+func (t *Thread) Record(s Stream) (*Event, error) { return t.record(s, false) }
+
+// RecordTime is like Record, but the event also stores a GPU timestamp for Elapsed.
+// That makes it a little slower.
+func (t *Thread) RecordTime(s Stream) (*Event, error) { return t.record(s, true) }
+
+// record implements Record and RecordTime.
+func (t *Thread) record(s Stream, timed bool) (*Event, error) {
+	e, err := t.d.getEvent(timed)
+	if err != nil {
+		return nil, err
+	}
+	if err := driver.Failed("cuEventRecord", e.e.Record(s.s)); err != nil {
+		e.Release()
+		return nil, err
+	}
+	return e, nil
+}
+
+// getEvent reuses a released event, or else creates a new one.
+func (d *Device) getEvent(timed bool) (*Event, error) {
+	d.idleMu.Lock()
+	defer d.idleMu.Unlock()
+	for i, e := range slices.Backward(d.idleEvents) {
+		if e.timed == timed {
+			d.idleEvents = slices.Delete(d.idleEvents, i, i+1)
+			return e, nil
+		}
+	}
+	if timed {
+		e, err := cu.MakeEvent(cu.BlockingSyncEvent)
+		return &Event{e: e, d: d, timed: true}, driver.Failed("cuEventCreate", err)
+	}
+	e, err := cu.MakeEvent(cu.DisableTiming | cu.BlockingSyncEvent)
+	return &Event{e: e, d: d}, driver.Failed("cuEventCreate", err)
+}
+
+// Release returns the event to the Device for reuse. Queued work that waits for the event is not affected.
+// Release may be called from any goroutine, including inside Do. It does nothing if e is nil.
+func (e *Event) Release() {
+	if e != nil {
+		e.d.idleMu.Lock()
+		defer e.d.idleMu.Unlock()
+		e.d.idleEvents = append(e.d.idleEvents, e)
+	}
+}
+
+// Join makes work that is queued on s later wait for an event. The host doesn't
+// wait.
+func (t *Thread) Join(s Stream, e *Event) error {
+	return driver.Failed("cuStreamWaitEvent", s.s.Wait(e.e, 0))
+}
+
+// Done reports whether the work before an event has ended. If that has failed,
+// it returns the GPU's error.
+func (t *Thread) Done(e *Event) (bool, error) {
+	err := driver.Failed("cuEventQuery", e.e.Query())
+	if err, ok := err.(*Error); ok && err.Code == driver.NotReady {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// Await runs queue in Do, waits for the event that it returns, as Wait does,
+// and releases it.
+func (d *Device) Await(ctx context.Context, queue func(t *Thread) (*Event, error)) error {
+	var end *Event
+	err := d.Do(func(t *Thread) (err error) {
+		end, err = queue(t)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer end.Release()
+	return d.Wait(ctx, end)
+}
+
+// Wait blocks until the work before an event has finished, or until ctx is done. If the
+// work has failed, it returns the GPU's error. The event may be released after
+// any return of Wait.
+func (d *Device) Wait(ctx context.Context, e *Event) error {
+	if ctx.Err() != nil { // succeed anyway if the work has already finished
+		return d.Do(func(t *Thread) error {
+			if done, err := t.Done(e); done || err != nil {
+				return err
+			}
+			return context.Cause(ctx)
+		})
+	}
+	result := d.runOffThread(func() error { return driver.Failed("cuEventSynchronize", e.e.Synchronize()) })
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-result: // prefer the result if both are ready
+		return err
+	default:
+		return context.Cause(ctx)
+	}
+}
+
+// Elapsed returns the time from one event to another, on the GPU's clock. Both
+// must come from RecordTime, and be done.
+func (d *Device) Elapsed(from, to *Event) (time.Duration, error) {
+	var milliseconds float64
+	err := <-d.runOffThread(func() (err error) {
+		milliseconds, err = from.e.Elapsed(to.e)
+		return driver.Failed("cuEventElapsedTime", err)
+	})
+	return time.Duration(milliseconds * float64(time.Millisecond)), err
+}
+
+// runOffThread runs f on a separate OS thread with the GPU's context, and returns a channel for its error.
+// Unlike with Do, f may block. It is also faster than Do, because it does not switch to one particular thread.
+func (d *Device) runOffThread(f func() error) <-chan error {
+	result := make(chan error, 1)
+	// Close sets d.closed under the lock d.gate, and then waits for the goroutines in d.waits. Holding the lock here
+	// ensures that it cannot miss the new one.
+	d.gate.RLock()
+	defer d.gate.RUnlock()
+	if d.closed {
+		result <- errClosed
+		return result
+	}
+	d.waits.Go(func() {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		if err := cu.SetCurrentContext(d.context); err != nil {
+			result <- driver.Failed("cuCtxSetCurrent", err)
+			return
+		}
+		err := f()
+		detachErr := cu.SetCurrentContext(cu.CUContext{}) // other goroutines will reuse this thread
+		result <- cmp.Or(err, driver.Failed("cuCtxSetCurrent", detachErr))
+	})
+	return result
+}

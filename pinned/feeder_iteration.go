@@ -1,0 +1,239 @@
+package pinned
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"runtime/trace"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// An iteration holds the state of one range loop over a Feeder.
+//
+// The device has two work queues: the copy stream and the compute stream. Each batch goes through these steps:
+//
+//  1. startCopy queues its copy to a free buffer.
+//  2. deliverOldest makes the compute stream wait for that copy.
+//  3. runBody runs the loop body, and then makes later copies wait for the compute that the body queued.
+//     That makes it safe to reuse the buffer.
+//  4. retireOldest waits for the copy to end, and releases the batch in host memory.
+//
+// The loop receives at most one error, as its last item. An error from the source or from step 1 is held back
+// until the earlier batches are delivered. An error from steps 2 to 4 is delivered at once.
+//
+// If the loop has already ended, failures of copies and of synchronization are saved for Feeder.Close.
+// A source error or a failed allocation is dropped: it concerns a batch that the loop never asked for.
+type iteration struct {
+	*Feeder
+	ctx        context.Context
+	body       *loopBody
+	pending    []pendingCopy // running copies, in order; at most one for each buffer
+	nextBuffer int           // index of the next buffer to fill
+	failedCopy error         // the error of a copy that could not be started, while it is held back
+	afterEnd   error         // the errors that came after the loop had ended
+}
+
+// pendingCopy is a batch that is being copied. The host's batch is retained until
+// the copy has ended.
+type pendingCopy struct {
+	device *batch.Batch // the destination, in device memory
+	host   *batch.Batch // the original, in host memory
+	fence  Fence        // signals the end of the copy
+}
+
+// run copies the batches of the source and delivers them to the loop body.
+func (it *iteration) run(first, skip, end int) {
+	// Compute from the previous loop may still read the buffers, so new copies must wait for it.
+	// That loop normally arranged this already, but its call to DelayCopies may have failed.
+	if err := it.dev.DelayCopies(); err != nil {
+		it.fail(fmt.Errorf("pinned: epoch %d: failed to make the copy stream wait for the compute stream: %w", first, err))
+		return
+	}
+	heldBack := it.copyAndDeliver(first, skip, end)
+	// Copies run ahead of the body, so the last batches are still pending.
+	for !it.body.ended && len(it.pending) > 0 {
+		it.deliverOldest()
+	}
+	if heldBack != nil && !it.body.ended {
+		it.failedCopy = nil // the loop receives the error now, so Close need not report it
+		it.body.sendError(heldBack)
+	}
+}
+
+// copyAndDeliver starts a copy for each batch of the source. Whenever all buffers are in use, it delivers the oldest
+// batch to the loop. It stops at the first error from the source or from starting a copy.
+// A panic in the source becomes an error too.
+func (it *iteration) copyAndDeliver(first, skip, end int) (err error) {
+	defer func() {
+		if it.body.running {
+			return // do not recover a panic from the loop body
+		}
+		if v := recover(); v != nil {
+			err = fmt.Errorf("pinned: epoch %d: the batch source panicked: %v\n%s", first, v, debug.Stack())
+			if it.body.ended { // the source panicked while stopping
+				it.saveForClose(err)
+			}
+		}
+	}()
+	for host, err := range it.source(it.ctx, first, skip, end) {
+		if err != nil {
+			return err
+		}
+		if err := it.startCopy(host); err != nil {
+			return err
+		}
+		if len(it.pending) == it.buffers.count() {
+			it.deliverOldest()
+			if it.body.ended {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// startCopy begins copying a batch to the next buffer.
+func (it *iteration) startCopy(host *batch.Batch) error {
+	defer trace.StartRegion(it.ctx, copyRegion).End()
+	mem, err := it.buffers.get(it.nextBuffer, host.Bytes())
+	if err != nil {
+		return stepError(host.Step, "failed to allocate device memory", err)
+	}
+	fence, err := it.dev.Copy(mem, host.Slab)
+	if err != nil {
+		it.failedCopy = stepError(host.Step, "failed to copy the batch", err)
+		return it.failedCopy
+	}
+	host.Retain()
+	it.pending = append(it.pending, pendingCopy{device: withMemory(host, mem), host: host, fence: fence})
+	it.nextBuffer = (it.nextBuffer + 1) % it.buffers.count()
+	return nil
+}
+
+// withMemory returns a batch that has the metadata of host, and its data in mem.
+func withMemory(host *batch.Batch, mem Mem) *batch.Batch {
+	return &batch.Batch{
+		Step:    host.Step,
+		Sources: host.Sources,
+		Origins: host.Origins,
+		Dropped: host.Dropped,
+		Nulls:   host.Nulls,
+		Kinds:   host.Kinds,
+		Traits:  host.Traits,
+		Layout:  host.Layout,
+		Slab:    mem.Bytes,
+		Addr:    mem.Addr,
+	}
+}
+
+// deliverOldest takes the oldest pending batch through steps 2 to 4.
+func (it *iteration) deliverOldest() {
+	oldest := it.pending[0]
+	b := oldest.device
+	if it.ctx.Err() != nil {
+		it.fail(stepError(b.Step, "failed to deliver the batch", context.Cause(it.ctx)))
+		return
+	}
+	if err := oldest.fence.DelayCompute(); err != nil {
+		it.fail(stepError(b.Step, "failed to make the compute stream wait for the copy", err))
+		return
+	}
+	// If the host can read device memory, the body may access the batch's bytes directly, through Slab.
+	if b.Slab != nil {
+		if err := it.makeReadable(oldest); err != nil {
+			it.fail(err)
+			return
+		}
+	}
+	delayErr := it.runBody(b)
+	copyErr := it.retireOldest()
+	if err := errors.Join(delayErr, copyErr); err != nil {
+		it.fail(err)
+	}
+}
+
+// makeReadable ensures that the oldest batch's Slab holds its data, normally by waiting for the copy.
+//
+// That wait could deadlock: the copy waits for earlier compute work, and that work may be waiting for the
+// next loop body, for example to receive from a channel. So after a timeout, Slab is replaced by a copy on the heap.
+// From then on, every batch whose copy is not ready gets a heap copy without waiting.
+func (it *iteration) makeReadable(oldest pendingCopy) error {
+	defer trace.StartRegion(it.ctx, copyRegion).End()
+	b := oldest.device
+	timeoutCtx, cancel := context.WithTimeout(it.ctx, it.copyTimeout)
+	defer cancel()
+	err := oldest.fence.Wait(timeoutCtx)
+	switch {
+	case err == nil:
+		return nil
+	case it.ctx.Err() != nil:
+		return stepError(b.Step, "failed to deliver the batch", context.Cause(it.ctx))
+	case timeoutCtx.Err() != nil && errors.Is(err, context.DeadlineExceeded):
+		it.copyTimeout = 0
+		b.Slab, err = batch.Heap.Get(len(oldest.host.Slab))
+		copy(b.Slab, oldest.host.Slab)
+		return err
+	}
+	// The copy itself failed. Retire it now, so that finish does not report the same error again.
+	_ = it.retireOldest()
+	return stepError(b.Step, "failed to copy the batch", err)
+}
+
+// runBody runs the loop body with b. Afterward, even if the body panicked, it makes later copies wait for
+// the compute that the body queued. It returns an error only if that fails.
+func (it *iteration) runBody(b *batch.Batch) (err error) {
+	defer func() {
+		if err = it.dev.DelayCopies(); err != nil {
+			err = stepError(b.Step, "failed to make the copy stream wait for the compute stream", err)
+		}
+		if bodyPanicked := it.body.running; bodyPanicked { // then the caller never sees err
+			it.saveForClose(err)
+		}
+	}()
+	it.body.sendBatch(b)
+	return nil
+}
+
+// retireOldest waits for the oldest copy and releases its host batch.
+func (it *iteration) retireOldest() error {
+	defer trace.StartRegion(it.ctx, copyRegion).End()
+	oldest := it.pending[0]
+	it.pending = slices.Delete(it.pending, 0, 1)
+	defer oldest.host.Release()
+	// The copy still reads the batch, so wait even if ctx is cancelled.
+	if err := oldest.fence.Wait(context.Background()); err != nil {
+		return stepError(oldest.device.Step, "failed to copy the batch", err)
+	}
+	return nil
+}
+
+// finish waits for the remaining copies after the loop has ended, and hands the undelivered errors to the Feeder.
+func (it *iteration) finish() {
+	defer it.body.close()
+	for len(it.pending) > 0 {
+		it.saveForClose(it.retireOldest())
+	}
+	it.lateErr = errors.Join(it.lateErr, it.failedCopy, it.afterEnd)
+}
+
+// fail passes an error to the loop, or to Close if the loop has ended.
+func (it *iteration) fail(err error) {
+	if it.body.ended {
+		it.saveForClose(err)
+	} else {
+		it.body.sendError(err)
+	}
+}
+
+// saveForClose makes Feeder.Close return err, unless that is nil.
+func (it *iteration) saveForClose(err error) {
+	it.afterEnd = errors.Join(it.afterEnd, err)
+}
+
+// stepError adds the step and the failed operation to an error.
+func stepError(step batch.Step, failure string, err error) error {
+	return fmt.Errorf("pinned: epoch %d, step %d: %s: %w", step.Epoch, step.Index, failure, err)
+}

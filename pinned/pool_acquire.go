@@ -1,0 +1,176 @@
+package pinned
+
+import (
+	"fmt"
+	"unsafe"
+)
+
+// This file decides whether a Pool reuses, allocates or frees slabs (its buffers of page-locked memory).
+// All methods require p.mu to be held. Those that use withoutLock release it temporarily.
+
+// acquire returns a free or new slab of at least size bytes.
+func (p *Pool) acquire(size int) (*slab, error) {
+	if s := p.free.take(size); s != nil {
+		return s, nil
+	}
+	// A pool without a limit restrains itself: it aims to stay within twice its peak usage.
+	if p.cfg.Limit == 0 {
+		if larger, ok := p.free.nextSizeAbove(size); ok {
+			atMostDouble := larger/2 <= size
+			if atMostDouble || p.exceedsTwicePeak(size) {
+				return p.free.take(larger), nil
+			}
+		}
+		p.shrinkToTwicePeak(size)
+	}
+	s, err := p.allocate(size)
+	if err != nil {
+		return p.acquireWhenFull(size, err)
+	}
+	return s, nil
+}
+
+// acquireWhenFull continues acquire after allocating has failed with err, because the pool has reached
+// its limit or the device is out of memory.
+func (p *Pool) acquireWhenFull(size int, err error) (*slab, error) {
+	if larger, ok := p.free.nextSizeAbove(size); ok {
+		return p.free.take(larger), nil
+	}
+	if s := p.free.take(size); s != nil { // Put may have run while allocate had released the lock
+		return s, nil
+	}
+	for p.tryToMakeSpace(size) {
+		var s *slab
+		if s, err = p.allocate(size); err == nil {
+			return s, nil
+		}
+	}
+	return nil, err
+}
+
+// exceedsTwicePeak reports whether a new slab of this size would take the pool beyond twice its peak usage.
+func (p *Pool) exceedsTwicePeak(size int) bool {
+	peak := max(p.peakInUse, p.stats.InUseBytes+size)
+	newTotal := p.stats.SlabBytes + size
+	return newTotal-peak > peak // newTotal > 2*peak, without overflow
+}
+
+// shrinkToTwicePeak frees the smallest free slabs, until a new slab of this size keeps the pool within twice its peak
+// usage. Slabs are only ever replaced by larger ones, so batches of varying sizes soon need no more allocations.
+func (p *Pool) shrinkToTwicePeak(size int) {
+	for p.exceedsTwicePeak(size) {
+		smallest, ok := p.free.nextSizeAbove(0)
+		if !ok || smallest >= size {
+			return
+		}
+		s := p.free.take(smallest)
+		p.unregister(s) // before freeing it, because a concurrent allocation may reuse its address
+		var err error
+		p.withoutLock(smallest, func() { err = p.dev.FreeHost(s.mem) })
+		if err != nil { // keep the slab; Close tries again, and returns the error
+			p.register(s)
+			p.free.add(s)
+			return
+		}
+	}
+}
+
+// tryToMakeSpace frees the smallest free slab to make space for a new one of this size, and reports whether it did.
+// It frees nothing if the new slab would exceed the limit even with all free slabs gone.
+func (p *Pool) tryToMakeSpace(size int) bool {
+	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.InUseBytes-p.pendingBytes {
+		return false
+	}
+	smallest, ok := p.free.nextSizeAbove(0)
+	if !ok {
+		return false
+	}
+	s := p.free.take(smallest)
+	if p.deallocate(s) != nil { // keep the slab; Close tries again, and returns the error
+		p.free.add(s)
+		return false
+	}
+	return true
+}
+
+// allocate gets a new slab from the device.
+func (p *Pool) allocate(size int) (*slab, error) {
+	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.SlabBytes-p.pendingBytes {
+		return nil, fmt.Errorf("pinned: allocating %d bytes would exceed the pool's limit of %d bytes (%d buffers "+
+			"totaling %d bytes, %d in use); raise the limit, or prefetch and retain fewer batches",
+			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes+p.pendingBytes, p.stats.InUse)
+	}
+	var mem []byte
+	var err error
+	p.withoutLock(size, func() { mem, err = p.dev.AllocHost(size) })
+	if err != nil {
+		return nil, fmt.Errorf("pinned: failed to allocate a buffer of %d bytes: %w", size, err)
+	}
+	s := &slab{mem: mem}
+	p.register(s)
+	return s, nil
+}
+
+// deallocate gives a slab back to the device.
+func (p *Pool) deallocate(s *slab) error {
+	if err := p.dev.FreeHost(s.mem); err != nil {
+		return fmt.Errorf("pinned: failed to free a buffer of %d bytes: %w", len(s.mem), err)
+	}
+	p.unregister(s)
+	return nil
+}
+
+// register counts a slab as one of the pool's.
+func (p *Pool) register(s *slab) {
+	p.slabs[unsafe.SliceData(s.mem)] = s
+	p.stats.Slabs++
+	p.stats.SlabBytes += len(s.mem)
+}
+
+// unregister undoes register.
+func (p *Pool) unregister(s *slab) {
+	delete(p.slabs, unsafe.SliceData(s.mem))
+	p.stats.Slabs--
+	p.stats.SlabBytes -= len(s.mem)
+}
+
+// withoutLock releases p.mu during a slow device call for a slab of this size, so that Put is not blocked.
+// During the call, the slab counts toward the limit, and Close waits.
+func (p *Pool) withoutLock(size int, call func()) {
+	p.pendingBytes += size
+	p.mu.Unlock()
+	defer func() {
+		p.mu.Lock()
+		p.pendingBytes -= size
+		p.pendingDone.Broadcast()
+	}()
+	call()
+}
+
+// freeSlabs holds the slabs that are not in use, by size.
+type freeSlabs map[int][]*slab
+
+func (free freeSlabs) add(s *slab) { free[len(s.mem)] = append(free[len(s.mem)], s) }
+
+// take removes and returns a slab of the given size, or returns nil if there is none.
+func (free freeSlabs) take(size int) *slab {
+	slabs := free[size]
+	if len(slabs) == 0 {
+		return nil
+	}
+	free[size] = slabs[:len(slabs)-1]
+	return slabs[len(slabs)-1]
+}
+
+// nextSizeAbove returns the size of the smallest slab that is larger than size, if there is one.
+func (free freeSlabs) nextSizeAbove(size int) (next int, ok bool) {
+	for other, slabs := range free {
+		if other <= size || len(slabs) == 0 {
+			continue
+		}
+		if !ok || other < next {
+			next, ok = other, true
+		}
+	}
+	return next, ok
+}
