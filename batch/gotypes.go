@@ -1,17 +1,15 @@
 package batch
 
 import (
-	"encoding"
-	"encoding/json"
 	"reflect"
 	"slices"
-	"sync"
 	"time"
 	"unsafe"
 )
 
 // This file has the reflection helpers that Scan and FromStructs use to classify Go types.
-// A "list" is a slice or an array.
+// A "list" is a slice or an array. A type has its "own encoding" if it is stored as text or JSON whatever its
+// reflect.Kind, like time.Time and net.IP (see hasOwnEncoding).
 
 // maxDimensions is the maximum number of dimensions of a column. It also bounds loops over recursive types.
 const maxDimensions = 32
@@ -30,79 +28,6 @@ func indirect(t reflect.Type) reflect.Type {
 	return t
 }
 
-// isPlainStruct reports whether t is a struct whose fields have their own columns.
-func isPlainStruct(t reflect.Type) bool { return t.Kind() == reflect.Struct && !hasOwnEncoding(t) }
-
-// sqlScanner is sql.Scanner.
-type sqlScanner interface{ Scan(any) error }
-
-// csvUnmarshaler is gocsv.TypeUnmarshaller.
-type csvUnmarshaler interface{ UnmarshalCSV(string) error }
-
-// methods records whether a type has UnmarshalText, UnmarshalJSON, UnmarshalCSV and sql.Scanner's Scan.
-type methods struct{ text, json, csv, sql bool }
-
-func (m methods) unmarshals() bool { return m.text || m.json || m.csv }
-
-// containsUnmarshaler reports whether t or a type nested in it has an Unmarshal method. It ignores time.Time.
-// seen holds the types already visited, to stop at recursive types.
-func containsUnmarshaler(t reflect.Type, seen map[reflect.Type]bool) bool {
-	if seen[t] || t == timeType {
-		return false
-	}
-	seen[t] = true
-	if methodsOf(t).unmarshals() {
-		return true
-	}
-	switch t.Kind() {
-	case reflect.Map:
-		return containsUnmarshaler(t.Key(), seen) || containsUnmarshaler(t.Elem(), seen)
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return containsUnmarshaler(t.Elem(), seen)
-	case reflect.Struct:
-		for f := range t.Fields() {
-			if containsUnmarshaler(f.Type, seen) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// scansWithoutFields reports whether Scan can set struct type t through a method, without exported fields.
-func scansWithoutFields(t reflect.Type) bool { return methodsOf(t).sql || methodsOf(t).csv }
-
-// knownMethods caches the results of methodsOf by reflect.Type, because interface checks are slow.
-var knownMethods sync.Map
-
-// methodsOf reports which decoding methods a pointer to t has.
-func methodsOf(t reflect.Type) methods {
-	if t.Kind() != reflect.Struct && t.PkgPath() == "" { // only named types, and structs that embed one, have methods
-		return methods{}
-	}
-	if known, ok := knownMethods.Load(t); ok {
-		return known.(methods)
-	}
-	var m methods
-	pointer := reflect.Zero(reflect.PointerTo(t)).Interface()
-	_, m.text = pointer.(encoding.TextUnmarshaler)
-	_, m.json = pointer.(json.Unmarshaler)
-	_, m.csv = pointer.(csvUnmarshaler)
-	_, m.sql = pointer.(sqlScanner)
-	knownMethods.Store(t, m)
-	return m
-}
-
-func hasUnmarshalText(t reflect.Type) bool { return methodsOf(t).text }
-func parsesJSON(t reflect.Type) bool       { return methodsOf(t).json || t == reflect.TypeFor[json.Number]() }
-func isSQLScanner(t reflect.Type) bool     { return methodsOf(t).sql }
-
-// hasOwnEncoding reports whether FromStructs stores t as text or JSON, regardless of its reflect.Kind.
-func hasOwnEncoding(t reflect.Type) bool {
-	m := methodsOf(t)
-	return m.text || m.json || t == durationType
-}
-
 func canBeNil(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface:
@@ -110,6 +35,15 @@ func canBeNil(t reflect.Type) bool {
 	}
 	return false
 }
+
+func isList(v reflect.Value) bool { return v.Kind() == reflect.Slice || v.Kind() == reflect.Array }
+
+func isListType(t reflect.Type) bool { return t.Kind() == reflect.Slice || t.Kind() == reflect.Array }
+
+func isByteList(t reflect.Type) bool { return isListType(t) && t.Elem().Kind() == reflect.Uint8 }
+
+// isPlainStruct reports whether t is a struct whose fields have their own columns.
+func isPlainStruct(t reflect.Type) bool { return t.Kind() == reflect.Struct && !hasOwnEncoding(t) }
 
 // innermostItem strips all pointers and lists from t. It returns the remaining type and the number of lists:
 // for [][]*int, int and 2. A list type with its own encoding is not stripped.
@@ -167,20 +101,15 @@ func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
 // memoryOf returns the memory of v, an addressable number or list of numbers, so that it can be copied
 // directly to or from a column of type t. It returns nil if the two representations differ.
 func memoryOf(v reflect.Value, t Type) []byte {
-	n := 1
+	first, count := v, 1
 	if isList(v) && v.Len() > 0 {
-		n = v.Len()
-		v = v.Index(0)
+		first, count = v.Index(0), v.Len()
 	}
-	sameType := numberTypes[v.Kind()] == t && v.Kind() != reflect.Bool // not every Uint8 is a valid bool
-	if !sameType || int(v.Type().Size()) != t.Size() {                 // an int is stored as Int64, but may be smaller
+	if numberTypes[first.Kind()] != t || first.Kind() == reflect.Bool { // not every Uint8 is a valid bool
 		return nil
 	}
-	return unsafe.Slice((*byte)(unsafe.Pointer(v.UnsafeAddr())), n*t.Size())
+	if int(first.Type().Size()) != t.Size() { // an int is stored as Int64, but may be smaller
+		return nil
+	}
+	return unsafe.Slice((*byte)(unsafe.Pointer(first.UnsafeAddr())), count*t.Size())
 }
-
-func isList(v reflect.Value) bool { return v.Kind() == reflect.Slice || v.Kind() == reflect.Array }
-
-func isListType(t reflect.Type) bool { return t.Kind() == reflect.Slice || t.Kind() == reflect.Array }
-
-func isByteList(t reflect.Type) bool { return isListType(t) && t.Elem().Kind() == reflect.Uint8 }

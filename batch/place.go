@@ -20,10 +20,8 @@ func (b *Batch) Place(step Step) (ok bool) {
 	b.Epoch = step.Epoch
 	b.Index = step.Index
 
-	// Unnumbered means that Samples holds the placeholders 0, 1, 2, ... from FromStructs.
-	// Clear the flag if user code has replaced them since.
-	for row, sample := range b.Samples {
-		b.Traits.Unnumbered = b.Traits.Unnumbered && sample == row
+	if b.Traits.Unnumbered && !arePlaceholders(b.Samples) {
+		b.Traits.Unnumbered = false // user code has set Samples since FromStructs created the batch
 	}
 	if b.Traits.Unnumbered {
 		if len(b.Samples) != len(step.Samples) {
@@ -40,7 +38,8 @@ func (b *Batch) Place(step Step) (ok bool) {
 		}
 		return true
 	}
-	// The samples have changed. A count equal to the step's may just have been copied with it, so recompute that.
+	// User code has changed the samples. Trust b.Padded only if it differs from step.Padded, because
+	// an equal count may just have been copied from the step.
 	setByUser := b.Padded != 0 && b.Padded != step.Padded
 	if step.Padded == 0 || setByUser {
 		return true
@@ -48,22 +47,34 @@ func (b *Batch) Place(step Step) (ok bool) {
 	return b.recountPadding(step)
 }
 
+// arePlaceholders reports whether samples is 0, 1, 2 and so on. FromStructs uses these numbers, and sets
+// Traits.Unnumbered, if it is called without sample indices.
+func arePlaceholders(samples []int) bool {
+	for row, sample := range samples {
+		if sample != row {
+			return false
+		}
+	}
+	return true
+}
+
 // recountPadding sets b.Padded after user code has changed the step's samples. It returns false if
 // the padding rows are not all at the end.
 func (b *Batch) recountPadding(step Step) (ok bool) {
-	// rows holds the index in the step of each of b's rows, or -1. Indices from step.Rows() on are padding.
-	rows := match.Rows(b.Samples, step.Samples)
-	if slices.Contains(rows, -1) {
+	stepRows := match.Rows(b.Samples, step.Samples) // for each of b's rows, its index in step.Samples, or -1
+	if slices.Contains(stepRows, -1) {
 		return true // b has samples from elsewhere, so the step's padding does not apply
 	}
+	isReal := func(stepRow int) bool { return stepRow < step.Rows() }
+	isPadding := func(stepRow int) bool { return !isReal(stepRow) }
 	b.Padded = 0
-	firstPadding := slices.IndexFunc(rows, func(row int) bool { return row >= step.Rows() })
+	firstPadding := slices.IndexFunc(stepRows, isPadding)
 	if firstPadding < 0 {
 		return true
 	}
-	if slices.Min(rows[firstPadding:]) < step.Rows() {
-		return false // a real row follows the padding
+	if slices.ContainsFunc(stepRows[firstPadding:], isReal) {
+		return false
 	}
-	b.Padded = len(rows) - firstPadding
+	b.Padded = len(stepRows) - firstPadding
 	return true
 }

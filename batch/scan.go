@@ -2,10 +2,7 @@ package batch
 
 import (
 	"errors"
-	"fmt"
 	"reflect"
-	"slices"
-	"unsafe"
 
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
@@ -134,17 +131,20 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 		if err != nil {
 			return rows, err
 		}
-		defer tree.finders.Put(f)    // cache it for later batches
-		for _, s := range f.leaves { // point the scanners at this batch's columns
-			if err := s.bind(b); err != nil {
-				return rows, err
-			}
+		defer tree.finders.Put(f) // cache it for later batches
+		if err := f.bindColumns(); err != nil {
+			return rows, err
 		}
 		finders = append(finders, f)
 	}
 	rows = reflect.MakeSlice(t, b.Layout.Rows(), b.Layout.Rows())
+	return rows, fillRows(rows, finders)
+}
+
+// fillRows decodes each row of the batch into an element of the slice rows. There is one finder per file format.
+func fillRows(rows reflect.Value, finders []*finder) (err error) {
 	root := finders[0].root
-	isPointer := t.Elem().Kind() == reflect.Pointer
+	isPointer := rows.Type().Elem().Kind() == reflect.Pointer
 	for row := range rows.Len() {
 		dst := rows.Index(row)
 		if isPointer {
@@ -156,216 +156,8 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 			err = scanMixed(finders, dst, row) // tries every format, and checks that the results agree
 		}
 		if err != nil {
-			return rows, err
-		}
-	}
-	return rows, nil
-}
-
-// A scanner decodes one member (the row struct or one of its fields) from a batch. Scanners form a tree.
-// A leaf reads a single column. Any other scanner assembles a struct, list or map from its children.
-type scanner struct {
-	member               // the field's Go type, index, column name and tag options
-	finder  *finder      // provides the current batch
-	fields  []*scanner   // the children; nil for a leaf
-	mapType reflect.Type // set if the children are the entries of a map
-	key     string       // this scanner's key in its parent map, or its quoted key in its parent JSON object
-
-	format   traits.Format // the file format, which decides which Unmarshal method is called
-	isObject bool          // the children are rebuilt into a JSON object for UnmarshalJSON
-
-	columnScanner // for a leaf: the column's values and nulls, and how to convert them
-}
-
-// isLeaf reports whether the scanner reads a single column.
-func (s *scanner) isLeaf() bool { return s.fields == nil }
-
-var errNull = errors.New("cannot store null in a non-nullable type; use a pointer type")
-
-// rowError wraps err with the row's sample index and the field's path. It returns nil if err is nil.
-func (s *scanner) rowError(row int, err error) error {
-	if err == nil {
-		return nil
-	}
-	return s.sampleError(s.finder.batch.Samples[row], err)
-}
-
-// isNull reports whether all the scanner's columns are null in a row.
-func (s *scanner) isNull(row int) bool {
-	if s.isLeaf() {
-		return s.nulls != nil && s.nulls[row].Row
-	}
-	for _, field := range s.fields {
-		if !field.isNull(row) {
-			return false
-		}
-	}
-	return true
-}
-
-// isAbsent is like isNull, but returns false if a fill value has replaced the null.
-func (s *scanner) isAbsent(row int) bool {
-	if s.isLeaf() {
-		return s.isNull(row) && !s.hasFill(row)
-	}
-	for _, field := range s.fields {
-		if !field.isAbsent(row) {
-			return false
-		}
-	}
-	return true
-}
-
-// scan decodes the member's value in a row into dst, which must hold the zero value.
-//
-// A null is handled by the first rule that applies:
-//
-//  1. A pointer or an interface stays nil.
-//  2. A slice, a map or a field with omitempty receives the fill value, or else stays zero. This rule is
-//     skipped for a CSV field whose Unmarshal method expects to see empty cells (passesEmptyCell).
-//  3. setNull passes the null to one of the field's methods, or fails if there is none.
-func (s *scanner) scan(dst reflect.Value, row int) error {
-	if s.directCopySize > 0 && s.nulls == nil { // fast path for plain numbers
-		fieldBytes := unsafe.Slice((*byte)(unsafe.Pointer(dst.UnsafeAddr())), s.directCopySize)
-		copy(fieldBytes, s.values.Data[row*s.directCopySize:])
-		return nil
-	}
-	kind := dst.Kind()
-	ignoresFill := kind == reflect.Pointer || kind == reflect.Interface
-	if ignoresFill && s.isNull(row) { // rule 1
-		return nil
-	}
-	mayBeZero := !s.passesEmptyCell && (s.omitsEmpty || canBeNil(dst.Type()))
-	if mayBeZero && s.isAbsent(row) { // rule 2; a fill value is read below, like any other value
-		return nil
-	}
-	if kind == reflect.Pointer {
-		dst = pointToNew(dst)
-	}
-	if s.isLeaf() {
-		if !mayBeZero && s.isNull(row) { // rule 3
-			return s.rowError(row, s.setNull(dst, row))
-		}
-		return s.rowError(row, s.scanColumn(dst, row))
-	}
-	// The value is assembled from several columns.
-	isNestedObject := s.isObject && !s.isFlattened() // a field, as opposed to the whole row
-	switch {
-	case isNestedObject && s.isAbsent(row): // rule 3; a whole row is never null, and is passed as {} instead
-		return s.rowError(row, s.setNull(dst, row))
-	case s.isObject:
-		return s.rowError(row, s.callUnmarshalJSON(dst, row))
-	case s.mapType != nil:
-		return s.scanMap(dst, row)
-	case isList(dst):
-		return s.scanList(dst, row)
-	}
-	// The common case is a struct, in which each child scanner sets one field.
-	for _, field := range s.fields {
-		if err := field.scan(dst.Field(field.index), row); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// scanMap reads a map, which is stored as one column (or group of columns) per key.
-func (s *scanner) scanMap(dst reflect.Value, row int) error {
-	entries := reflect.MakeMap(s.mapType)
-	dst.Set(entries)
-	for _, field := range s.fields {
-		if field.isAbsent(row) {
-			continue
-		}
-		key := reflect.New(s.mapType.Key()).Elem()
-		if err := setKey(key, field.key); err != nil {
-			return s.rowError(row, err)
-		}
-		value := reflect.New(field.typ).Elem()
-		if err := field.scan(value, row); err != nil {
-			return err
-		}
-		entries.SetMapIndex(key, value)
-	}
-	return nil
-}
-
-// scanList reads a list of structs, which is stored as one list per field. Each child scanner reads one
-// of these lists, so its typ is a list type: []string for the Name field of a []Author.
-func (s *scanner) scanList(dst reflect.Value, row int) error {
-	lists := make([]reflect.Value, len(s.fields))
-	for i, field := range s.fields {
-		lists[i] = reflect.New(field.typ).Elem()
-		if err := field.scan(lists[i], row); err != nil {
-			return err
-		}
-	}
-	return s.zip(dst, lists, row)
-}
-
-// zip turns one list per struct field (parts) into a list of structs (dst):
-// {[a1 a2], [b1 b2]} becomes [{a1 b1}, {a2 b2}].
-//
-// It calls itself for each element of dst, with the corresponding element of every part. The recursion
-// ends when dst is a single struct, and parts holds its field values, such as {a1, b1}.
-func (s *scanner) zip(dst reflect.Value, parts []reflect.Value, row int) error {
-	hasValue := func(part reflect.Value) bool { return !part.IsNil() }
-	if canBeNil(dst.Type()) && !slices.ContainsFunc(parts, hasValue) {
-		return nil // every field is null, so dst stays nil
-	}
-	switch dst.Kind() {
-	case reflect.Pointer:
-		return s.zip(pointToNew(dst), parts, row)
-	case reflect.Struct:
-		return s.setFields(dst, parts, row)
-	case reflect.Slice:
-		dst.Set(reflect.MakeSlice(dst.Type(), parts[0].Len(), parts[0].Len()))
-	}
-	// dst is a slice or an array.
-	for k, list := range parts {
-		if list.Len() != dst.Len() {
-			return s.fields[k].rowError(row, fmt.Errorf("list length mismatch: cannot scan a list of %d values "+
-				"into a slice or array of length %d", list.Len(), dst.Len()))
-		}
-	}
-	items := make([]reflect.Value, len(parts))
-	for i := range dst.Len() {
-		for k, list := range parts {
-			items[k] = list.Index(i)
-		}
-		if err := s.zip(dst.Index(i), items, row); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// setFields sets the fields of struct dst. Each value has either the field's type or, so that it can
-// represent null, a pointer to that type.
-func (s *scanner) setFields(dst reflect.Value, values []reflect.Value, row int) error {
-	for k, field := range s.fields {
-		item := dst.Field(field.index)
-		if !item.CanSet() { // an embedded struct may be unexported
-			item = reflect.NewAt(item.Type(), item.Addr().UnsafePointer()).Elem()
-		}
-		switch value := values[k]; {
-		case value.Type() == item.Type():
-			item.Set(value)
-		case !value.IsNil():
-			item.Set(value.Elem())
-		case field.omitsEmpty && !field.filled:
-			// The value is null and has no fill value, so the field stays zero.
-		default: // any other null is an error, unless the field is a struct such as sql.NullString
-			if err := setNull(item); err != nil {
-				return field.rowError(row, err)
-			}
-		}
-	}
-	return nil
-}
-
-// pointToNew sets a pointer to a new value, and returns that value.
-func pointToNew(pointer reflect.Value) reflect.Value {
-	pointer.Set(reflect.New(pointer.Type().Elem()))
-	return pointer.Elem()
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"reflect"
-	"strconv"
 	"time"
 	"unsafe"
 
@@ -59,55 +58,6 @@ func (f *numberFormat) set(dst reflect.Value, data []byte) error {
 	return setDecimal(dst, x, f.scale, f.encoding)
 }
 
-// setTimeFromCount sets a time.Duration to count*unit, or a time.Time to count*unit after the Unix epoch.
-func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error {
-	if dst.Type() == durationType {
-		dst.SetInt(count * int64(unit))
-		if dst.Int()/int64(unit) != count {
-			return fmt.Errorf("duration %d * %v overflows time.Duration", count, unit)
-		}
-		return nil
-	}
-	var moment time.Time
-	if perSecond := int64(time.Second / unit); perSecond > 1 {
-		moment = time.Unix(count/perSecond, count%perSecond*int64(unit))
-	} else { // the unit is a second or longer
-		moment = time.Unix(count*int64(unit/time.Second), 0)
-	}
-	*dst.Addr().Interface().(*time.Time) = moment.UTC()
-	return nil
-}
-
-// setDecimal sets an integer to the unscaled value of decimal x. For example, 12.34 with scale 2 becomes 1234.
-func setDecimal(dst reflect.Value, x float64, scale int, encoding traits.Encoding) error {
-	if encoding != traits.Decimal {
-		return errors.New("a struct field tagged decimal requires a column of type DECIMAL in every file; " +
-			"use a float64 field")
-	}
-	digits := math.Round(x * math.Pow10(scale))
-	if math.Abs(digits) >= 1e15 || digits/math.Pow10(scale) != x {
-		return fmt.Errorf("decimal %v has more than 15 digits or more than %d decimal places; use a float64 field", x, scale)
-	}
-	return setFloat(dst, digits)
-}
-
-// parseNumber sets a number from its text.
-func parseNumber(dst reflect.Value, text string) error {
-	switch {
-	case dst.CanInt():
-		n, err := strconv.ParseInt(text, 10, dst.Type().Bits())
-		dst.SetInt(n)
-		return err
-	case dst.CanUint():
-		n, err := strconv.ParseUint(text, 10, dst.Type().Bits())
-		dst.SetUint(n)
-		return err
-	}
-	x, err := strconv.ParseFloat(text, dst.Type().Bits())
-	dst.SetFloat(x)
-	return err
-}
-
 // setList copies c into a slice or an array. If dst is a list of lists, each element receives one row of c.
 // Otherwise dst receives all values, flattened. nulls flags the values that are null. It may end early,
 // for example before padding; the remaining values are not null.
@@ -115,41 +65,54 @@ func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error 
 	for dst.Kind() == reflect.Pointer {
 		dst = pointToNew(dst)
 	}
-	isNested := isListType(indirect(dst.Type().Elem()))
-	if !isNested { // flatten c, so that each value is a row of its own
-		c.Rows *= c.Values()
-		c.Shape = nil
+	if isNested := isListType(indirect(dst.Type().Elem())); !isNested {
+		return f.setFlatList(dst, c.Data, c.Rows*c.Values(), nulls)
 	}
-	if dst.Kind() == reflect.Slice {
-		dst.Set(reflect.MakeSlice(dst.Type(), c.Rows, c.Rows))
+	if err := setLength(dst, c.Rows); err != nil {
+		return err
 	}
-	if dst.Len() != c.Rows {
-		return fmt.Errorf("cannot store %d items in type %v", c.Rows, dst.Type())
-	}
-	memory := memoryOf(dst, c.Type) // dst's bytes; nil unless its elements have exactly the column's type
-	if memory != nil && nulls == nil && f.isPlainFor(dst.Type().Elem()) {
-		copy(memory, c.Data)
-		return nil
-	}
-	size := c.RowBytes()
 	for i := range c.Rows {
-		item := dst.Index(i)
-		isNull := i < len(nulls) && nulls[i] // only meaningful if item is a single value
-		var err error
-		switch {
-		case isNested:
-			firstValue := min(i*c.Values(), len(nulls))
-			err = f.setList(item, c.Row(i), nulls[firstValue:])
-		case !isNull:
-			err = f.set(item, c.Data[i*size:][:size])
-		case item.Kind() == reflect.Pointer:
-			// The pointer represents the null by staying nil.
-		default:
-			err = errNull
-		}
-		if err != nil {
+		firstValue := min(i*c.Values(), len(nulls))
+		if err := f.setList(dst.Index(i), c.Row(i), nulls[firstValue:]); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// setFlatList stores count values, given as raw bytes, in a list of numbers, bools, times or pointers to them.
+func (f *numberFormat) setFlatList(dst reflect.Value, data []byte, count int, nulls []bool) error {
+	if err := setLength(dst, count); err != nil {
+		return err
+	}
+	memory := memoryOf(dst, f.typ) // dst's bytes; nil unless its elements have exactly the column's type
+	if memory != nil && nulls == nil && f.isPlainFor(dst.Type().Elem()) {
+		copy(memory, data)
+		return nil
+	}
+	size := f.typ.Size()
+	for i := range count {
+		item := dst.Index(i)
+		if isNull := i < len(nulls) && nulls[i]; isNull {
+			if item.Kind() != reflect.Pointer {
+				return errNull
+			}
+			continue // the pointer stays nil
+		}
+		if err := f.set(item, data[i*size:][:size]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// setLength allocates a slice of n items, or checks that an array has n items.
+func setLength(dst reflect.Value, n int) error {
+	if dst.Kind() == reflect.Slice {
+		dst.Set(reflect.MakeSlice(dst.Type(), n, n))
+	}
+	if dst.Len() != n {
+		return fmt.Errorf("cannot store a list of %d items in an array of a different length (type %v)", n, dst.Type())
 	}
 	return nil
 }
@@ -219,14 +182,52 @@ func setInteger[T int8 | int16 | int32 | int64 | uint8 | uint16 | uint32 | uint6
 
 // setFloat stores x in a number or a bool. A float32 may round it; other types must represent it exactly.
 func setFloat(dst reflect.Value, x float64) error {
-	switch {
-	case dst.CanFloat() && !dst.OverflowFloat(x):
+	if dst.CanFloat() && !dst.OverflowFloat(x) {
 		dst.SetFloat(x)
 		return nil
-	case x != math.Trunc(x) || x < math.MinInt64 || x >= 1<<64:
+	}
+	isInteger := x == math.Trunc(x) // false for NaN
+	fitsIn64Bits := x >= math.MinInt64 && x < 1<<64
+	switch {
+	case !isInteger || !fitsIn64Bits:
 		return fmt.Errorf("value %v cannot be represented as %v", x, dst.Type())
 	case x < 0:
 		return setInteger(dst, int64(x))
 	}
 	return setInteger(dst, uint64(x))
+}
+
+// setTimeFromCount sets a time.Duration to count*unit, or a time.Time to count*unit after the Unix epoch.
+func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error {
+	if dst.Type() == durationType {
+		dst.SetInt(count * int64(unit))
+		if dst.Int()/int64(unit) != count {
+			return fmt.Errorf("a duration of %d units of %v overflows time.Duration", count, unit)
+		}
+		return nil
+	}
+	var moment time.Time
+	if unitsPerSecond := int64(time.Second / unit); unitsPerSecond > 1 {
+		seconds, extraUnits := count/unitsPerSecond, count%unitsPerSecond
+		moment = time.Unix(seconds, extraUnits*int64(unit))
+	} else { // the unit is a second or longer
+		moment = time.Unix(count*int64(unit/time.Second), 0)
+	}
+	*dst.Addr().Interface().(*time.Time) = moment.UTC()
+	return nil
+}
+
+// setDecimal sets an integer to the unscaled value of decimal x. For example, 12.34 with scale 2 becomes 1234.
+func setDecimal(dst reflect.Value, x float64, scale int, encoding traits.Encoding) error {
+	if encoding != traits.Decimal {
+		return errors.New("an integer field with a decimal tag requires a column of type DECIMAL in every file; " +
+			"use a float64 field")
+	}
+	unscaled := math.Round(x * math.Pow10(scale))
+	isExact := unscaled/math.Pow10(scale) == x
+	if math.Abs(unscaled) >= 1e15 || !isExact { // a float64 preserves only 15 decimal digits
+		return fmt.Errorf("cannot store decimal %v in an integer field: the value has more than 15 digits, "+
+			"or more than the %d decimal places in the field's tag; use a float64 field", x, scale)
+	}
+	return setFloat(dst, unscaled)
 }

@@ -3,7 +3,9 @@ package batch
 import (
 	"encoding"
 	"encoding/json"
+	"errors"
 	"reflect"
+	"strconv"
 	"time"
 )
 
@@ -75,11 +77,30 @@ func setKey(dst reflect.Value, key string) error {
 	return setText(dst, key)
 }
 
+// parseNumber sets a number from its text.
+func parseNumber(dst reflect.Value, text string) error {
+	switch {
+	case dst.CanInt():
+		n, err := strconv.ParseInt(text, 10, dst.Type().Bits())
+		dst.SetInt(n)
+		return err
+	case dst.CanUint():
+		n, err := strconv.ParseUint(text, 10, dst.Type().Bits())
+		dst.SetUint(n)
+		return err
+	}
+	x, err := strconv.ParseFloat(text, dst.Type().Bits())
+	dst.SetFloat(x)
+	return err
+}
+
 // setSQLScanner passes a value to a sql.Scanner.
 func setSQLScanner(dst reflect.Value, value any) error {
 	dst.SetZero()
 	return dst.Addr().Interface().(sqlScanner).Scan(value)
 }
+
+var errNull = errors.New("cannot store null in a non-nullable type; use a pointer type")
 
 // setNull stores a null in dst, or fails if dst's type cannot represent one. A sql.Scanner qualifies only
 // if it is a struct, like sql.NullString. Others, such as a UUID array, have nowhere to record the null.

@@ -1,18 +1,10 @@
-// Package batch converts between Go values and batches of training data. [Scan] decodes the rows of
-// a [Batch] into structs, and [FromStructs] does the reverse. For tensors, read a column without copying it
-// with [Batch.Column] and [View], and build a batch with [From]. To load values of any other type, use
-// [Slice] if they are in memory, or [Collate] to read them in parallel.
-//
-// A [Plan] groups a sequence of samples into steps, as PyTorch's BatchSampler does. Most programs get
-// their plan from sampler.Distributed.Batches. A [Step] lists the samples that one rank (training process)
-// reads at a time. A Batch holds their data. All its columns share one buffer, called a slab, so a single
-// call can copy the batch to a device.
 package batch
 
 import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 )
 
 // Step is what one rank reads in one step of an epoch.
@@ -110,30 +102,13 @@ func (p Plan) Epoch(epoch, skip int) iter.Seq[Step] {
 		return p.steps(epoch, skip)
 	}
 	return func(yield func(Step) bool) {
-		samples := p.Group(epoch)
+		samplesOf := p.Group(epoch)
 		for step := range p.steps(epoch, skip) {
-			if !yield(step.expand(samples)) {
+			if !yield(step.expand(samplesOf)) {
 				return
 			}
 		}
 	}
-}
-
-// expand replaces the group indices in s.Samples with the samples of those groups.
-func (s Step) expand(samples func(group int) []int) Step {
-	groups, padded := s.Samples, s.Padded
-	s.Samples = nil
-	s.Padded = 0
-	s.Groups = make([]int, 1, len(groups)+1)
-	for i, group := range groups {
-		members := samples(group)
-		s.Samples = append(s.Samples, members...)
-		s.Groups = append(s.Groups, len(s.Samples))
-		if i >= len(groups)-padded {
-			s.Padded += len(members)
-		}
-	}
-	return s
 }
 
 // steps splits the output of p.Samples into steps, without expanding groups.
@@ -146,47 +121,67 @@ func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 		if p.DropLast && p.Leftover > 0 {
 			end = p.Steps()
 		}
-
-		// The last p.Padded samples are padding, but the end is not known in advance. So hold each step
-		// back until p.Padded more samples have arrived, which proves that it contains no padding.
 		index := skip
-		samples := p.buffer()
-		for sample := range p.Samples(epoch, skip*p.Size) {
-			samples = append(samples, sample)
-			if len(samples)-p.Padded < p.Size {
-				continue
+		p.split(p.Samples(epoch, skip*p.Size), func(samples []int, padded int) bool {
+			isShort := len(samples) < p.Size
+			if index >= end || (isShort && p.DropLast) {
+				return false
 			}
-			if index >= end || !yield(Step{Epoch: epoch, Index: index, Samples: samples[:p.Size:p.Size]}) {
-				return
-			}
+			step := Step{Epoch: epoch, Index: index, Samples: samples, Padded: padded}
 			index++
-			samples = append(p.buffer(), samples[p.Size:]...)
-		}
-
-		// Yield the samples that were held back: fewer than p.Size real ones, and then the padding.
-		// For example, with Size 4 and Padded 3, [a b c P P P] becomes the steps [a b c P] and [P P].
-		for len(samples) > 0 {
-			n := min(p.Size, len(samples))
-			if n < p.Size && p.DropLast {
-				return
-			}
-			// All real samples fit in the first of these steps, so whatever follows this step is padding.
-			// This step gets the rest of the padding, up to its length. In the example, the first step
-			// gets 3-2 = 1, and the second gets min(2, 3-0) = 2.
-			laterPadding := len(samples) - n
-			step := Step{Epoch: epoch, Index: index, Samples: samples[:n:n], Padded: min(n, p.Padded-laterPadding)}
-			if index >= end || !yield(step) {
-				return
-			}
-			index++
-			samples = samples[n:]
-		}
+			return yield(step)
+		})
 	}
 }
 
-// buffer returns an empty slice with capacity for a step and the padding after it. The limit saves
+// split cuts a sequence that ends with p.Padded padding samples into slices of up to p.Size samples. It passes
+// each slice to yield, with the number of padding samples in it, until yield returns false.
+//
+// The length of the sequence is not known in advance. So a slice is held back until p.Padded more
+// samples have arrived, which proves that it contains no padding.
+func (p Plan) split(all iter.Seq[int], yield func(samples []int, padded int) bool) {
+	pending := p.newBuffer()
+	for sample := range all {
+		pending = append(pending, sample)
+		if knownToBeReal := len(pending) - p.Padded; knownToBeReal < p.Size {
+			continue
+		}
+		if !yield(pending[:p.Size:p.Size], 0) {
+			return
+		}
+		pending = append(p.newBuffer(), pending[p.Size:]...)
+	}
+
+	// What remains is fewer than p.Size real samples, and then the padding.
+	// For example, with Size 4 and Padded 3, [a b c P P P] becomes [a b c P] and [P P].
+	realSamples := max(0, len(pending)-p.Padded)
+	for samples := range slices.Chunk(pending, p.Size) {
+		if !yield(samples, len(samples)-realSamples) {
+			return
+		}
+		realSamples = 0 // they were all in the first slice
+	}
+}
+
+// newBuffer returns an empty slice with capacity for a step and the padding after it. The limit saves
 // memory if Size is much larger than the epoch.
-func (p Plan) buffer() []int {
-	const enough = 1 << 16
-	return make([]int, 0, min(p.Size, enough)+min(p.Padded, enough))
+func (p Plan) newBuffer() []int {
+	const maxReserved = 1 << 16
+	return make([]int, 0, min(p.Size, maxReserved)+min(p.Padded, maxReserved))
+}
+
+// expand replaces the group indices in s.Samples with the samples of those groups.
+func (s Step) expand(samplesOf func(group int) []int) Step {
+	groups := s.Samples
+	firstPaddingGroup := len(groups) - s.Padded
+	expanded := Step{Epoch: s.Epoch, Index: s.Index, Groups: make([]int, 1, len(groups)+1)}
+	for i, group := range groups {
+		samples := samplesOf(group)
+		expanded.Samples = append(expanded.Samples, samples...)
+		expanded.Groups = append(expanded.Groups, len(expanded.Samples))
+		if i >= firstPaddingGroup {
+			expanded.Padded += len(samples)
+		}
+	}
+	return expanded
 }

@@ -1,0 +1,48 @@
+package batch
+
+import "sync"
+
+// Allocator provides the memory for batches. Each batch uses one contiguous buffer, called a slab.
+// Get never waits for a slab to be returned: it allocates a new one or fails. [Heap] and pinned.Pool
+// are Allocators.
+type Allocator interface {
+	Get(n int) ([]byte, error) // returns n bytes, aligned to Align and not zeroed
+	Put(slab []byte)           // takes back a slab from Get, with its length unchanged
+}
+
+// Heap allocates slabs on the Go heap. It reuses them, because clearing a new
+// slab takes longer than filling it.
+var Heap Allocator = heap{}
+
+type heap struct{}
+
+// freeSlabs holds free slabs, as *[]byte.
+var freeSlabs sync.Pool
+
+func (heap) Get(n int) ([]byte, error) {
+	if slab, ok := freeSlabs.Get().(*[]byte); ok && cap(*slab) >= n {
+		return (*slab)[:n], nil
+	}
+	// Allocate Align extra bytes, and start the slab at the first aligned address.
+	memory := make([]byte, n+Align)
+	start := (Align - address(memory)%Align) % Align
+	end := start + uintptr(n)
+	return memory[start:end:end], nil
+}
+
+func (heap) Put(slab []byte) { freeSlabs.Put(&slab) }
+
+func (heap) Unlimited(Allocator) bool { return true }
+
+// Unlimited reports whether the batch's allocator has no memory limit of its own, in which case a
+// loader may prefetch more batches. This is true for [Heap].
+//
+// A custom Allocator can opt in with this method, which receives the batch's allocator:
+//
+//	func (p *MyPool) Unlimited(a batch.Allocator) bool { return a == p }
+//
+// The comparison matters if a wrapper embeds MyPool to add a limit: the inherited method then returns false.
+func (b *Batch) Unlimited() bool {
+	a, ok := b.alloc.(interface{ Unlimited(Allocator) bool })
+	return ok && a.Unlimited(b.alloc)
+}

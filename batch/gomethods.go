@@ -1,0 +1,83 @@
+package batch
+
+import (
+	"encoding"
+	"encoding/json"
+	"reflect"
+	"sync"
+)
+
+// This file finds out which decoding methods a Go type has, for Scan and FromStructs.
+
+// methods records whether a type has UnmarshalText, UnmarshalJSON, UnmarshalCSV and sql.Scanner's Scan.
+type methods struct{ text, json, csv, sql bool }
+
+func (m methods) unmarshals() bool { return m.text || m.json || m.csv }
+
+// sqlScanner is sql.Scanner.
+type sqlScanner interface{ Scan(any) error }
+
+// csvUnmarshaler is gocsv.TypeUnmarshaller.
+type csvUnmarshaler interface{ UnmarshalCSV(string) error }
+
+// knownMethods caches the results of methodsOf by reflect.Type, because interface checks are slow.
+var knownMethods sync.Map
+
+// methodsOf reports which decoding methods a pointer to t has.
+func methodsOf(t reflect.Type) methods {
+	if t.Kind() != reflect.Struct && t.PkgPath() == "" { // only named types, and structs that embed one, have methods
+		return methods{}
+	}
+	if known, ok := knownMethods.Load(t); ok {
+		return known.(methods)
+	}
+	var m methods
+	pointer := reflect.Zero(reflect.PointerTo(t)).Interface()
+	_, m.text = pointer.(encoding.TextUnmarshaler)
+	_, m.json = pointer.(json.Unmarshaler)
+	_, m.csv = pointer.(csvUnmarshaler)
+	_, m.sql = pointer.(sqlScanner)
+	knownMethods.Store(t, m)
+	return m
+}
+
+func hasUnmarshalText(t reflect.Type) bool { return methodsOf(t).text }
+
+// parsesJSON reports whether t has UnmarshalJSON or is json.Number.
+func parsesJSON(t reflect.Type) bool { return methodsOf(t).json || t == reflect.TypeFor[json.Number]() }
+
+func isSQLScanner(t reflect.Type) bool { return methodsOf(t).sql }
+
+// scansWithoutFields reports whether Scan can set struct type t through a method, without exported fields.
+func scansWithoutFields(t reflect.Type) bool { return methodsOf(t).sql || methodsOf(t).csv }
+
+// hasOwnEncoding reports whether FromStructs stores t as text or JSON, regardless of its reflect.Kind.
+func hasOwnEncoding(t reflect.Type) bool {
+	m := methodsOf(t)
+	return m.text || m.json || t == durationType
+}
+
+// containsUnmarshaler reports whether t or a type nested in it has an Unmarshal method. It ignores time.Time.
+// seen holds the types already visited, to stop at recursive types.
+func containsUnmarshaler(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] || t == timeType {
+		return false
+	}
+	seen[t] = true
+	if methodsOf(t).unmarshals() {
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Map:
+		return containsUnmarshaler(t.Key(), seen) || containsUnmarshaler(t.Elem(), seen)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return containsUnmarshaler(t.Elem(), seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if containsUnmarshaler(f.Type, seen) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,135 @@
+package batch
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
+)
+
+// A replacer remembers the bad (unreadable) samples for [ReplaceBadFrom], and removes them from steps.
+// markBad and repair are its entry points. They lock mu, which the other methods require.
+type replacer struct {
+	others func(epoch, sample int) iter.Seq[int] // yields the possible replacements for a sample, best first
+	report func(*SampleError) error              // is called once for each bad sample
+
+	mu  sync.Mutex
+	bad map[int]*SampleError // by sample
+}
+
+// markBad records and reports a bad sample. It fails if the sample has no replacement.
+func (r *replacer) markBad(e *SampleError, epoch int) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.bad[e.Sample] != nil { // another goroutine has found it
+		return nil
+	}
+	if _, err := r.replacement(e, epoch); err != nil { // only checks that one exists; repair applies it
+		return err
+	}
+	if err := r.report(e); err != nil {
+		return err
+	}
+	if r.bad == nil {
+		r.bad = map[int]*SampleError{}
+	}
+	r.bad[e.Sample] = e
+	return nil
+}
+
+// repair returns the step with its known bad samples replaced or, during evaluation, dropped.
+func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.bad == nil || !slices.ContainsFunc(step.Samples, r.isBad) {
+		return step, nil
+	}
+	if evaluating := skipping.EachOnce(ctx); evaluating {
+		return r.dropBad(step)
+	}
+	step.Samples = slices.Clone(step.Samples)
+	limit := grouplimit.Of(ctx) // the length limit of packed rows or bucketed batches, if the caller set one
+	if limit != nil && step.Groups != nil {
+		return r.replaceWithinLimit(step, limit)
+	}
+	for i, sample := range step.Samples {
+		if e := r.bad[sample]; e != nil {
+			if step.Samples[i], err = r.replacement(e, step.Epoch); err != nil {
+				return step, err
+			}
+		}
+	}
+	return step, nil
+}
+
+// replaceWithinLimit replaces bad samples in place, keeping each group (a packed row or a bucketed batch)
+// within its length limit. It drops a bad sample if every replacement is too long.
+func (r *replacer) replaceWithinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
+	candidates := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
+	isGood := func(sample int) bool { return !r.isBad(sample) }
+	for g := range step.Groups[1:] { // Groups has the boundaries of the groups in Samples
+		group := step.Samples[step.Groups[g]:step.Groups[g+1]]
+		limit.Replace(group, r.isBad, candidates) // leaves a bad sample in place if no candidate is short enough
+		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
+			return step, fmt.Errorf("cannot replace a bad sample: found no readable sample that is short enough "+
+				"to fit in the batch: %w", r.bad[group[0]])
+		}
+	}
+	return r.dropBad(step)
+}
+
+// dropBad removes the bad samples from a step. If none is left, the step gets one sample of
+// padding, because every rank must take part in each step's communication.
+func (r *replacer) dropBad(step Step) (Step, error) {
+	kept := Step{Epoch: step.Epoch, Index: step.Index}
+	// goodBefore[i] is the number of good samples before index i. For [good bad good], it is [0 1 1 2].
+	goodBefore := make([]int, len(step.Samples)+1)
+	for i, sample := range step.Samples {
+		if !r.isBad(sample) {
+			kept.Samples = append(kept.Samples, sample)
+		}
+		goodBefore[i+1] = len(kept.Samples)
+	}
+	paddingStart := step.Rows()
+	kept.Padded = len(kept.Samples) - goodBefore[paddingStart]
+	for _, boundary := range step.Groups {
+		kept.Groups = append(kept.Groups, goodBefore[boundary])
+	}
+	kept.Groups = slices.Compact(kept.Groups) // removes the groups that became empty
+	if len(kept.Samples) > 0 {
+		return kept, nil
+	}
+	// Every sample was bad.
+	other, err := r.replacement(r.bad[step.Samples[0]], step.Epoch)
+	kept.Samples = []int{other}
+	kept.Padded = 1
+	if kept.Groups != nil {
+		kept.Groups = []int{0, 1}
+	}
+	return kept, err
+}
+
+// replacement returns the first of the candidates.
+func (r *replacer) replacement(e *SampleError, epoch int) (int, error) {
+	for other := range r.candidates(epoch, e.Sample) {
+		return other, nil
+	}
+	return 0, fmt.Errorf("cannot replace a bad sample because no readable samples remain: %w", e)
+}
+
+// candidates yields the samples that may replace a bad one, and aren't known to be bad too.
+func (r *replacer) candidates(epoch, sample int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for other := range r.others(epoch, sample) {
+			if other != sample && !r.isBad(other) && !yield(other) {
+				return
+			}
+		}
+	}
+}
+
+func (r *replacer) isBad(sample int) bool { return r.bad[sample] != nil }

@@ -1,0 +1,146 @@
+package batch
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+)
+
+// This file builds the scanners (see scanner.go) for groups of columns. Nested data is stored in flat columns with
+// dotted names, such as "author.name" and "author.age". A group is all columns with a prefix such as "author.".
+
+// groupScanner returns a scanner that assembles field m from all columns that start with prefix.
+// The field is usually a struct or a list of structs. It may also be a map, an any, or a type with UnmarshalJSON.
+func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
+	t := indirect(m.typ)
+	// The file format of the group's first column stands for the whole group.
+	first := slices.IndexFunc(f.fields, func(column Field) bool { return strings.HasPrefix(column.Name, prefix) })
+	format := f.formatOf(f.fields[first].Name)
+	item, _ := innermostItemFor(t, format) // the innermost element type if t is a list, otherwise t
+	// isPlain reports whether a type is filled in directly, without calling an Unmarshal method.
+	isPlain := func(t reflect.Type) bool { return !hasOwnEncoding(t) || decodingOf(t, format) == byIgnoringMethods }
+	switch {
+	case decodingOf(t, format) == byUnmarshalJSON:
+		return f.objectScanner(m, prefix)
+	case t.Kind() == reflect.Map && isPlain(t):
+		return f.mapScanner(m, t, prefix)
+	case t == reflect.TypeFor[any]():
+		return f.mapScanner(m, reflect.TypeFor[map[string]any](), prefix)
+	case item.Kind() == reflect.Struct && methodsOf(item).json && format == traits.Unknown:
+		return nil, fmt.Errorf("batch: cannot scan field %s: type %v implements UnmarshalJSON, which applies only to JSON files, "+
+			"but the original file format of the columns with prefix %q is unknown; "+
+			"regenerate the shards, or use a struct without that method", m.path, m.typ, prefix)
+	case item.Kind() != reflect.Struct || !isPlain(item):
+		return nil, fmt.Errorf("batch: field %s of type %v is incompatible with the nested columns with prefix %q; "+
+			"use a struct type", m.path, m.typ, prefix)
+	}
+	// The field is a struct or a list of structs.
+	if len(m.members) == 0 {
+		// The tree omits the fields of structs inside maps, nested lists and recursive types. Add them now.
+		if err := m.addFields(item, scope{prefix: prefix}); err != nil {
+			return nil, err
+		}
+	}
+	return f.structScanner(m, prefix)
+}
+
+// mapScanner returns the scanner for a map of type t. The keys are taken from the column names:
+// with the prefix "scores.", the column "scores.math" becomes the entry "math".
+func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, error) {
+	s := &scanner{member: m, finder: f, mapType: t}
+	item, _ := innermostItem(t.Elem())
+	// If the map's values can have fields or keys themselves, one entry may span a group of columns.
+	mayNest := isPlainStruct(item) || canBeNil(item) || decodingOf(item, f.format) == byUnmarshalJSON
+	entryOf := func(path string) entry {
+		if mayNest && strings.Contains(path, ".") {
+			return entry{key: outerKey(path, item), isGroup: true}
+		}
+		return entry{key: path}
+	}
+	for _, e := range f.entries(prefix, entryOf) {
+		value := member{typ: t.Elem(), path: m.path + "[" + e.key + "]", column: prefix + e.key, omitsEmpty: true}
+		var child *scanner
+		var err error
+		if e.isGroup {
+			child, err = f.groupScanner(value, value.column+".")
+		} else {
+			child, err = f.leafScanner(value, value.column)
+		}
+		if err != nil {
+			return nil, err
+		}
+		child.key = e.key
+		s.fields = append(s.fields, child)
+	}
+	return s, nil
+}
+
+// An entry is one key of a map or a JSON object. Its value is stored in one column, or in a group of columns.
+type entry struct {
+	key     string
+	isGroup bool
+}
+
+// entries returns the distinct entries that the columns with a prefix belong to. entryOf receives each column's
+// name without the prefix. For example, "ann.age" and "ann.city" may both belong to the entry "ann".
+func (f *finder) entries(prefix string, entryOf func(path string) entry) (all []entry) {
+	seen := map[entry]bool{}
+	for _, column := range f.fields {
+		path, ok := strings.CutPrefix(column.Name, prefix)
+		if !ok {
+			continue
+		}
+		if e := entryOf(path); !seen[e] {
+			seen[e] = true
+			all = append(all, e)
+		}
+	}
+	return all
+}
+
+// outerKey returns the map key at the start of a dotted path. value is the type of the map's values.
+//
+// Keys may contain dots. If value is a struct, the key ends before the first part that names a field:
+// with a field Hits, the key in "example.com.hits" is "example.com". Otherwise it ends at the first dot.
+func outerKey(path string, value reflect.Type) string {
+	parts := strings.Split(path, ".")
+	fields, err := objectTreeOf(value)
+	if err != nil {
+		return parts[0] // value is not a struct with usable fields
+	}
+	for i := 1; i < len(parts); i++ {
+		if _, match := fields.fieldFor(parts[i]); match != noMatch {
+			return strings.Join(parts[:i], ".")
+		}
+	}
+	return parts[0]
+}
+
+// objectScanner returns a scanner that rebuilds a JSON object for m's UnmarshalJSON from the columns that start with prefix.
+// For example, with the prefix "a.", the columns "a.x" and "a.y.z" become {"x": ..., "y": {"z": ...}}.
+func (f *finder) objectScanner(m member, prefix string) (*scanner, error) {
+	s := &scanner{member: m, finder: f, format: traits.JSON, isObject: true, fields: []*scanner{}}
+	entryOf := func(path string) entry {
+		key, _, isGroup := strings.Cut(path, ".")
+		return entry{key, isGroup}
+	}
+	for _, e := range f.entries(prefix, entryOf) {
+		value := member{typ: reflect.TypeFor[any](), path: m.path, column: prefix + e.key}
+		var child *scanner
+		var err error
+		if e.isGroup {
+			child, err = f.objectScanner(value, value.column+".")
+		} else {
+			child, err = f.leafScanner(value, value.column)
+		}
+		if err != nil {
+			return nil, err
+		}
+		child.key = string(appendQuoted(nil, e.key))
+		s.fields = append(s.fields, child)
+	}
+	return s, nil
+}

@@ -1,0 +1,142 @@
+package batch
+
+import (
+	"fmt"
+	"reflect"
+
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+)
+
+// This file decodes maps and structs for the parser in scanjson.go. The parser's tokenizer provides Peek, which returns
+// the first byte of the next value, and Raw, which consumes that value. Enter consumes an opening bracket,
+// More(closer, n) reports whether an item follows the n already read, and Key consumes the key of an object.
+
+// decodeStruct decodes a JSON object into a struct. A missing key is an error unless its field is optional.
+func (p *parser) decodeStruct(dst reflect.Value) error {
+	tree, err := objectTreeOf(dst.Type())
+	if err != nil {
+		return err
+	}
+	bestMatch := make([]keyMatch, len(tree.keys)) // for each field, among the keys read so far
+	p.Enter()
+	for n := 0; p.More('}', n); n++ {
+		key := p.Key()
+		i, match := tree.fieldFor(key) // tree.keys[i] is the field, and a higher match is a better one
+		if match == noMatch || match < bestMatch[i] {
+			p.Raw() // skip the value: the key is unknown, or a better match has already set the field
+			continue
+		}
+		bestMatch[i] = match
+		if err := p.decodeField(key, dst, &tree.keys[i]); err != nil {
+			return fmt.Errorf("%s: %w", tree.keys[i].path, err)
+		}
+	}
+	for i, match := range bestMatch {
+		if f := &tree.keys[i]; match == noMatch && !f.optional {
+			return fmt.Errorf("%s: the JSON object has no key %q; "+
+				"set the key in the field's json tag, or use a pointer if the key is optional", f.path, f.key)
+		}
+	}
+	return nil
+}
+
+// decodeField reads the value of a key into a field of a struct.
+func (p *parser) decodeField(key string, dst reflect.Value, f *keyField) error {
+	// Walk down to the field, allocating embedded struct pointers on the way.
+	for _, i := range f.indices {
+		if dst.Kind() == reflect.Pointer && dst.IsNil() {
+			pointToNew(dst)
+		}
+		dst = reflect.Indirect(dst).Field(i)
+	}
+	if dst.CanSet() {
+		dst.SetZero() // the object may repeat a key
+	}
+	switch first := p.Peek(); {
+	case first == 'n' && f.omitsEmpty: // null leaves the field zero
+		p.Raw()
+		return nil
+	case first == '"' && f.isQuoted: // with the tag option "string", the string contains the value's JSON
+		return new(parser).parse(dst, p.Unquote())
+	}
+	// parquet-go decodes a field that has its "json" option with encoding/json.
+	if p.format == traits.Binary && f.isJSONInParquet {
+		p.format = traits.JSON
+		defer func() { p.format = traits.Binary }()
+	}
+	return p.decodeValueOfKey(key, dst, f.scale)
+}
+
+// decodeMap reads an object into a map.
+func (p *parser) decodeMap(dst reflect.Value) error {
+	dst.Set(reflect.MakeMap(dst.Type()))
+	p.Enter()
+	for n := 0; p.More('}', n); n++ {
+		name := p.Key()
+		key := reflect.New(dst.Type().Key()).Elem()
+		if err := setKey(key, name); err != nil {
+			return err
+		}
+		value := reflect.New(dst.Type().Elem()).Elem()
+		if err := p.decodeValueOfKey(name, value, p.scale); err != nil {
+			return err
+		}
+		dst.SetMapIndex(key, value)
+	}
+	return nil
+}
+
+// decodePairs reads a list such as [{"key": 1, "value": 2}] into a map.
+func (p *parser) decodePairs(dst reflect.Value) error {
+	t := dst.Type()
+	dst.Set(reflect.MakeMap(t))
+	p.Enter()
+	for n := 0; p.More(']', n); n++ {
+		key := reflect.New(t.Key()).Elem()
+		value := reflect.New(t.Elem()).Elem()
+		isPair, err := p.decodePair(key, value)
+		if err != nil {
+			return err
+		}
+		if !isPair || !key.Comparable() {
+			return fmt.Errorf("cannot decode into type %v: expected a JSON object or a list of key-value pairs", t)
+		}
+		dst.SetMapIndex(key, value)
+	}
+	return nil
+}
+
+// decodePair decodes {"key": ..., "value": ...}. It reports whether the JSON has exactly that form.
+func (p *parser) decodePair(key, value reflect.Value) (isPair bool, err error) {
+	nextKeyIs := func(name string, keysRead int) bool { return p.More('}', keysRead) && p.Key() == name }
+	isObject := p.Peek() == '{'
+	p.Enter()
+	if !isObject || !nextKeyIs("key", 0) {
+		return false, nil
+	}
+	const keyScale = 0 // a decimal tag applies to the map's values, not its keys
+	if err := p.decodeValueOfKey("key", key, keyScale); err != nil {
+		return false, err
+	}
+	if !nextKeyIs("value", 1) {
+		return false, nil
+	}
+	if err := p.decodeValueOfKey("value", value, p.scale); err != nil {
+		return false, err
+	}
+	hasThirdKey := p.More('}', 2)
+	return !hasThirdKey, nil
+}
+
+// decodeValueOfKey decodes the value of an object's key, with p.path and p.scale set for that value.
+// scale is the number of decimal places in the field's decimal tag, or 0.
+func (p *parser) decodeValueOfKey(key string, dst reflect.Value, scale int) error {
+	outerPath, outerScale := p.path, p.scale
+	if p.encodings != nil {
+		p.path += "." + key
+	}
+	p.scale = scale
+	err := p.decodeValue(dst)
+	p.path, p.scale = outerPath, outerScale
+	return err
+}

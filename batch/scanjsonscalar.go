@@ -1,0 +1,140 @@
+package batch
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+)
+
+// This file decodes JSON strings, numbers and bools for the parser in scanjson.go.
+//
+// Nested Parquet and Arrow values are converted to JSON when a file is read. Binary data then becomes a base64 string,
+// and a decimal becomes a number. The encoding of such a value records its original type. Other values have none ("").
+
+// decodeScalar decodes a string, a number or a bool. It sets plain strings, numbers, times and binary data itself,
+// and leaves other values to encoding/json. If dst has Unmarshal methods, the file format decides whether
+// they are used (as for JSON files) or ignored (as for Parquet files).
+func (p *parser) decodeScalar(dst reflect.Value) error {
+	t := dst.Type()
+	encoding := p.encodings[p.path]
+	hasMethods := hasOwnEncoding(t)
+	ignoresMethods := hasMethods && decodingOf(t, p.format) == byIgnoringMethods
+	if ignoresMethods {
+		if done, err := p.copyScalar(dst, encoding); done {
+			return err
+		}
+	}
+	usesMethods := hasMethods && !ignoresMethods
+	isNumberType := numberTypes[t.Kind()] != 0 && t.Kind() != reflect.Bool
+	switch {
+	case t == reflect.TypeFor[any]() && p.NonFiniteWord() != "": // the next value is NaN or an infinity
+		dst.Set(reflect.ValueOf(json.Number(p.Raw())))
+		return nil
+	case p.Peek() == '"': // the next value is a string
+		if encoding != "" && acceptsBinary(t) {
+			return setBase64(dst, p.Unquote(), encoding)
+		}
+		isTime := t == timeType || t == durationType
+		isPlainString := t.Kind() == reflect.String && !usesMethods
+		if isTime || isPlainString {
+			return setText(dst, p.Unquote())
+		}
+	case isNumberType && !usesMethods:
+		text := p.Raw()
+		return retryWithSQLScanner(dst, text, p.setNumber(dst, text, encoding))
+	}
+	text := p.Raw()
+	return retryWithSQLScanner(dst, text, unmarshal(dst, text))
+}
+
+// copyScalar decodes a string, binary data or a bool without calling dst's methods.
+// If dst cannot store the next value in this way, it consumes nothing and returns false.
+func (p *parser) copyScalar(dst reflect.Value, encoding traits.Encoding) (done bool, err error) {
+	isString := dst.Kind() == reflect.String
+	switch p.Peek() {
+	case '"':
+		if encoding == traits.Base64 && (isString || isByteList(dst.Type())) {
+			return true, copyBase64(dst, p.Unquote())
+		}
+		if encoding == "" && isString {
+			dst.SetString(p.Unquote())
+			return true, nil
+		}
+	case 't', 'f':
+		if dst.Kind() == reflect.Bool {
+			dst.SetBool(p.Raw() == "true")
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// copyBase64 decodes base64 text into a string, byte slice or byte array, without calling dst's methods.
+func copyBase64(dst reflect.Value, text string) error {
+	data, err := base64.StdEncoding.DecodeString(text)
+	switch {
+	case dst.Kind() == reflect.String:
+		dst.SetString(string(data))
+	case dst.Kind() == reflect.Slice:
+		dst.SetBytes(data)
+	case dst.Len() == len(data):
+		copy(dst.Bytes(), data)
+	default:
+		return fmt.Errorf("cannot store %d bytes of binary data in array type %v; use []byte, or a byte array of that length", len(data), dst.Type())
+	}
+	return err
+}
+
+// acceptsBinary reports whether setBase64 handles type t. A []byte is left to encoding/json.
+func acceptsBinary(t reflect.Type) bool {
+	return t.Kind() == reflect.String || t.Kind() == reflect.Array || isSQLScanner(t)
+}
+
+// setBase64 decodes base64 text into a string, a byte array or a sql.Scanner, using dst's methods if it has any.
+func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
+	data, err := base64.StdEncoding.DecodeString(text)
+	switch {
+	case err != nil || encoding != traits.Base64:
+		return fmt.Errorf("cannot decode the column into type %v because the column is binary in some data sources, but not in others; "+
+			"use the same column type in all sources", dst.Type())
+	case dst.Kind() == reflect.String:
+		return setText(dst, string(data))
+	case isSQLScanner(dst.Type()):
+		return setSQLScanner(dst, data)
+	case dst.Type().Elem().Kind() != reflect.Uint8 || dst.Len() != len(data):
+		return fmt.Errorf("cannot store %d bytes of binary data in array type %v; use []byte, or a byte array of that length", len(data), dst.Type())
+	}
+	copy(dst.Bytes(), data)
+	return nil
+}
+
+// setNumber parses text into an integer or a float. An integer field that is tagged decimal receives the
+// unscaled value of a decimal.
+func (p *parser) setNumber(dst reflect.Value, text string, encoding traits.Encoding) error {
+	isDecimal := p.scale != 0 && encoding != ""
+	if isDecimal && !dst.CanFloat() {
+		x, _ := strconv.ParseFloat(text, 64)
+		return setDecimal(dst, x, p.scale, encoding)
+	}
+	return parseNumber(dst, text)
+}
+
+// retryWithSQLScanner passes a JSON scalar to dst's sql.Scanner method, if it has one and decoding has failed with
+// decodeErr. Integers are passed as int64.
+func retryWithSQLScanner(dst reflect.Value, text string, decodeErr error) error {
+	if decodeErr == nil || !isSQLScanner(dst.Type()) {
+		return decodeErr
+	}
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return setSQLScanner(dst, n)
+	}
+	var value any
+	if err := json.Unmarshal([]byte(text), &value); err != nil {
+		return err
+	}
+	return setSQLScanner(dst, value)
+}

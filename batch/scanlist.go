@@ -1,0 +1,87 @@
+package batch
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+)
+
+// This file reads a list of structs for Scan. A batch stores such a list as one list per field, so the
+// scanner for the list has one child scanner per field (s.fields), whose results it joins.
+
+// scanList reads a list of structs. Each child scanner reads the list of one field, so its typ is a list type:
+// []string for the Name field of a []Author.
+func (s *scanner) scanList(dst reflect.Value, row int) error {
+	lists := make([]reflect.Value, len(s.fields))
+	for i, field := range s.fields {
+		lists[i] = reflect.New(field.typ).Elem()
+		if err := field.scan(lists[i], row); err != nil {
+			return err
+		}
+	}
+	return s.zip(dst, lists, row)
+}
+
+// zip joins parts, which has one value per struct field, into dst. If dst is a struct, the parts are its
+// field values: a1 and b1 become {a1 b1}. If dst is a list, so is each part: [a1 a2] and [b1 b2] become
+// [{a1 b1} {a2 b2}].
+func (s *scanner) zip(dst reflect.Value, parts []reflect.Value, row int) error {
+	hasValue := func(part reflect.Value) bool { return !part.IsNil() }
+	if canBeNil(dst.Type()) && !slices.ContainsFunc(parts, hasValue) {
+		return nil // every field is null, so dst stays nil
+	}
+	switch dst.Kind() {
+	case reflect.Pointer:
+		return s.zip(pointToNew(dst), parts, row)
+	case reflect.Struct:
+		return s.setFields(dst, parts, row)
+	}
+	return s.zipLists(dst, parts, row)
+}
+
+// zipLists implements zip for a slice or an array: element i of dst is made from element i of each list.
+func (s *scanner) zipLists(dst reflect.Value, lists []reflect.Value, row int) error {
+	if dst.Kind() == reflect.Slice {
+		dst.Set(reflect.MakeSlice(dst.Type(), lists[0].Len(), lists[0].Len()))
+	}
+	for k, list := range lists {
+		if list.Len() != dst.Len() {
+			return s.fields[k].rowError(row, fmt.Errorf("list length mismatch: cannot scan a list of %d values "+
+				"into a slice or array of length %d", list.Len(), dst.Len()))
+		}
+	}
+	items := make([]reflect.Value, len(lists))
+	for i := range dst.Len() {
+		for k, list := range lists {
+			items[k] = list.Index(i)
+		}
+		if err := s.zip(dst.Index(i), items, row); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// setFields sets the fields of struct dst. Each value has either the field's type or, so that it can
+// represent null, a pointer to that type.
+func (s *scanner) setFields(dst reflect.Value, values []reflect.Value, row int) error {
+	for k, field := range s.fields {
+		target := dst.Field(field.index)
+		if !target.CanSet() { // an embedded struct may be unexported
+			target = reflect.NewAt(target.Type(), target.Addr().UnsafePointer()).Elem()
+		}
+		switch value := values[k]; {
+		case value.Type() == target.Type():
+			target.Set(value)
+		case !value.IsNil():
+			target.Set(value.Elem())
+		case field.omitsEmpty && !field.hasFillOption:
+			// The value is null and has no fill value, so the field stays zero.
+		default: // any other null is an error, unless the field is a struct such as sql.NullString
+			if err := setNull(target); err != nil {
+				return field.rowError(row, err)
+			}
+		}
+	}
+	return nil
+}

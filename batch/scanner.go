@@ -1,0 +1,142 @@
+package batch
+
+import (
+	"reflect"
+	"unsafe"
+
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+)
+
+// A scanner decodes one member (the row struct or one of its fields) from a batch, for Scan. Scanners form a tree.
+// A leaf reads a single column. Any other scanner assembles a struct, list or map from its children.
+type scanner struct {
+	member               // the field's Go type, index, column name and tag options
+	finder  *finder      // provides the current batch
+	fields  []*scanner   // the children; nil for a leaf
+	mapType reflect.Type // set if the children are the entries of a map
+	key     string       // this scanner's key in its parent map, or its quoted key in its parent JSON object
+
+	format   traits.Format // the file format, which decides which Unmarshal method is called
+	isObject bool          // the children are rebuilt into a JSON object for UnmarshalJSON
+
+	columnScanner // for a leaf: the column's values and nulls, and how to convert them
+}
+
+// isLeaf reports whether the scanner reads a single column.
+func (s *scanner) isLeaf() bool { return s.fields == nil }
+
+// scan decodes the member's value in a row into dst, which must hold the zero value.
+//
+// Options.Fill can replace the nulls of a column with a fill value. A pointer or an interface ignores the fill
+// value, and stays nil. A slice, a map or a field with omitempty receives the fill value, or else stays zero. For
+// other fields, scanNull passes the null to one of the field's methods, or fails if there is none.
+func (s *scanner) scan(dst reflect.Value, row int) error {
+	if s.directCopySize > 0 && s.nulls == nil { // fast path for plain numbers
+		fieldBytes := unsafe.Slice((*byte)(unsafe.Pointer(dst.UnsafeAddr())), s.directCopySize)
+		copy(fieldBytes, s.values.Data[row*s.directCopySize:])
+		return nil
+	}
+	kind := dst.Kind()
+	ignoresFill := kind == reflect.Pointer || kind == reflect.Interface
+	if ignoresFill && s.isNull(row) {
+		return nil
+	}
+	isOptional := s.omitsEmpty || canBeNil(dst.Type())
+	mayBeZero := isOptional && !s.passesEmptyCell // an Unmarshal method may expect to see empty CSV cells
+	if mayBeZero && s.isUnfilledNull(row) {
+		return nil
+	}
+	if kind == reflect.Pointer {
+		dst = pointToNew(dst)
+	}
+	switch {
+	case !s.isLeaf():
+		return s.scanChildren(dst, row)
+	case !mayBeZero && s.isNull(row):
+		return s.rowError(row, s.scanNull(dst, row))
+	}
+	return s.rowError(row, s.scanColumn(dst, row)) // an ordinary value or a fill value
+}
+
+// scanChildren assembles a value that is stored in several columns.
+func (s *scanner) scanChildren(dst reflect.Value, row int) error {
+	isNestedObject := s.isObject && !s.isFlattened() // a field, as opposed to the whole row
+	switch {
+	case isNestedObject && s.isUnfilledNull(row): // a whole row is never null, and is passed as {} instead
+		return s.rowError(row, s.scanNull(dst, row))
+	case s.isObject:
+		return s.rowError(row, s.callUnmarshalJSON(dst, row))
+	case s.mapType != nil:
+		return s.scanMap(dst, row)
+	case isList(dst):
+		return s.scanList(dst, row)
+	}
+	// The common case is a struct, in which each child scanner sets one field.
+	for _, field := range s.fields {
+		if err := field.scan(dst.Field(field.index), row); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// scanMap reads a map, which is stored as one column (or group of columns) per key.
+func (s *scanner) scanMap(dst reflect.Value, row int) error {
+	entries := reflect.MakeMap(s.mapType)
+	dst.Set(entries)
+	for _, field := range s.fields {
+		if field.isUnfilledNull(row) {
+			continue
+		}
+		key := reflect.New(s.mapType.Key()).Elem()
+		if err := setKey(key, field.key); err != nil {
+			return s.rowError(row, err)
+		}
+		value := reflect.New(field.typ).Elem()
+		if err := field.scan(value, row); err != nil {
+			return err
+		}
+		entries.SetMapIndex(key, value)
+	}
+	return nil
+}
+
+// isNull reports whether all the scanner's columns are null in a row.
+func (s *scanner) isNull(row int) bool {
+	if s.isLeaf() {
+		return s.nulls != nil && s.nulls[row].Row
+	}
+	for _, field := range s.fields {
+		if !field.isNull(row) {
+			return false
+		}
+	}
+	return true
+}
+
+// isUnfilledNull is like isNull, but returns false if a fill value has replaced the null.
+func (s *scanner) isUnfilledNull(row int) bool {
+	if s.isLeaf() {
+		return s.isNull(row) && !s.hasFill(row)
+	}
+	for _, field := range s.fields {
+		if !field.isUnfilledNull(row) {
+			return false
+		}
+	}
+	return true
+}
+
+// rowError wraps err with the row's sample index and the field's path. It returns nil if err is nil.
+func (s *scanner) rowError(row int, err error) error {
+	if err == nil {
+		return nil
+	}
+	return s.sampleError(s.finder.batch.Samples[row], err)
+}
+
+// pointToNew sets a pointer to a new value, and returns that value.
+func pointToNew(pointer reflect.Value) reflect.Value {
+	pointer.Set(reflect.New(pointer.Type().Elem()))
+	return pointer.Elem()
+}

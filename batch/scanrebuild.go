@@ -1,0 +1,83 @@
+package batch
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"math"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+)
+
+// A batch no longer contains the text of the file that it was read from. This file rebuilds a row's JSON from the
+// columns, so that Scan can pass it to an Unmarshal method. s is the scanner for the field that has the method.
+
+// appendJSON appends a row's value as JSON.
+func (s *scanner) appendJSON(text []byte, row int) ([]byte, error) {
+	switch {
+	case s.isObject:
+		return s.appendObject(text, row)
+	case !s.isByteStringColumn():
+		return s.appendNumbers(text, row)
+	case s.columnKind == "json":
+		return append(text, s.rowOf(row).Data...), nil
+	}
+	return appendQuoted(text, string(s.rowOf(row).Data)), nil
+}
+
+// appendObject appends a JSON object with one key for each child scanner. It omits the keys that are null.
+func (s *scanner) appendObject(text []byte, row int) (_ []byte, err error) {
+	text = append(text, '{')
+	start := len(text)
+	for _, field := range s.fields {
+		if field.isUnfilledNull(row) {
+			continue
+		}
+		if len(text) > start {
+			text = append(text, ',')
+		}
+		text = append(text, field.key...) // already quoted
+		text = append(text, ':')
+		if text, err = field.appendJSON(text, row); err != nil {
+			return nil, err
+		}
+	}
+	return append(text, '}'), nil
+}
+
+// appendNumbers appends a row of a numeric column: a number, a bool, a time or a list of them.
+func (s *scanner) appendNumbers(text []byte, row int) ([]byte, error) {
+	value, err := s.valueOf(row)
+	if err != nil {
+		return nil, err
+	}
+	if x, isFloat := value.(float64); isFloat {
+		if math.IsNaN(x) || math.IsInf(x, 0) {
+			return s.appendNonFinite(text, x)
+		}
+		if s.values.Type == Float32 {
+			value = float32(x) // so that 0.1 is not written as 0.10000000149011612
+		}
+	}
+	encoded, err := json.Marshal(value)
+	return append(text, encoded...), err
+}
+
+// appendNonFinite appends NaN or an infinity, which a CSV cell can hold, but valid JSON can't.
+func (s *scanner) appendNonFinite(text []byte, x float64) ([]byte, error) {
+	if s.format != traits.CSV {
+		return nil, fmt.Errorf("cannot pass the value %v to the field's UnmarshalJSON method because JSON has no NaN or infinity; "+
+			"use a float64 field", x)
+	}
+	return strconv.AppendFloat(text, x, 'g', -1, 64), nil
+}
+
+// appendQuoted appends s as a JSON string.
+func appendQuoted(text []byte, s string) []byte {
+	buffer := bytes.NewBuffer(text)
+	encoder := json.NewEncoder(buffer)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(s) // a string can't fail
+	return bytes.TrimSuffix(buffer.Bytes(), []byte("\n"))
+}

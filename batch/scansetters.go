@@ -1,0 +1,190 @@
+package batch
+
+import (
+	"bytes"
+	"encoding/json"
+	"reflect"
+
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+)
+
+// This file has the setters of Scan. A setter decodes one row of a column into a struct field. Each scanner (see
+// scancolumn.go) chooses its setter once, from the Go type of its field (s.typ) and the type of its column.
+
+// A setter decodes one row of a column into dst.
+type setter func(dst reflect.Value, row int) error
+
+// chooseSetter sets s.set and s.directCopySize from the types of the field and the column.
+func (s *scanner) chooseSetter() {
+	if s.set = s.formatSetter(); s.set != nil {
+		return // the field has Unmarshal methods, and the file format decides how to use them
+	}
+	if s.isByteStringColumn() {
+		s.set = s.bytesSetter()
+		return
+	}
+	s.set = s.numbersSetter()
+	s.directCopySize = s.sizeIfSameType()
+}
+
+// bytesSetter returns the setter for a column of byte strings, or nil if the field is incompatible.
+func (s *scanner) bytesSetter() setter {
+	if s.columnKind == "json" {
+		return s.setFromJSON
+	}
+	t := indirect(s.typ)
+	item, depth := innermostItem(t) // for [][]int: int and 2
+	itemKind, _ := tensorOf(t)      // Invalid unless the items are numbers or bools
+	isText := s.columnKind == "string"
+
+	// A []byte receives the bytes unchanged. So does a []bool, unless the column is text.
+	copiesBytes := itemKind == reflect.Uint8 || (itemKind == reflect.Bool && !isText)
+	if copiesBytes && s.matchesDepth(depth) {
+		return s.setFromNumbers
+	}
+	if isPlainNumber(item) && depth == 0 {
+		return nil // text is never parsed as a number
+	}
+	if acceptsText(t) {
+		return s.setFromText
+	}
+	// Interfaces and types with their own encoding accept either text or JSON, so the column decides.
+	acceptsEither := t.Kind() == reflect.Interface || hasOwnEncoding(t)
+	if acceptsEither && isText {
+		return s.setFromText
+	}
+	return s.setFromJSON // everything else, such as a struct, a map or a []string
+}
+
+// numbersSetter returns the setter for a numeric column, or nil if the field is incompatible.
+func (s *scanner) numbersSetter() setter {
+	item, depth := innermostItem(indirect(s.typ))
+	if item == timeType || item == durationType {
+		isTimeColumn := s.numbers.unit > 0
+		if isTimeColumn && s.matchesDepth(depth) {
+			return s.setFromNumbers
+		}
+		return nil
+	}
+	if isPlainNumber(item) && s.matchesDepth(depth) {
+		return s.setFromNumbers
+	}
+	isListOfScanners := depth > 0 && isSQLScanner(item)
+	if item.Kind() == reflect.Interface || parsesJSON(item) || isListOfScanners {
+		return s.setThroughJSON
+	}
+	return nil
+}
+
+// sizeIfSameType returns the size of the field in bytes if it is a single number that has the same
+// representation as the column's values. Otherwise it returns 0.
+func (s *scanner) sizeIfSameType() int {
+	isSingleNumber := isPlainNumber(s.typ) && len(s.values.Shape) == 0
+	if !isSingleNumber || !s.numbers.isPlainFor(s.typ) {
+		return 0
+	}
+	field := reflect.New(s.typ).Elem()
+	return len(memoryOf(field, s.values.Type)) // nil if the types differ
+}
+
+// isPlainNumber reports whether t is a number or a bool without its own text or JSON encoding.
+func isPlainNumber(t reflect.Type) bool { return numberTypes[t.Kind()] != 0 && !hasOwnEncoding(t) }
+
+// matchesDepth reports whether a Go type with depth levels of nested lists can store a row.
+// A type with fewer levels than the column receives the inner dimensions flattened.
+func (s *scanner) matchesDepth(depth int) bool {
+	dimensions := len(s.values.Shape)
+	if depth == 0 {
+		return dimensions == 0
+	}
+	return depth <= dimensions
+}
+
+// setFromText is the setter that decodes a row as text.
+func (s *scanner) setFromText(dst reflect.Value, row int) error {
+	return setText(dst, string(s.rowOf(row).Data))
+}
+
+// setFromNumbers is the setter that copies a row's number or list of numbers.
+func (s *scanner) setFromNumbers(dst reflect.Value, row int) error {
+	if len(s.values.Shape) == 0 {
+		return s.numbers.set(dst, s.rowOf(row).Data)
+	}
+	return s.numbers.setList(dst, s.rowOf(row), s.nullsIn(row))
+}
+
+// setFromJSON is the setter that parses a row as JSON.
+func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
+	p := parser{encodings: s.encodings, scale: s.scale, format: s.format}
+	p.NonFinite = s.columnKind == "json" // accept NaN and Infinity
+	if s.wasJSONText(row) {
+		p.format = traits.JSON // follow the rules of encoding/json, not those of the file's format
+	}
+	return p.parse(dst, string(s.rowOf(row).Data))
+}
+
+// wasJSONText reports whether a CSV, Parquet or Arrow file stored a row's JSON as text. The alternative is a
+// native list, map or struct of Parquet or Arrow, which is converted to JSON when the file is read.
+func (s *scanner) wasJSONText(row int) bool {
+	if s.format != traits.Binary { // Binary means Parquet or Arrow
+		return s.format == traits.CSV
+	}
+	data := s.rowOf(row).Data
+	isArrayOrObject := len(data) > 0 && (data[0] == '[' || data[0] == '{')
+	mayBeConverted := s.columnKind == "json" && isArrayOrObject
+	return !mayBeConverted
+}
+
+// setThroughJSON encodes a row as JSON and parses that into dst, for types that cannot store numbers directly.
+func (s *scanner) setThroughJSON(dst reflect.Value, row int) error {
+	value, err := s.valueOf(row)
+	if err != nil {
+		return err
+	}
+	text, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	p := parser{format: s.format}
+	return p.parse(dst, string(text))
+}
+
+// setThroughSQLScanner passes a row to dst's sql.Scanner method.
+func (s *scanner) setThroughSQLScanner(dst reflect.Value, row int) error {
+	value, err := s.valueOf(row)
+	if err != nil {
+		return err
+	}
+	return setSQLScanner(dst, value)
+}
+
+// valueOf returns a row as the Go value that a database/sql driver would use. Lists become slices of pointers.
+func (s *scanner) valueOf(row int) (any, error) {
+	var t reflect.Type
+	switch {
+	case s.columnKind == "string":
+		return string(s.rowOf(row).Data), nil
+	case s.isByteStringColumn() || s.columnKind == "binary":
+		return bytes.Clone(s.rowOf(row).Data), nil
+	case s.columnKind == "bool" || s.values.Bool:
+		t = reflect.TypeFor[bool]()
+	case s.numbers.unit > 0:
+		t = timeType
+	case s.values.Type == Uint64:
+		t = reflect.TypeFor[uint64]()
+	case s.values.Type > Uint64: // the floating-point types
+		t = reflect.TypeFor[float64]()
+	default:
+		t = reflect.TypeFor[int64]()
+	}
+	// Use a pointer so that a value can be null, and add one slice level per dimension.
+	t = reflect.PointerTo(t)
+	for range s.values.Shape {
+		t = reflect.SliceOf(t)
+	}
+	value := reflect.New(t).Elem()
+	if err := s.setFromNumbers(value, row); err != nil {
+		return nil, err
+	}
+	return reflect.Indirect(value).Interface(), nil
+}

@@ -1,0 +1,143 @@
+package batch
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+)
+
+// This file encodes one field of a user's struct as a column, for FromStructs. A member describes the field.
+
+// addColumn encodes the values of field m as a single column. An invalid reflect.Value stands for a nil pointer.
+func (e *encoder) addColumn(m member, values []reflect.Value) error {
+	if err := checkWritable(m.typ); err != nil {
+		return fmt.Errorf("batch: field %s: %w", m.path, err)
+	}
+	c, kind := columnOf(m)
+	c.Rows = len(values)
+	if c.Ragged() {
+		c.Offsets = make([]int32, c.Rows+1)
+	}
+	for row, v := range values {
+		null, err := c.appendRow(v, kind)
+		if err != nil {
+			return m.sampleError(e.draft.Samples[row], err)
+		}
+		if null.Any() {
+			e.draft.SetNull(c.Name, row, null)
+		}
+		if c.Ragged() {
+			itemsSoFar := len(c.Data) / c.Item().RowBytes()
+			c.Offsets[row+1] = int32(itemsSoFar) // From detects an overflow
+		}
+	}
+	e.columns = append(e.columns, c)
+	if kind != "" {
+		e.draft.Kinds[c.Name] = kind
+	}
+	return nil
+}
+
+// checkWritable fails if t is a struct without usable fields, or a list of them. Scan accepts such a struct if it has
+// a method like sql.Scanner's, but there is no way to write it.
+func checkWritable(t reflect.Type) error {
+	item, _ := innermostItem(t)
+	if !isPlainStruct(item) || !scansWithoutFields(item) {
+		return nil // rowTreeOf checks the structs that have no such method
+	}
+	_, err := objectTreeOf(item)
+	return err
+}
+
+// columnOf returns an empty column for field m, and its entry for Batch.Kinds: "string", "json", "bool",
+// or "" for numbers.
+func columnOf(m member) (c Column, kind string) {
+	t := indirect(m.typ)
+	itemKind, shape := tensorOf(t) // for [][3]int: Int and [-1 3]; Invalid if t is not made of numbers or bools
+	numeric := Field{Name: m.column, Type: numberTypes[itemKind], Shape: shape}
+	hasRaggedItems := slices.Contains(numeric.Item().Shape, -1) // only the first dimension of a column may vary
+	if itemKind != reflect.Invalid && !hasRaggedItems {
+		if itemKind == reflect.Bool {
+			return Column{Field: numeric, Bool: true}, "bool"
+		}
+		return Column{Field: numeric}, ""
+	}
+	text := Column{Field: Field{Name: m.column, Type: Uint8, Shape: []int{-1}}}
+	if acceptsText(t) {
+		return text, "string"
+	}
+	return text, "json"
+}
+
+// appendRow appends v to c.Data, and returns the nulls in that row. kind is the result of columnOf.
+func (c *Column) appendRow(v reflect.Value, kind string) (null Null, err error) {
+	var data []byte
+	switch {
+	case !v.IsValid():
+		c.Data = append(c.Data, make([]byte, c.RowBytes())...)
+		return Null{Row: true}, nil
+	case kind == "string":
+		data, err = encodeText(v)
+	case kind == "json":
+		data, err = encodeJSON(v)
+	default:
+		c.appendNumbers(v, &null)
+		return null, nil
+	}
+	c.Data = append(c.Data, data...)
+	return Null{}, err
+}
+
+// appendNumbers appends the numbers in v to c.Data. If they are pointers, it records the nil ones in null.
+func (c *Column) appendNumbers(v reflect.Value, null *Null) {
+	if v.Kind() == reflect.Pointer {
+		null.Values = append(null.Values, v.IsNil())
+		v = v.Elem()
+	}
+	switch memory := memoryOf(v, c.Type); {
+	case memory != nil: // v's bytes are already in the column's format
+		c.Data = append(c.Data, memory...)
+	case isList(v):
+		for i := range v.Len() {
+			c.appendNumbers(v.Index(i), null)
+		}
+	case !v.IsValid() || v.IsZero(): // nil, false or 0
+		c.Data = append(c.Data, make([]byte, c.Type.Size())...)
+	case c.Bool:
+		c.Data = append(c.Data, 1)
+	default: // int or uint on a 32-bit platform
+		c.Data = binary.NativeEndian.AppendUint64(c.Data, v.Convert(reflect.TypeFor[uint64]()).Uint())
+	}
+}
+
+// encodeText encodes a string, or a value whose type has UnmarshalText.
+func encodeText(v reflect.Value) ([]byte, error) {
+	if marshaler, ok := v.Addr().Interface().(encoding.TextMarshaler); ok && hasUnmarshalText(v.Type()) {
+		return marshaler.MarshalText()
+	}
+	if v.Kind() != reflect.String {
+		return nil, fmt.Errorf("type %v implements UnmarshalText, so it must also implement MarshalText", v.Type())
+	}
+	return []byte(v.String()), nil
+}
+
+// encodeJSON is like json.Marshal, but fails instead of silently replacing invalid UTF-8.
+func encodeJSON(v reflect.Value) ([]byte, error) {
+	text, err := json.Marshal(v.Addr().Interface())
+	if !hasOwnEncoding(v.Type()) && hasReplacementEscape(text) {
+		return nil, errors.New("cannot encode invalid UTF-8 as JSON; use []byte instead of string")
+	}
+	return text, err
+}
+
+// hasReplacementEscape reports whether JSON contains the escape \ufffd, which json.Marshal writes only for invalid UTF-8.
+func hasReplacementEscape(text []byte) bool {
+	// Remove the escaped backslashes first, because \\ufffd is only a backslash followed by letters.
+	text = bytes.ReplaceAll(text, []byte(`\\`), nil)
+	return bytes.Contains(text, []byte(`\ufffd`))
+}

@@ -1,0 +1,80 @@
+package batch
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"sync"
+)
+
+// A tree describes a user's struct type for Scan and FromStructs, and is computed once per type. Its nodes are
+// members (see members.go): the root is the struct itself, and the children of a member are its fields.
+type tree struct {
+	member                  // the root
+	columns map[string]bool // the column names of all members
+	keys    []keyField      // the fields, flattened for decoding JSON objects
+	finders sync.Pool       // caches the field-to-column matches (*finder) of earlier batches
+
+	hasUnmarshaler bool // some type in the tree has an Unmarshal method, so the file format matters
+
+	// fieldsErr is normally nil. It is set if only the type's UnmarshalJSON method can decode a row, and
+	// says why the fields cannot be used, for example because none is exported.
+	fieldsErr error
+}
+
+// rowTrees and objectTrees cache a *tree per reflect.Type.
+var rowTrees, objectTrees sync.Map
+
+// rowTreeOf returns the tree for a struct type that is stored in the columns of a batch.
+func rowTreeOf(t reflect.Type) (*tree, error) {
+	if known, ok := rowTrees.Load(t); ok {
+		return known.(*tree), nil
+	}
+	return buildTree(member{typ: t}, &rowTrees)
+}
+
+// objectTreeOf returns the tree for a struct type that is decoded from a JSON object.
+func objectTreeOf(t reflect.Type) (*tree, error) {
+	if known, ok := objectTrees.Load(t); ok {
+		return known.(*tree), nil
+	}
+	return buildTree(member{typ: t, inJSON: true}, &objectTrees)
+}
+
+// scanTreeOf is like rowTreeOf, but also accepts a row type without usable fields if it has UnmarshalJSON.
+func scanTreeOf(t reflect.Type) (*tree, error) {
+	root, err := rowTreeOf(t)
+	if err != nil && methodsOf(t).json {
+		return &tree{member: member{typ: t, path: cmp.Or(t.Name(), "struct")}, hasUnmarshaler: true, fieldsErr: err}, nil
+	}
+	return root, err
+}
+
+// buildTree builds the tree for root.typ, and stores it in the cache.
+func buildTree(root member, cache *sync.Map) (*tree, error) {
+	t := root.typ
+	if t.Kind() != reflect.Struct {
+		return nil, fmt.Errorf("batch: row type %v is not a struct", t)
+	}
+	root.path = cmp.Or(t.Name(), "struct")
+	if err := root.addFields(t, scope{}); err != nil {
+		return nil, err
+	}
+	built := &tree{
+		member:         root,
+		columns:        map[string]bool{},
+		keys:           root.keyFields(nil),
+		hasUnmarshaler: containsUnmarshaler(t, map[reflect.Type]bool{}),
+	}
+	root.addColumns(built.columns)
+	cache.Store(t, built)
+	return built, nil
+}
+
+// addColumns adds the columns of the member, and of those within it, to a set.
+func (m *member) addColumns(dst map[string]bool) {
+	dst[m.column] = true
+	for _, field := range m.members {
+		field.addColumns(dst)
+	}
+}
