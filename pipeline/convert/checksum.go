@@ -2,7 +2,6 @@ package convert
 
 import (
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -17,8 +16,7 @@ import (
 // This file hashes the source files, so that the processes of a conversion (its "parts") can verify that they
 // read the same data. The files are divided into pieces of similar size, which are hashed independently.
 
-// pieceBytes is the size of the pieces in which processes share the work of checksum. Tests
-// change it.
+// pieceBytes is the size of a piece. Tests change it.
 var pieceBytes int64 = 256 << 20
 
 // minFileCost is the minimum size charged for a file in a piece, to account for the cost of opening it.
@@ -26,24 +24,10 @@ const minFileCost = 64 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// section is a range of bytes in a local file.
+// section is a range of bytes in a local file. A piece is a list of sections.
 type section struct {
 	file         shards.OriginFile
 	offset, size int64
-}
-
-// hashOf returns a hash of the Go representation of values.
-func hashOf(values ...any) string {
-	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
-}
-
-// listingOf hashes the names, sizes and versions of files. Copies of the files have the same hash.
-func listingOf(files []shards.OriginFile) string {
-	hash := sha256.New()
-	for _, f := range files {
-		fmt.Fprintf(hash, "%q %d %q\n", f.Name, f.Size, f.Version)
-	}
-	return fmt.Sprintf("%.16x", hash.Sum(nil))
 }
 
 // checksum returns a hash of the contents of the local files. Modification times wouldn't do:

@@ -12,8 +12,8 @@
 // whole layout, and two attempts at a part write the same shards.
 //
 // splitRows (split.go) assigns the rows to the splits, in their final order. conversion.measure
-// (plan.go) reads up to 256 rows to turn Options.Size into a number of rows per shard. The shards of all
-// splits are then numbered, and each part takes an equal range of them. Take 1,000 rows, a test split of
+// (measure.go) reads up to 256 rows to turn Options.Size into a number of rows per shard. The shards of all
+// splits are then numbered, and each part takes an equal range of them (plan.go). Take 1,000 rows, a test split of
 // 0.1, shards of 300 rows and 2 parts. The test split has one shard and train has three. Part 0 writes the
 // test shard and the first train shard, and part 1 the other two.
 //

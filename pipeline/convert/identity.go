@@ -2,6 +2,7 @@ package convert
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -9,11 +10,13 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/internal/files/job"
+	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
 // identity describes the input and options of a conversion, on which all of its parts (processes) must agree.
-// The first part stores its identity as the job's "plan", and later parts compare theirs with it.
+// The first part stores its identity, and later parts compare theirs with it. The stored identity is called the
+// job's "plan" until the output is complete, and its "receipt" afterwards.
 type identity struct {
 	Options string `json:"options"` // the options that affect reading and the row order
 	Files   string `json:"files"`   // a hash of the source files: names, and contents (local) or versions (remote)
@@ -26,53 +29,70 @@ type identity struct {
 	Stamp string `json:"stamp"`
 	// Listing covers the files' names and sizes, and the versions of remote files. If it differs, so do the files.
 	Listing string `json:"listing"`
-	// Typed says that the shards are written by package typed. The first part decides that for all.
+	// Typed reports whether the shards preserve the Arrow types of the source. The first part decides that for all.
 	Typed bool `json:"typed,omitempty"`
 	// HiddenKeys reports whether the shards also store the JSON keys that are not columns of batches. It is
 	// false if v0.4.0 wrote the first part.
 	HiddenKeys bool `json:"hidden_keys,omitempty"`
 }
 
-// identify sets the options and the hashes in c.plan. If another part has started, it also adopts that part's format
-// (Typed and HiddenKeys). It hashes the contents of the local files only if that is necessary.
-func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
-	origin := c.table.Origin()
-	c.plan.Options = origin.Options
-	if opts.Shuffle || len(opts.Split) > 0 {
-		c.plan.Options += fmt.Sprintf(" Shuffle=%t Split=%v Seed=%d", opts.Shuffle, opts.Split, opts.Seed)
+// identify returns the identity of this part. It hashes the contents of the local files only if that is necessary.
+func (c *conversion) identify(ctx context.Context, opts Options) (id identity, err error) {
+	id = identity{Layout: c.layout.hash, Typed: c.reader != nil, HiddenKeys: true}
+	if c.job.Parts == 1 && !upload.IsURL(c.job.Out) { // no other process takes part
+		return id, nil
 	}
-	// measure has already hashed the columns and shards into Layout. Add the categories.
-	c.plan.Layout = hashOf(c.plan.Layout, c.table.Categories())
-	c.plan.Listing = listingOf(origin.Files)
-	c.plan.Stamp, err = origin.Stamp()
-	if err != nil || c.job.Temporary { // a single-part job has no other parts to compare file contents with
-		return err
+	origin := c.table.Origin()
+	id.Options = origin.Options
+	if opts.Shuffle || len(opts.Split) > 0 {
+		id.Options += fmt.Sprintf(" Shuffle=%t Split=%v Seed=%d", opts.Shuffle, opts.Split, opts.Seed)
+	}
+	id.Layout = hashOf(c.layout.hash, c.table.Categories())
+	id.Listing = listingOf(origin.Files)
+	id.Stamp, err = origin.Stamp()
+	if err != nil || c.job.Parts == 1 { // a single part has no others to compare file contents with
+		return id, err
 	}
 
-	first, sumsDir, err := c.firstPlan(ctx)
+	first, sumsDir, err := c.firstIdentity(ctx)
 	if err != nil {
-		return err
+		return id, err
 	}
 	if isLaterPart := first != (identity{}); isLaterPart {
-		c.plan.Typed = c.plan.Typed && first.Typed
-		c.plan.HiddenKeys = first.HiddenKeys
-		if first.Listing != c.plan.Listing {
-			// The files differ, so do not hash them. identity.check will report the empty c.plan.Files as a mismatch.
-			return nil
+		// Write the same format as the first part.
+		id.Typed = id.Typed && first.Typed
+		id.HiddenKeys = first.HiddenKeys
+		if first.Listing != id.Listing {
+			// The files differ, so do not hash them. identity.check will report the empty id.Files as a mismatch.
+			return id, nil
 		}
-		if first.Stamp == c.plan.Stamp { // the very same files, unchanged
-			c.plan.Files = first.Files
-			return nil
+		if first.Stamp == id.Stamp { // the very same files, unchanged
+			id.Files = first.Files
+			return id, nil
 		}
 	}
 	contents, err := checksum(ctx, origin.Files, sumsDir, c.job.Part, c.job.Parts)
-	c.plan.Files = hashOf(c.plan.Listing, contents)
-	return err
+	id.Files = hashOf(id.Listing, contents)
+	return id, err
 }
 
-// firstPlan returns the identity stored by the first part, or the zero identity if there is none. It also
+// hashOf returns a hash of the Go representation of values.
+func hashOf(values ...any) string {
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
+}
+
+// listingOf hashes the names, sizes and versions of files. Copies of the files have the same hash.
+func listingOf(files []shards.OriginFile) string {
+	hash := sha256.New()
+	for _, f := range files {
+		fmt.Fprintf(hash, "%q %d %q\n", f.Name, f.Size, f.Version)
+	}
+	return fmt.Sprintf("%.16x", hash.Sum(nil))
+}
+
+// firstIdentity returns the identity stored by the first part, or the zero identity if there is none. It also
 // returns the directory in which parts share checksums, or "".
-func (c *conversion) firstPlan(ctx context.Context) (first identity, sumsDir string, err error) {
+func (c *conversion) firstIdentity(ctx context.Context) (first identity, sumsDir string, err error) {
 	target := c.job.Target()
 	status, err := target.Status(ctx)
 	if err != nil {
@@ -97,7 +117,7 @@ func (c *conversion) firstPlan(ctx context.Context) (first identity, sumsDir str
 	return first, sumsDir, err
 }
 
-// parseIdentity parses a plan that is stored in dir.
+// parseIdentity parses an identity that is stored in dir.
 func parseIdentity(text []byte, dir string) (id identity, err error) {
 	if len(text) > 0 && !json.Valid(text) { // earlier releases did not store JSON here
 		return id, fmt.Errorf("output %s is complete, but cannot be verified because it was written by an earlier "+
@@ -109,7 +129,7 @@ func parseIdentity(text []byte, dir string) (id identity, err error) {
 	return id, nil
 }
 
-// check returns an error unless the plan stored in dir belongs to the same conversion.
+// check returns an error unless the identity stored in dir belongs to the same conversion.
 func (id identity) check(stored []byte, dir string) error {
 	first, err := parseIdentity(stored, dir)
 	if err != nil {

@@ -19,35 +19,34 @@ type split struct {
 // splitRows divides n rows among splits. Each entry of shares gets that fraction of the rows at random, and
 // "train" gets the rest. Rows keep their original order unless shuffle is set.
 func splitRows(n int, shares map[string]float64, shuffle bool, seed uint64) ([]split, error) {
-	// random decides which rows go to which split. outputOrder is the order in which rows are written. For both,
-	// Epoch returns a function that maps a position to a row.
-	outputOrder := sampler.Sequential(n)
-	random := sampler.Shuffled(n)
+	// An order is a permutation of the rows. Its Epoch method returns a function that maps a position to a row.
+	randomOrder := sampler.Shuffled(n)   // decides which rows go to which split
+	outputOrder := sampler.Sequential(n) // the order in which rows are written
 	if shuffle {
-		outputOrder = random
+		outputOrder = randomOrder
 	}
 	if len(shares) == 0 {
-		return []split{{"", n, outputOrder.Epoch(seed, 0)}}, nil
+		return []split{{name: "", rows: n, at: outputOrder.Epoch(seed, 0)}}, nil
 	}
 	var splits []split
-	var taken []int // the rows assigned so far; each split takes the next rows of random
+	var taken []int // the rows assigned so far; each split takes the next rows of randomOrder
 	for _, name := range slices.Sorted(maps.Keys(shares)) {
 		wanted := int(math.Round(shares[name] * float64(n)))
 		rows := make([]int, min(wanted, n-len(taken)))
 		for i := range rows {
-			rows[i] = random.Epoch(seed, 0)(len(taken) + i)
+			rows[i] = randomOrder.Epoch(seed, 0)(len(taken) + i)
 		}
 		taken = append(taken, rows...)
 		if !shuffle {
 			slices.Sort(rows)
 		}
-		splits = append(splits, split{name, len(rows), func(i int) int { return rows[i] }})
+		splits = append(splits, split{name: name, rows: len(rows), at: func(i int) int { return rows[i] }})
 	}
 	train, err := sampler.Exclude(outputOrder, taken)
 	if err != nil {
 		return nil, err
 	}
-	splits = append(splits, split{"train", train.Len(), train.Epoch(seed, 0)})
+	splits = append(splits, split{name: "train", rows: train.Len(), at: train.Epoch(seed, 0)})
 	for _, s := range splits {
 		if s.rows == 0 {
 			return nil, fault.Optionf("convert: invalid Options.Split: "+

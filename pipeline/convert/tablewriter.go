@@ -14,20 +14,20 @@ import (
 // tableWriter writes one output table (a directory of shards) of a conversion. Another process may be writing
 // the same table concurrently. In that case, the first to finish wins.
 type tableWriter struct {
-	*conversion
+	c        *conversion
 	dir      string
 	lostRace bool // whether the other process has won
 
 	// At most one of these is set.
-	typed *typed.Writer  // preserves Arrow types; used if plan.Typed is set
+	typed *typed.Writer  // preserves Arrow types; used if identity.Typed is set
 	flat  *shards.Writer // writes the columns as batches have them; used otherwise
 }
 
 // copy appends the rows of a step. If the table turns out to exist already, it discards this process's output, and
 // later calls write nothing. They still read typed rows, because the progress record must list their column types.
 func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
-	if w.plan.Typed {
-		err = w.reader.Read(ctx, step, func(rows typed.Rows) error { return w.write(ctx, rows) })
+	if w.c.identity.Typed {
+		err = w.c.reader.Read(ctx, step, func(rows typed.Rows) error { return w.writeTyped(ctx, rows) })
 	} else if !w.lostRace {
 		err = w.copyFlat(ctx, step)
 	}
@@ -41,24 +41,25 @@ func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 // storesTensors is the tensors argument of coltype.Fields and output.Fit, which must agree on the column types.
 const storesTensors = false
 
-// write appends typed rows, widening the column types (w.columnTypes) if the rows require it.
-func (w *tableWriter) write(ctx context.Context, rows typed.Rows) error {
+// writeTyped appends typed rows, widening the conversion's column types if the rows require it.
+func (w *tableWriter) writeTyped(ctx context.Context, rows typed.Rows) error {
 	types, err := rows.Types(0, rows.Len)
 	if err != nil {
 		return err
 	}
-	if w.columnTypes, err = coltype.WidenKeys(w.columnTypes, types); err != nil {
+	if w.c.columnTypes, err = coltype.WidenKeys(w.c.columnTypes, types); err != nil {
 		return err
 	}
 	if w.lostRace {
 		return nil
 	}
-	keys := coltype.Fields(w.columnTypes, storesTensors)
+	fields := coltype.Fields(w.c.columnTypes, storesTensors)
 	// Create the writer for the first rows. Afterwards, update it in case the column types have widened.
 	if w.typed == nil {
-		w.typed, err = typed.Create(w.dir, typed.Config{Keys: keys, RowsPerShard: w.shardRows, Format: w.table.Traits().CombinedFormat()})
+		format := w.c.table.Traits().CombinedFormat()
+		w.typed, err = typed.Create(w.dir, typed.Config{Keys: fields, RowsPerShard: w.c.layout.shardRows, Format: format})
 	} else {
-		w.typed, err = w.typed.Widen(ctx, keys)
+		w.typed, err = w.typed.Widen(ctx, fields)
 	}
 	if err != nil {
 		return err
@@ -69,11 +70,11 @@ func (w *tableWriter) write(ctx context.Context, rows typed.Rows) error {
 // copyFlat appends the rows of a step with the flat writer, which it creates on first use.
 func (w *tableWriter) copyFlat(ctx context.Context, step batch.Step) (err error) {
 	if w.flat == nil {
-		if w.flat, err = shards.Create(w.dir, shards.WriterConfig{RowsPerShard: w.shardRows}); err != nil {
+		if w.flat, err = shards.Create(w.dir, shards.WriterConfig{RowsPerShard: w.c.layout.shardRows}); err != nil {
 			return err
 		}
 	}
-	return w.flat.Copy(ctx, w.table, step)
+	return w.flat.Copy(ctx, w.c.table, step)
 }
 
 // close completes the table. It is not an error if another process has finished it first.

@@ -1,0 +1,110 @@
+package convert
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"hash"
+	"iter"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
+)
+
+// layout has the sizes that a conversion derives from a sample of the rows.
+type layout struct {
+	shardRows int    // the rows in a shard
+	stepRows  int    // the rows that are copied at once
+	hash      string // covers the sampled rows, the columns, the splits, shardRows and the number of parts
+}
+
+// measure reads a few rows, called probes, to learn how large they are, and returns the resulting layout.
+// If rowsPerShard is 0, it is derived from bytesPerShard.
+func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShard int64) (layout, error) {
+	rows := c.probeRows()
+	if err := c.announceProbes(rows); err != nil {
+		return layout{}, err
+	}
+	sum := sha256.New()
+	totalBytes, err := c.readProbes(ctx, rows, sum)
+	if err != nil {
+		return layout{}, err
+	}
+	rowBytes := max(1, totalBytes/max(1, len(rows)))
+	shardRows := cmp.Or(rowsPerShard, max(1, int(bytesPerShard)/rowBytes))
+	const stepBytes, maxStepRows = 4 << 20, 4096
+	stepRows := min(max(1, stepBytes/rowBytes), maxStepRows)
+
+	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), shardRows, c.job.Parts)
+	for _, s := range c.splits { // the first and the middle row stand for the split's order
+		fmt.Fprintln(sum, s.name, s.rows, s.at(0), s.at(s.rows/2))
+	}
+	return layout{shardRows: shardRows, stepRows: stepRows, hash: fmt.Sprintf("%.16x", sum.Sum(nil))}, nil
+}
+
+// probeRows returns the rows that measure reads.
+func (c *conversion) probeRows() []int {
+	const ranges, rowsPerRange = 4, 64 // read up to 64 rows at each of 4 evenly spaced offsets
+	var rows []int
+	for i := range ranges {
+		first := i * c.table.Len() / ranges
+		end := min(first+rowsPerRange, (i+1)*c.table.Len()/ranges)
+		for row := first; row < end; row++ {
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+// announceProbes tells the table that rows will be read one per step, so that it can prefetch their files.
+func (c *conversion) announceProbes(rows []int) error {
+	return c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
+		for i := range rows {
+			if !yield(batch.Step{Index: i, Samples: rows[i : i+1]}) {
+				return
+			}
+		}
+		// This extra step is never read. It lists the sampled rows again, so that the cache does not evict them.
+		yield(batch.Step{Index: len(rows), Samples: rows})
+	}))
+}
+
+// readProbes reads rows, adds their data to sum, and returns their total size.
+func (c *conversion) readProbes(ctx context.Context, rows []int, sum hash.Hash) (bytes int, err error) {
+	oneRowPerStep := batch.Plan{Samples: func(int, int) iter.Seq[int] { return slices.Values(rows) }, Len: len(rows), Size: 1}
+	// Read rows concurrently, within a memory limit, because each may be a separate file on a slow mount.
+	const memoryLimit = 32 << 20
+	storedRowBytes := 1 + c.table.Bytes()/int64(max(1, c.table.Len()))
+	workers := min(32, 1+memoryLimit/storedRowBytes)
+	reader := loader.New(oneRowPerStep, c.table.Read, loader.Config{Workers: int(workers), Prefetch: int(workers)})
+	for b, err := range reader.Epoch(ctx, 0, 0) {
+		if err != nil {
+			return 0, cmp.Or(errors.Unwrap(err), err) // strip the step number that the loader adds
+		}
+		for i := range c.table.Fields() {
+			column := b.Layout.At(b.Slab, i)
+			sum.Write(column.Data)
+			bytes += len(column.Data)
+		}
+	}
+	return bytes, nil
+}
+
+// singleEpoch returns a plan that has these steps in its first epoch, and no others.
+func singleEpoch(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
+	return func(epoch, skip int) iter.Seq[batch.Step] {
+		return func(yield func(batch.Step) bool) {
+			if epoch > 0 {
+				return
+			}
+			for step := range steps {
+				if step.Index >= skip && !yield(step) {
+					return
+				}
+			}
+		}
+	}
+}
