@@ -53,29 +53,29 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 	}
 	warnOfMeanAndStd(columns, decoders, cfg.Warn)
 	warnings := &columnWarnings{to: cfg.Warn}
-	s := &BatchDecoder{aligner: newAligner(cfg, columns, decoders, warnings)}
-	if s.aligner != nil {
-		s.aligner.warnOfSpatialColumns(columns)
+	b := &BatchDecoder{aligner: newAligner(cfg, columns, decoders, warnings)}
+	if b.aligner != nil {
+		b.aligner.warnOfSpatialColumns(columns)
 	}
 	if cfg.Whole {
 		warnOfWholeRowMasks(columns, decoders, cfg.Images.Columns, warnings)
-		s.Columns = append(s.Columns, columns...)
-		return s, nil
+		b.Columns = append(b.Columns, columns...)
+		return b, nil
 	}
-	if err := s.addDecoders(cfg, columns, decoders, warnings); err != nil {
+	if err := b.addDecoders(cfg, columns, decoders, warnings); err != nil {
 		return nil, err
 	}
-	return s, nil
+	return b, nil
 }
 
-// addDecoders sets s.Columns, s.checkMasks and s.decoders. byColumn has an entry for each column to decode. A
-// column in mode "labels" is a segmentation mask.
-func (s *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, byColumn map[string]images.Decoder, warnings *columnWarnings) error {
+// addDecoders sets b.Columns, b.checkMasks and b.decoders. The argument decoders has an entry for each
+// column to decode. A column in mode "labels" is a segmentation mask.
+func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) error {
 	var masks, others []images.Decoder
 	for _, c := range columns {
-		d, ok := byColumn[c.Name]
+		d, ok := decoders[c.Name]
 		if !ok {
-			s.Columns = append(s.Columns, c)
+			b.Columns = append(b.Columns, c)
 			continue
 		}
 		if _, ok := cfg.Pad[c.Name]; ok && d.Mode == images.Labels {
@@ -86,16 +86,16 @@ func (s *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, byColumn
 		if err != nil {
 			return err
 		}
-		s.Columns = append(s.Columns, decoded...)
+		b.Columns = append(b.Columns, decoded...)
 		if d.Mode == images.Labels {
 			masks = append(masks, d)
 		} else {
 			others = append(others, d)
 		}
 	}
-	s.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
+	b.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
 	// Masks are decoded first, because they need the size from their image's file, which decoding replaces.
-	s.decoders = columnDecoders(cfg, slices.Concat(masks, others))
+	b.decoders = columnDecoders(cfg, slices.Concat(masks, others))
 	return nil
 }
 
@@ -139,22 +139,22 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 }
 
 // Decodes reports whether there is any column to decode. If not, don't call Decode.
-func (s *BatchDecoder) Decodes() bool { return len(s.decoders) > 0 }
+func (b *BatchDecoder) Decodes() bool { return len(b.decoders) > 0 }
 
 // Frames determines the reference sizes (frames) through which the images of one row share a random crop. It
 // also warns about columns that would be misaligned. The result is valid until the batch is released.
-func (s *BatchDecoder) Frames(files *batch.Batch, row int) Frames {
-	return s.aligner.frames(files, row)
+func (b *BatchDecoder) Frames(files *batch.Batch, row int) Frames {
+	return b.aligner.frames(files, row)
 }
 
 // Decode returns a new batch that has pixels instead of image files. The caller releases both batches.
 // The random choices are those for randomEpoch, which may differ from the batch's epoch. If Decode
 // fails, it also returns the name of the column.
-func (s *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpoch int) (_ *batch.Batch, column string, err error) {
-	s.checkMasks(files)
+func (b *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpoch int) (_ *batch.Batch, column string, err error) {
+	b.checkMasks(files)
 	rowFrames := make([]Frames, len(files.Samples))
 	for row := range rowFrames {
-		rowFrames[row] = s.Frames(files, row)
+		rowFrames[row] = b.Frames(files, row)
 	}
 	// The decoders take the epoch for their random choices from the batch, so substitute it for this call.
 	originalEpoch := files.Epoch
@@ -163,7 +163,7 @@ func (s *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 	// Each decoder replaces one column, and its output is the input of the next.
 	current := files
 	columnFrames := make([]image.Point, len(rowFrames)) // each row's frame for the column being decoded
-	for _, d := range s.decoders {
+	for _, d := range b.decoders {
 		for row := range rowFrames {
 			// A nested value may contain several images. Passing nil selects the first.
 			columnFrames[row] = rowFrames[row].Of(d.column, nil)

@@ -36,18 +36,20 @@ var (
 // For example, "xmin" may be a scalar, "bbox" must be at least a list, and "joints" at least a list of lists.
 func isCoordinates(name string, dimensions int) bool {
 	name = neutralName().ReplaceAllString(name, "")
-	switch {
-	case scalarName().MatchString(name):
+	if scalarName().MatchString(name) {
 		return true
-	case dimensions > 0 && (spatialName().MatchString(name) || listName().MatchString(name)):
+	}
+	if dimensions > 0 && (spatialName().MatchString(name) || listName().MatchString(name)) {
 		return true
 	}
 	return dimensions > 1 && gridName().MatchString(name)
 }
 
+// imageDimensions counts the height and the width of an image.
+const imageDimensions = 2
+
 // isTargetImage reports whether the name of a column of images suggests that a model is to predict them.
 func isTargetImage(name string) bool {
-	const imageDimensions = 2
 	return isCoordinates(name, imageDimensions) || targetName().MatchString(name)
 }
 
@@ -87,31 +89,31 @@ func hasImageSize(shape []int, size image.Point) bool {
 // findCoordinates searches a nested value for a field that contains coordinates, and returns the field's name,
 // or "". The value is the first one in values, in the encoding of package value.
 //
-// lists counts the lists between the value and its field, which are the field's dimensions: it is 2 for the
+// outerLists counts the lists between the value and its field, which are the field's dimensions: it is 2 for the
 // numbers in {"bbox": [[1, 2]]}. depth only limits the recursion.
-func findCoordinates(name string, values []byte, lists, depth int) string {
-	// value.Next splits off the first value, and returns its type tag, its body and the remaining values.
-	tag, body, _, _ := value.Next(values) // a malformed value has no tag
-	const deepest = 16
-	if depth > deepest {
+func findCoordinates(name string, values []byte, outerLists, depth int) string {
+	const maxDepth = 16
+	if depth > maxDepth {
 		return ""
 	}
+	// value.Next splits off the first value, and returns its type tag, its body and the remaining values.
+	tag, body, _, _ := value.Next(values) // a malformed value has no tag
 	switch tag {
 	case value.Number:
-		return nameIf(name, isCoordinates(name, lists))
+		return nameIf(name, isCoordinates(name, outerLists))
 	case value.Numbers:
-		return nameIf(name, isCoordinates(name, lists+1))
+		return nameIf(name, isCoordinates(name, outerLists+1))
 	case value.Tensor:
 		dimensions := countValues(body) - 2 // a tensor is encoded as its type, its bytes, and then each dimension
-		return nameIf(name, isCoordinates(name, lists+dimensions))
+		return nameIf(name, isCoordinates(name, outerLists+dimensions))
 	case value.JSON, value.Text, value.Bytes:
 		return findInText(name, body, depth+1)
 	case value.Fixed: // only marks the list in body as having a fixed length, so it adds no dimension
-		return findCoordinates(name, body, lists, depth+1)
+		return findCoordinates(name, body, outerLists, depth+1)
 	case value.List:
-		const compared = 4 // the other items are probably like these
-		for range compared {
-			if found := findCoordinates(name, body, lists+1, depth+1); found != "" {
+		const searchedItems = 4 // the other items are probably like these
+		for range searchedItems {
+			if found := findCoordinates(name, body, outerLists+1, depth+1); found != "" {
 				return found
 			}
 			_, _, body, _ = value.Next(body) // advance to the next item

@@ -22,7 +22,7 @@
 // the size of the largest. The crop is chosen within the frame, and then scaled to each image.
 // Take a row with an image of 800×600 pixels and a depth image of 400×300. Both have the frame 800×600.
 // If the crop is (200,100)-(600,500) there, it is (100,50)-(300,250) in the depth image.
-// [BatchDecoder.Frames] (align.go) finds the frames of a row from the headers of its files.
+// [BatchDecoder.Frames] (align.go and frames.go) finds the frames of a row from the headers of its files.
 //
 // With shards.Options.Whole, the BatchDecoder decodes nothing. The command then decodes single images for
 // Python's workers, with the same decoders and frames.

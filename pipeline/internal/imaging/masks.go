@@ -24,9 +24,9 @@ import (
 func isNamedLikeMask(column string) bool { return spatialName().MatchString(column) }
 
 // warnOfWholeRowMasks is the check for a program that decodes the images itself (shards.Options.Whole), where
-// masks can only be recognized by name. byColumn contains the per-column options. It warns if the options may
+// masks can only be recognized by name. columnOptions contains the per-column options. It warns if the options may
 // alter or misalign a mask, unless the user has suppressed the warning.
-func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Decoder, byColumn map[string]Options, warnings *columnWarnings) {
+func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Decoder, columnOptions map[string]Options, warnings *columnWarnings) {
 	for _, c := range columns {
 		d := decoders[c.Name]
 		looksLikeMask := c.Kind == "image" && isNamedLikeMask(c.Name)
@@ -35,9 +35,9 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 		}
 		changesFormat := d.Mode != "" || d.Planar || d.Type.Size() > 1 // the last means a type wider than uint8
 		// With per-column options, a mask and its image may have different crop settings.
-		mayCropDifferently := len(byColumn) > 0
+		mayCropDifferently := len(columnOptions) > 0
 		mayAlter := changesFormat || d.Interpolation != "" || mayCropDifferently
-		if mayAlter && !maskWarningSuppressed(d, byColumn) {
+		if mayAlter && !maskWarningSuppressed(d, columnOptions) {
 			warnings.warn(c.Name, fmt.Sprintf("column %q appears to contain segmentation masks, "+
 				"but the image options may alter its class IDs or misalign it with the image; %s", c.Name, labelsAdvice))
 		}
@@ -46,8 +46,8 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 
 // maskWarningSuppressed reports whether the user has suppressed a column's warning by setting a mode for that
 // column. The warning cannot be suppressed if class IDs are interpolated, because that corrupts them in any mode.
-func maskWarningSuppressed(d images.Decoder, byColumn map[string]Options) bool {
-	hasOwnMode := byColumn[d.Column].Mode != ""
+func maskWarningSuppressed(d images.Decoder, columnOptions map[string]Options) bool {
+	hasOwnMode := columnOptions[d.Column].Mode != ""
 	// A depth map is named like a mask, but contains no class IDs.
 	hasClasses := isNamedLikeMask(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
 	spoilsClasses := hasClasses && interpolates(d)
@@ -57,7 +57,7 @@ func maskWarningSuppressed(d images.Decoder, byColumn map[string]Options) bool {
 // newMaskCheck returns a function that looks for masks in the first row of a batch of image files. decoders
 // has the columns whose mode is not "labels". A mask always accompanies an image, so a single column is never
 // reported.
-func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnings *columnWarnings) func(files *batch.Batch) {
+func newMaskCheck(decoders []images.Decoder, columnOptions map[string]Options, warnings *columnWarnings) func(files *batch.Batch) {
 	return func(files *batch.Batch) {
 		if len(decoders) < 2 || len(files.Samples) == 0 {
 			return
@@ -68,10 +68,10 @@ func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnin
 		}
 		anyNamedLikeMask := slices.ContainsFunc(decoders, func(d images.Decoder) bool { return isNamedLikeMask(d.Column) })
 		for i, d := range decoders {
-			if maskWarningSuppressed(d, byColumn) {
+			if maskWarningSuppressed(d, columnOptions) {
 				continue
 			}
-			if isSuspectByPixels(i, oneChannel, anyNamedLikeMask) || isSuspectByName(d, oneChannel[i], byColumn) {
+			if isSuspectByPixels(i, oneChannel, anyNamedLikeMask) || isSuspectByName(d, oneChannel[i], columnOptions) {
 				warnings.warn(d.Column, fmt.Sprintf("column %q appears to contain segmentation masks, but is being %s, "+
 					"which can alter the class IDs; %s", d.Column, describeConversion(d), labelsAdvice))
 			}
@@ -93,8 +93,8 @@ func isSuspectByPixels(i int, oneChannel []bool, anyNamedLikeMask bool) bool {
 }
 
 // isSuspectByName reports whether a column is named like a mask, and decoding may alter or misalign it.
-func isSuspectByName(d images.Decoder, hasOneChannel bool, byColumn map[string]Options) bool {
-	mayCropDifferently := len(byColumn) > 0 // per-column options can set different crops
+func isSuspectByName(d images.Decoder, hasOneChannel bool, columnOptions map[string]Options) bool {
+	mayCropDifferently := len(columnOptions) > 0 // per-column options can set different crops
 	mayAlter := hasOneChannel || interpolates(d) || mayCropDifferently
 	return mayAlter && isNamedLikeMask(d.Column)
 }

@@ -1,0 +1,127 @@
+package imaging
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"image"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards/images"
+)
+
+// This file turns the options of one column into an images.Decoder, and classifies what a decoder does.
+
+// decoder validates the options, and returns a decoder for them.
+func (o Options) decoder(seed uint64) (images.Decoder, error) {
+	d := images.Decoder{
+		Height: o.Height, Width: o.Width, Resize: o.Resize, Interpolation: o.Interpolation, Upright: true,
+		Planar: o.Planar, Mode: o.Mode, Type: o.Type, Mean: o.Mean, Std: o.Std,
+	}
+	random := func(epoch, sample int) *rand.Rand { return sampler.Rand(seed, epoch, sample) }
+	if o.Flip {
+		d.Flip = random
+	}
+	if len(o.Augment) > 0 {
+		d.Augment = o.Augment
+		d.AugmentRand = random
+	}
+	if err := o.checkSizeAndCrop(); err != nil {
+		return d, err
+	}
+	switch {
+	case o.Crop == "random":
+		var scale, ratio [2]float64
+		copy(scale[:], o.Scale)
+		copy(ratio[:], o.Ratio)
+		d.Crop = images.RandomWithin(random, scale, ratio)
+	case o.Crop == "whole" && o.Height > 0:
+		d.Crop = func(_, _ int, from, _ image.Point) image.Rectangle { return image.Rectangle{Max: from} }
+	case o.Crop != "none" && o.Height > 0 && o.Resize == 0:
+		// This is "center", the default: the largest centered region that has the output's aspect ratio.
+		d.Crop = images.Center(0)
+	}
+	// Let the decoder validate the remaining options, and rewrite its error to use the public option names.
+	if _, err := decodedFields(d, batch.Field{Name: "image", Type: batch.Uint8, Shape: []int{-1}}); err != nil {
+		message := strings.TrimPrefix(err.Error(), "images: ")
+		return d, errors.New(strings.ReplaceAll(message, "Decoder.", "Images."))
+	}
+	return d, nil
+}
+
+// maskDecoder returns the decoder of a segmentation mask, which gets the crop and the flip of the primary image,
+// the one that it belongs to. It returns an error if the mask's own options conflict with those.
+func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, error) {
+	if option := o.conflictWith(primary); option != "" {
+		return images.Decoder{}, fmt.Errorf("the option Images.%s differs between the mask and its image; "+
+			"set it only for the image, because masks are cropped and flipped along with it", option)
+	}
+	o.Crop, o.Scale, o.Ratio = primary.Crop, primary.Scale, primary.Ratio
+	o.Resize = primary.Resize
+	o.Flip = primary.Flip
+	if o.Height == 0 && o.Width == 0 {
+		o.Height, o.Width = primary.Height, primary.Width
+	}
+	d, err := o.decoder(seed)
+	if crop := d.Crop; crop != nil {
+		// A crop depends on the output size. Pass the primary image's, so that the mask gets the same region.
+		d.Crop = func(epoch, sample int, from, _ image.Point) image.Rectangle {
+			return crop(epoch, sample, from, image.Pt(primary.Width, primary.Height))
+		}
+	}
+	return d, err
+}
+
+// conflictWith returns the name of an option that a mask sets, but to a different value than its image, or "".
+func (o Options) conflictWith(primary Options) (option string) {
+	// A mask may have a different output size than its image, but only if the image's crop is scaled directly to
+	// an output size, without Resize. The same crop can then be scaled to the mask's size.
+	sizeDiffers := o.Height != 0 && (o.Height != primary.Height || o.Width != primary.Width)
+	cropIsScalable := primary.Height != 0 && primary.Resize == 0
+	switch {
+	case o.Crop != "" && o.Crop != cmp.Or(primary.Crop, "center"):
+		return "Crop"
+	case o.Scale != nil && !slices.Equal(o.Scale, primary.Scale):
+		return "Scale"
+	case o.Ratio != nil && !slices.Equal(o.Ratio, primary.Ratio):
+		return "Ratio"
+	case o.Resize != 0 && o.Resize != primary.Resize:
+		return "Resize"
+	case o.Flip && !primary.Flip:
+		return "Flip"
+	case sizeDiffers && !cropIsScalable:
+		return "Height"
+	}
+	return ""
+}
+
+// decodedFields returns the fields that a decoder makes from the field f: the pixels and, if the images are
+// not resized, their sizes.
+func decodedFields(d images.Decoder, f batch.Field) ([]batch.Field, error) {
+	d.Column = f.Name
+	d.Photo = "" // a mask's decoder names its image's column here, but the layout below has only f
+	layout, err := batch.NewLayout([]batch.Field{f}, 0)
+	if err == nil {
+		layout, err = d.Layout(layout)
+	}
+	return layout.Fields(), err
+}
+
+func anyDecoder(decoders map[string]images.Decoder, does func(images.Decoder) bool) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(decoders)), does)
+}
+
+func augments(d images.Decoder) bool { return len(d.Augment) > 0 }
+
+func resizes(d images.Decoder) bool { return d.Crop != nil || d.Resize > 0 }
+
+// moves reports whether a decoder changes the coordinates of pixels.
+func moves(d images.Decoder) bool { return resizes(d) || d.Flip != nil || d.Augment.Geometric() != "" }
+
+// interpolates reports whether a decoder mixes neighboring pixels, which spoils class numbers.
+func interpolates(d images.Decoder) bool { return resizes(d) && d.Interpolation != images.Nearest }

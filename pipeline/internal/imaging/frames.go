@@ -1,0 +1,99 @@
+package imaging
+
+import (
+	"bytes"
+	"cmp"
+	"image"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/images"
+)
+
+// Frames describes how the images of one row share a random crop. The crop is chosen for the largest image, and then
+// scaled to the others. The size of that largest image is called the frame. The zero Frames shares nothing.
+type Frames struct {
+	aligner   *aligner
+	rowImages []rowImage
+}
+
+// Of returns the frame for an image in a column: the size of the largest image of the row that has the same
+// crop settings and aspect ratio. It returns zero if the column shares no crop. If file is nil, the column's
+// first image is meant. See pipeline.Frames.Of.
+func (f Frames) Of(column string, file []byte) image.Point {
+	if f.aligner == nil {
+		return image.Point{}
+	}
+	cropKey := f.aligner.cropKeys[column] // equal for columns with the same crop settings
+	if cropKey == "" {
+		return image.Point{}
+	}
+	size := f.sizeOf(column, file)
+	var best rowImage
+	for _, candidate := range f.rowImages {
+		if f.aligner.cropKeys[candidate.column] != cropKey || candidate.pixels() == 0 {
+			continue
+		}
+		// An unknown (zero) size matches every aspect ratio.
+		if sameAspect(candidate.size, size) && f.aligner.isBetterFrame(candidate, best) {
+			best = candidate
+		}
+	}
+	return best.size
+}
+
+// sizeOf returns the size of the image in file or, if file is nil, of the column's first image.
+func (f Frames) sizeOf(column string, file []byte) image.Point {
+	// For a mask, Decoder.Photo names the column of its image, which is used instead.
+	first := f.first(cmp.Or(f.aligner.decoders[column].Photo, column))
+	if file == nil || bytes.Equal(file, first.file) {
+		return first.size
+	}
+	return uprightSize(file)
+}
+
+// isBetterFrame reports whether img should replace other as the frame of a crop. The larger image wins, except
+// that with Options.Whole, a JPEG file always wins over other formats. Saved states depend on that exception.
+func (a *aligner) isBetterFrame(img, other rowImage) bool {
+	if a.whole && img.isJPEG() != other.isJPEG() {
+		return img.isJPEG()
+	}
+	return img.pixels() > other.pixels()
+}
+
+// first returns the first image in a column, or the zero value if there is none.
+func (f Frames) first(column string) rowImage {
+	i := slices.IndexFunc(f.rowImages, func(img rowImage) bool { return img.column == column })
+	if i < 0 {
+		return rowImage{}
+	}
+	return f.rowImages[i]
+}
+
+// rowImage is one encoded image in a row.
+type rowImage struct {
+	column string
+	file   []byte
+	size   image.Point // zero if Go can't read the file
+}
+
+func (img rowImage) isJPEG() bool { return bytes.HasPrefix(img.file, []byte("\xff\xd8")) }
+
+func (img rowImage) pixels() int { return img.size.X * img.size.Y }
+
+// sameAspect reports whether two sizes have the same aspect ratio. Rounding may have changed each
+// side by a pixel.
+func sameAspect(a, b image.Point) bool {
+	skew := a.X*b.Y - a.Y*b.X // 0 if a.X/a.Y equals b.X/b.Y exactly
+	// Changing one side by a pixel changes skew by a side of the other image, so the longest side is the tolerance.
+	return max(skew, -skew) < max(a.X, a.Y, b.X, b.Y)
+}
+
+// uprightSize returns the size of an image after EXIF rotation. It returns zero for a corrupt file, and leaves
+// it to the decoder to report the error.
+func uprightSize(file []byte) image.Point {
+	size, err := images.Decoder{Upright: true}.Size(file)
+	if err != nil {
+		return image.Point{}
+	}
+	return size
+}

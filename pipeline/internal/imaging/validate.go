@@ -1,0 +1,140 @@
+package imaging
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/images"
+)
+
+// This file rejects image options that are invalid, or that do not match the columns. A column in mode "labels" is
+// a segmentation mask.
+
+// checkSizeAndCrop returns an error if the output size or the crop options are invalid.
+func (o Options) checkSizeAndCrop() error {
+	hasSize := o.Height > 0 && o.Width > 0
+	hasNoSize := o.Height == 0 && o.Width == 0
+	switch {
+	case !hasSize && !hasNoSize:
+		return fault.Optionf("invalid image size (Images.Height %d, Images.Width %d): both must be positive, "+
+			"or both must be unset", o.Height, o.Width)
+	case !slices.Contains([]string{"", "center", "random", "whole", "none"}, o.Crop):
+		return fault.Optionf("invalid Images.Crop %q: must be center, random, whole or none", o.Crop)
+	case o.Crop == "random" && o.Height == 0:
+		return fault.Optionf("Images.Crop %q requires an output size, but Images.Height is not set", o.Crop)
+	case o.Crop != "random" && (o.Scale != nil || o.Ratio != nil):
+		return fault.Optionf("Images.Scale and Images.Ratio apply only to random crops; set Images.Crop to random, " +
+			"or remove them")
+	case o.Scale != nil && !isValidScale(o.Scale):
+		return fault.Optionf("invalid Images.Scale %v: must be the minimum and maximum fraction of the image area, "+
+			"between 0 and 1", o.Scale)
+	case o.Ratio != nil && !isValidRatio(o.Ratio):
+		return fault.Optionf("invalid Images.Ratio %v: must be the minimum and maximum aspect ratio (width/height), "+
+			"both greater than 0", o.Ratio)
+	}
+	return nil
+}
+
+// isValidScale reports whether scale is a range of area fractions that allows a non-empty crop.
+func isValidScale(scale []float64) bool { return isRange(scale, 1) && scale[1] > 0 }
+
+// isValidRatio reports whether ratio is a range of positive aspect ratios.
+func isValidRatio(ratio []float64) bool { return isRange(ratio, math.MaxFloat32) && ratio[0] > 0 }
+
+// isRange reports whether bounds is a minimum and a maximum between 0 and limit.
+func isRange(bounds []float64, limit float64) bool {
+	if len(bounds) != 2 {
+		return false
+	}
+	return 0 <= bounds[0] && bounds[0] <= bounds[1] && bounds[1] <= limit
+}
+
+// checkColumns returns an error for options that cannot apply to the columns.
+func (o Options) checkColumns(columns []shards.Column) error {
+	topLevel, _ := o.forColumn("")
+	if topLevel.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
+		return fault.Optionf("pipeline: image options are set, but no column contains images; remove Config.Images, " +
+			"Images.Height and Images.Flip, or select an image column")
+	}
+	for _, name := range slices.Sorted(maps.Keys(o.Columns)) {
+		i := slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
+		if i < 0 {
+			return fault.Optionf("pipeline: Config.Images refers to column %q, which is not among the loaded columns %v",
+				name, columns)
+		}
+		if err := o.Columns[name].checkColumnType(columns[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkColumnType returns an error unless column c, whose own options are o, can be decoded as images or masks.
+func (o Options) checkColumnType(c shards.Column) error {
+	isMask := o.Mode == images.Labels
+	isFlatList := c.Kind == "number" && len(c.Shape) == 1
+	if isMask && isFlatList {
+		return fmt.Errorf("pipeline: the segmentation masks in column %v are flat lists with no height or width; "+
+			"store them as nested lists or PNG files instead of as a fixed_shape_tensor", c.Field)
+	}
+	hasFiles := mayHaveImages(c) || c.Kind == "binary"
+	hasArrays := len(c.Shape) > 1 || c.Kind == "json"
+	isArrayMask := isMask && hasArrays
+	if !hasFiles && !isArrayMask {
+		return fault.Optionf("pipeline: Config.Images refers to column %q, which does not contain image files; "+
+			"to load arrays as segmentation masks, use mode \"labels\" and arrays that have a height and a width", c.Name)
+	}
+	return nil
+}
+
+// checkAugment rejects an Augment that would have no effect, would change a mask, or would move pixels
+// that other columns of the row refer to.
+func (o Options) checkAugment(columns []shards.Column, decoders map[string]images.Decoder) error {
+	topLevelIsUsed := false // whether any column uses the top-level Augment
+	for _, c := range columns {
+		options, hasOwnOptions := o.forColumn(c.Name)
+		applies := hasOwnOptions || mayHaveImages(c)
+		if !applies || len(options.Augment) == 0 {
+			continue
+		}
+		if options.Encoded {
+			return fault.Optionf("pipeline: column %q: Images.Augment cannot be combined with Images.Encoded, "+
+				"which disables decoding; remove one of the two options", c.Name)
+		}
+		looksLikeMask := len(decoders) > 1 && isTargetImage(c.Name)
+		if looksLikeMask && !hasOwnOptions {
+			return fault.Optionf("pipeline: column %q appears to contain segmentation masks, "+
+				"which Images.Augment would alter; set separate options for the column in Images.Columns, "+
+				"such as mode \"labels\"", c.Name)
+		}
+		topLevelIsUsed = topLevelIsUsed || !hasOwnOptions
+		if op := options.Augment.Geometric(); op != "" { // the name of an operation that moves pixels
+			if err := checkNoDependents(c.Name, op, columns, decoders); err != nil {
+				return err
+			}
+		}
+	}
+	if len(o.Augment) > 0 && !topLevelIsUsed {
+		return fault.Optionf("pipeline: the top-level Images.Augment has no effect because Images.Columns overrides it " +
+			"for every image column; set the augmentation in the per-column options instead")
+	}
+	return nil
+}
+
+// checkNoDependents returns an error if another column may refer to the pixels of a column, which the operation op moves.
+func checkNoDependents(column, op string, columns []shards.Column, decoders map[string]images.Decoder) error {
+	for _, other := range columns {
+		_, decoded := decoders[other.Name]
+		refersToPixels := decoded || other.Kind == "image" || isSpatial(other)
+		if other.Name != column && refersToPixels {
+			return fault.Optionf("pipeline: the Images.Augment operation %s moves the pixels of column %q, "+
+				"which would misalign it with column %q; remove the operation, or do not load column %[3]q",
+				op, column, other.Name)
+		}
+	}
+	return nil
+}
