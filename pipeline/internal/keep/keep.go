@@ -58,7 +58,8 @@ func Check(c shards.Column) error {
 		return fault.Optionf("column %q has %d dimensions, but Packing.Keep supports at most %d; "+
 			"flatten some of the dimensions", c.Name, len(c.Shape), maxAxes)
 	case c.Name == Positions && !isValidPositions:
-		return fmt.Errorf("invalid position column %v: must contain one integer or one vector of integers per token", c.Field)
+		return fmt.Errorf("the token positions in column %v have an invalid type or shape; "+
+			"the column must contain one integer or one vector of integers per token", c.Field)
 	}
 	return nil
 }
@@ -69,8 +70,8 @@ func Ragged(f batch.Field) batch.Field {
 	return f
 }
 
-// Items returns the values that the document in a row has in a column, and the number of its items. nulls has an
-// entry for each row, or is nil. A document whose entire value is null (Null.Row) has no items.
+// Items returns the bytes of one row (document) of column c, and its number of items. nulls has an entry for
+// each row, or is nil. A row that is null as a whole has no items.
 func Items(c *batch.Column, nulls []batch.Null, row int) (values []byte, n int) {
 	if nulls != nil && nulls[row].Row {
 		return nil, 0
@@ -82,8 +83,9 @@ func Items(c *batch.Column, nulls []batch.Null, row int) (values []byte, n int) 
 	return items.Data, items.Rows
 }
 
-// LengthVote is one document's vote on whether a column has one value per token. It returns 1 if the length of
-// the document's list equals its number of tokens, -1 if they differ, and 0 if both are zero.
+// LengthVote helps to guess whether a column has one value per token: callers add up the votes of several documents.
+// length is a document's number of values in the column. The vote is 1 if that equals its number of tokens, -1 if
+// they differ, and 0 if both are zero.
 func LengthVote(length, tokens int) int {
 	if length != tokens {
 		return -1
@@ -101,9 +103,10 @@ func IsFilled(column string, opts shards.Options) bool {
 	return named || all
 }
 
-// CheckNull returns an error if a document has a null that would silently become zero. A null is allowed if it
-// has a fill value, or if it stands for the entire value of a column that documents may omit. (The file reader
-// cannot check this: with kept columns, it is told to accept all nulls.)
+// CheckNull returns an error if a document has a null that would silently become zero. If there are kept columns,
+// the file reader accepts all nulls, and leaves this check to the caller.
+//
+// A null is allowed if it has a fill value. A kept column or one of TokenTypes may also be null as a whole.
 func CheckNull(column string, null batch.Null, kept []string, opts shards.Options) error {
 	if !null.Any() || IsFilled(column, opts) {
 		return nil
