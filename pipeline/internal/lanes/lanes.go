@@ -1,10 +1,6 @@
 package lanes
 
-import (
-	"cmp"
-	"math"
-	"slices"
-)
+import "math"
 
 // This file chooses how many lanes each source gets. A lane reads one unit at a time, which is a shard or a
 // set of shards that must be fetched together. More lanes shuffle better, but the first batch must wait for
@@ -26,31 +22,33 @@ type Source struct {
 	Bytes []int64 // the size of each unit, in any order; nil if the source has no files
 }
 
+// sourceLanes is the state of one source during Choose.
+type sourceLanes struct {
+	Source
+	lanes, wanted     int     // the current and the target number of lanes
+	rowSums, byteSums []int64 // element n is the total rows or bytes of the n largest units
+}
+
 // Choose returns the number of lanes for each source, at least 1. global is the size of the global
 // batch, and world the number of ranks.
 func Choose(sources []Source, global, world int) []int {
-	var all []*choice     // each source, with its current and its wanted number of lanes
-	var total, spent cost // the cost of all data, and of the lanes chosen so far
+	var all []*sourceLanes
+	var spent cost // the cost of the lanes chosen so far
 	for _, s := range sources {
-		c := &choice{Source: s, lanes: 1, rowSums: cumulativeSizes(s.Rows), byteSums: cumulativeSizes(s.Bytes)}
+		c := &sourceLanes{Source: s, lanes: 1, rowSums: cumulativeSizes(s.Rows), byteSums: cumulativeSizes(s.Bytes)}
 		c.wanted = targetLanes(s, global, world)
-		total = total.plus(c.cost(math.MaxInt32, 1)) // unlimited lanes need every unit
-		spent = spent.plus(c.cost(1, world))
+		spent = spent.plus(c.costOf(c.lanes, world))
 		all = append(all, c)
 	}
-	limit := cost{rows: total.rows / firstBatchDivisor, bytes: total.bytes / firstBatchDivisor, rankBytes: RankBytes}
-	if limit.bytes > 0 && len(sources) > 1 {
-		limit.rows = math.MaxInt64 // rows of different sources are not comparable, so limit only the bytes
-	}
-	for c := neediest(all); c != nil; c = neediest(all) {
-		next := min(global, nextLaneCount(c.lanes, world))
-		extra := c.cost(next, world).minus(c.cost(c.lanes, world))
-		newCost := spent.plus(extra)
+	limit := costLimit(all)
+	for c := nextToGrow(all); c != nil; c = nextToGrow(all) {
+		moreLanes := min(global, nextLaneCount(c.lanes, world))
+		newCost := spent.minus(c.costOf(c.lanes, world)).plus(c.costOf(moreLanes, world))
 		if newCost.exceeds(limit, spent) {
 			c.wanted = c.lanes // stop adding lanes to this source
 			continue
 		}
-		c.lanes = next
+		c.lanes = moreLanes
 		spent = newCost
 	}
 	chosen := make([]int, len(all))
@@ -70,18 +68,22 @@ func targetLanes(s Source, global, world int) int {
 	return min(global, max(world, rowsPerBatch))
 }
 
-// TooFew reports whether the total number of lanes is too small to shuffle sorted data well.
-func TooFew(lanes, global int) bool { return lanes < min(enoughLanes, global) }
-
-// choice is the state of one source during Choose.
-type choice struct {
-	Source
-	lanes, wanted     int     // the current and the target number of lanes
-	rowSums, byteSums []int64 // element n is the total size of the n largest units
+// costLimit returns the most that the first batch may cost.
+func costLimit(all []*sourceLanes) cost {
+	var total cost // the cost of all data
+	for _, c := range all {
+		const unlimitedLanes = math.MaxInt32 // which need every unit
+		total = total.plus(c.costOf(unlimitedLanes, 1))
+	}
+	limit := cost{rows: total.rows / firstBatchDivisor, bytes: total.bytes / firstBatchDivisor, rankBytes: RankBytes}
+	if limit.bytes > 0 && len(all) > 1 {
+		limit.rows = math.MaxInt64 // rows of different sources are not comparable, so limit only the bytes
+	}
+	return limit
 }
 
-// neediest returns the source with the largest share per lane, among those that want more lanes, or nil.
-func neediest(all []*choice) (best *choice) {
+// nextToGrow returns the source with the largest share per lane, among those that want more lanes, or nil.
+func nextToGrow(all []*sourceLanes) (best *sourceLanes) {
 	for _, c := range all {
 		if c.lanes >= c.wanted {
 			continue
@@ -108,55 +110,5 @@ func nextLaneCount(lanes, world int) int {
 	return next
 }
 
-// cost is the amount of data that must be fetched for the first batch.
-type cost struct {
-	rows, bytes int64 // the totals over all ranks
-	rankBytes   int64 // the bytes that a single rank fetches
-}
-
-// cost returns the source's cost in the worst case, where the lanes begin with its largest units.
-func (c *choice) cost(lanes, world int) cost {
-	if c.Share == 0 {
-		return cost{}
-	}
-	lanesPerRank := (lanes + world - 1) / world
-	linesUp := lanes%world == 0 || world%lanes == 0
-	if !linesUp {
-		// A rank's part of the batch may start in the middle of a lane. With 5 lanes on 3 ranks, the second rank
-		// reads from 3 lanes rather than 2.
-		lanesPerRank++
-	}
-	return cost{
-		rows:      sumOfLargestN(c.rowSums, lanes),
-		bytes:     sumOfLargestN(c.byteSums, lanes),
-		rankBytes: sumOfLargestN(c.byteSums, lanesPerRank),
-	}
-}
-
-func (c cost) plus(d cost) cost {
-	return cost{c.rows + d.rows, c.bytes + d.bytes, c.rankBytes + d.rankBytes}
-}
-
-func (c cost) minus(d cost) cost {
-	return cost{c.rows - d.rows, c.bytes - d.bytes, c.rankBytes - d.rankBytes}
-}
-
-// exceeds reports whether any field of c is above both the limit and its previous value. The second condition
-// matters because the initial single lane per source may already exceed the limit.
-func (c cost) exceeds(limit, before cost) bool {
-	return c.rows > max(limit.rows, before.rows) ||
-		c.bytes > max(limit.bytes, before.bytes) ||
-		c.rankBytes > max(limit.rankBytes, before.rankBytes)
-}
-
-// cumulativeSizes returns the running totals of the sizes, largest first: [2, 5, 3] gives [0, 5, 8, 10].
-func cumulativeSizes[T int | int64](sizes []T) []int64 {
-	sums := []int64{0}
-	for _, size := range slices.SortedFunc(slices.Values(sizes), func(a, b T) int { return cmp.Compare(b, a) }) {
-		sums = append(sums, sums[len(sums)-1]+int64(size))
-	}
-	return sums
-}
-
-// sumOfLargestN returns the sum of the n largest sizes, from a result of cumulativeSizes.
-func sumOfLargestN(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }
+// TooFew reports whether the total number of lanes is too small to shuffle sorted data well.
+func TooFew(lanes, global int) bool { return lanes < min(enoughLanes, global) }

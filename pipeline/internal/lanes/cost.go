@@ -1,0 +1,62 @@
+package lanes
+
+import (
+	"cmp"
+	"slices"
+)
+
+// This file computes what a number of lanes costs. Each lane reads one unit (a shard, or a set of shards) at a time,
+// and the first batch must wait for one unit of every lane.
+
+// cost is the amount of data that must be fetched for the first batch.
+type cost struct {
+	rows, bytes int64 // the totals over all ranks
+	rankBytes   int64 // the bytes that a single rank fetches
+}
+
+// costOf returns the source's cost in the worst case, where the lanes begin with its largest units.
+func (c *sourceLanes) costOf(lanes, world int) cost {
+	if c.Share == 0 {
+		return cost{}
+	}
+	lanesPerRank := (lanes + world - 1) / world
+	linesUp := lanes%world == 0 || world%lanes == 0
+	if !linesUp {
+		// A rank's part of the batch may start in the middle of a lane. With 5 lanes on 3 ranks, the second rank
+		// reads from 3 lanes rather than 2.
+		lanesPerRank++
+	}
+	return cost{
+		rows:      sumOfLargestN(c.rowSums, lanes),
+		bytes:     sumOfLargestN(c.byteSums, lanes),
+		rankBytes: sumOfLargestN(c.byteSums, lanesPerRank),
+	}
+}
+
+func (c cost) plus(d cost) cost {
+	return cost{c.rows + d.rows, c.bytes + d.bytes, c.rankBytes + d.rankBytes}
+}
+
+func (c cost) minus(d cost) cost {
+	return cost{c.rows - d.rows, c.bytes - d.bytes, c.rankBytes - d.rankBytes}
+}
+
+// exceeds reports whether any field of c is above both the limit and its previous value. The second condition
+// matters because the initial single lane per source may already exceed the limit.
+func (c cost) exceeds(limit, before cost) bool {
+	return c.rows > max(limit.rows, before.rows) ||
+		c.bytes > max(limit.bytes, before.bytes) ||
+		c.rankBytes > max(limit.rankBytes, before.rankBytes)
+}
+
+// cumulativeSizes returns the running totals of the sizes, largest first: [2, 5, 3] gives [0, 5, 8, 10].
+func cumulativeSizes[T int | int64](sizes []T) []int64 {
+	sums := []int64{0}
+	for _, size := range slices.SortedFunc(slices.Values(sizes), func(a, b T) int { return cmp.Compare(b, a) }) {
+		sums = append(sums, sums[len(sums)-1]+int64(size))
+	}
+	return sums
+}
+
+// sumOfLargestN returns the sum of the n largest sizes, from a result of cumulativeSizes.
+func sumOfLargestN(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }
