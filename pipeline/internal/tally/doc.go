@@ -39,6 +39,6 @@
 // counts at its start. A resume or a jump begins a new one. If the loop gets steps 0 to 9 and then 20
 // to 24, the second streak starts at step 20 with the counts of 10 steps. The counts before step 25
 // are those plus the records of steps 20 to 24. Steps 10 and 11 don't count, even if they were read
-// ahead. If a record is missing, At marks the share as lost. To bound its memory, History folds old
+// ahead. If a record is missing, At marks the share as lost. To bound its memory, History compacts old
 // records into a subtotal, and keeps at least the latest 1,024.
 package tally

@@ -1,0 +1,115 @@
+package tally
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// This file writes and parses the counts that a rank saves in its cursor. They are one word, with one group of
+// numbers in base 36 for each source:
+//
+//	#RANK/WORLD:ALL.ROWS.TOKENS.PADDING,...[@EPOCH.STEP]
+//
+// A source without tokens has only ALL.ROWS. If the rank's counts are incomplete (Count.Lost), only ALL is stored.
+// EPOCH.STEP is RankCounts.Since.
+
+// String returns the stored form, without Since, which only Python adds.
+func (saved RankCounts) String() string {
+	sources := make([]string, len(saved.Counts))
+	for id, c := range saved.Counts {
+		sources[id] = formatCount(c)
+	}
+	return fmt.Sprintf("#%d/%d:%s", saved.Rank, saved.World, strings.Join(sources, ","))
+}
+
+// formatCount returns the stored form of one source's count.
+func formatCount(c Count) string {
+	base36 := func(n int) string { return strconv.FormatInt(int64(n), 36) }
+	switch {
+	case c.Lost:
+		return base36(c.All)
+	case c.Tokens == 0 && c.Padding == 0:
+		return base36(c.All) + "." + base36(c.Rows)
+	}
+	return base36(c.All) + "." + base36(c.Rows) + "." + base36(c.Tokens) + "." + base36(c.Padding)
+}
+
+// Parse returns the counts in Cursor.Bookmarks, ignoring other words and duplicates. sources is the number of
+// sources that the run has had.
+func Parse(bookmarks string, sources int) (run RunCounts, err error) {
+	distinctWords := slices.Compact(slices.Sorted(strings.FieldsSeq(bookmarks)))
+	for _, text := range distinctWords {
+		rest, isCount := strings.CutPrefix(text, "#")
+		if !isCount {
+			continue
+		}
+		saved, ok := parseRankCounts(rest)
+		if !ok || len(saved.Counts) > sources {
+			return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid row and token counts %.80q; "+
+				"load the state without modifying it", text)
+		}
+		saved.Counts = saved.grown(sources)
+		run = append(run, saved)
+	}
+	return run, nil
+}
+
+// parseRankCounts parses the stored form, without its leading "#".
+func parseRankCounts(text string) (saved RankCounts, ok bool) {
+	text, since, hasSince := strings.Cut(text, "@")
+	if hasSince {
+		numbers := parseNumbers(since, ".", 10)
+		if len(numbers) != 2 {
+			return saved, false
+		}
+		saved.Since = &Position{numbers[0], numbers[1]}
+	}
+	rankAndWorld, sources, _ := strings.Cut(text, ":")
+	numbers := parseNumbers(rankAndWorld, "/", 10)
+	if len(numbers) != 2 {
+		return saved, false
+	}
+	saved.Rank, saved.World = numbers[0], numbers[1]
+	if saved.Rank >= saved.World || saved.World > maxWorld {
+		return saved, false
+	}
+	for source := range strings.SplitSeq(sources, ",") {
+		c, ok := parseCount(source)
+		if !ok {
+			return saved, false
+		}
+		saved.Counts = append(saved.Counts, c)
+	}
+	return saved, true
+}
+
+// parseCount is the inverse of formatCount.
+func parseCount(text string) (_ Count, ok bool) {
+	switch n := parseNumbers(text, ".", 36); len(n) {
+	case 1:
+		return Count{All: n[0], Lost: true}, true
+	case 2:
+		return Count{All: n[0], Rows: n[1]}, true
+	case 4:
+		return Count{All: n[0], Rows: n[1], Tokens: n[2], Padding: n[3]}, true
+	}
+	return Count{}, false
+}
+
+// maxWorld exceeds any real world size, so a larger value means that the data is corrupt.
+const maxWorld = 1 << 22
+
+// parseNumbers returns the numbers in a text, or nil if it has anything else.
+func parseNumbers(text, separator string, base int) (all []int) {
+	for part := range strings.SplitSeq(text, separator) {
+		const bits = strconv.IntSize - 2 // so that the sum of two numbers fits an int
+		n, err := strconv.ParseUint(part, base, bits)
+		if err != nil {
+			return nil
+		}
+		all = append(all, int(n))
+	}
+	return all
+}

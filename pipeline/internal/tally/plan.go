@@ -1,0 +1,31 @@
+package tally
+
+import "cmp"
+
+// Plan is what a [History] needs to know about the steps of its rank.
+type Plan struct {
+	Steps        int // the number of steps in an epoch
+	Accumulation int // the number of gradient accumulation steps
+	// Taken returns the rows that all ranks draw from each source in the optimizer steps that begin before a position.
+	Taken func(Position) []int
+	Ahead int // the maximum number of steps that are read but not yet delivered
+}
+
+// Position identifies the point just before a step.
+type Position struct{ Epoch, Step int }
+
+// Before reports whether p is earlier than other.
+func (p Position) Before(other Position) bool {
+	return cmp.Or(cmp.Compare(p.Epoch, other.Epoch), cmp.Compare(p.Step, other.Step)) < 0
+}
+
+// Position returns the position before a step. The end of an epoch becomes the start of the next.
+func (p Plan) Position(epoch, step int) Position {
+	if step >= p.Steps {
+		return Position{Epoch: epoch + 1}
+	}
+	return Position{epoch, step}
+}
+
+// After returns the position one step later.
+func (p Plan) After(at Position) Position { return p.Position(at.Epoch, at.Step+1) }
