@@ -37,7 +37,7 @@
 // # Storage
 //
 // A process keeps only the counts in memory. The groups are in an entry of the cache, in one file for
-// each window (store.go). Each group has a checksum. If a file is missing or corrupt, Group plans its
+// each window (store.go, windowfile.go). Each group has a checksum. If a file is missing or corrupt, Group plans its
 // window again, with the same result. If the cache can't be written, or with Config.InMemory, the
 // groups stay in memory.
 //

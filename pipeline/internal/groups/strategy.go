@@ -5,8 +5,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/bestfit"
-	"github.com/shardfeed/shardfeed/internal/rows/padding"
-	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // Strategy is an algorithm that divides documents into groups. A group is a packed row, or a bucket of rows
@@ -59,18 +57,19 @@ func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 }
 
 // count returns how many rows BestFit or Concat would make, and their tokens, from a histogram:
-// documents[n] is the number of documents of length n.
-func (s Strategy) count(documents map[int]int, size int) (rows, tokens int) {
-	items := make([]int, size+1) // the number of pieces of each length, after splitting long documents
-	for n, count := range documents {
-		tokens += n * count
-		items[size] += n / size * count // the pieces that fill a row
-		items[n%size] += count          // the remainders
+// the number of documents of each length.
+func (s Strategy) count(histogram map[int]int, size int) (rows, tokens int) {
+	piecesOfLength := make([]int, size+1) // the histogram after splitting long documents
+	for length, documents := range histogram {
+		tokens += length * documents
+		fullRows, remainder := length/size, length%size
+		piecesOfLength[size] += fullRows * documents
+		piecesOfLength[remainder] += documents
 	}
 	if s == Concat {
 		return (tokens + size - 1) / size, tokens
 	}
-	return bestfit.Count(items), tokens
+	return bestfit.Count(piecesOfLength), tokens
 }
 
 // concat implements the Concat strategy.
@@ -94,59 +93,34 @@ func concat(lengths []int, size int) (g grouping) {
 
 // bestFit implements the BestFit strategy, which is best-fit-decreasing bin packing.
 func bestFit(lengths []int, size int) grouping {
-	// Split and sort the documents. lengthEnds has an entry for each piece length, from size down to 0.
-	sorted, lengthEnds := longestFirst(lengths, size)
-	// endOf returns the index in sorted at which the pieces of a length end.
-	endOf := func(length int) int { return lengthEnds[size-length] }
-	sorted = sorted[:endOf(1)] // drop the empty documents, which come last
+	byLength := longestFirst(lengths, size) // the key of a piece is size minus its length
 
-	// Assign each piece to a row.
+	// Assign each piece to a row. Empty documents come last, and get no row.
 	rows := bestfit.NewRows(size)
-	rowOf := make([]uint32, 0, len(sorted)) // rowOf[i] is the row of sorted[i]
+	rowOf := make([]uint32, 0, len(byLength.pieces)) // rowOf[i] is the row of byLength.pieces[i]
 	for length := size; length >= 1; length-- {
-		numPieces := endOf(length) - len(rowOf) // rowOf already covers all longer pieces
-		for range numPieces {
+		for range byLength.count(size - length) {
 			row := rows.Add(length) // the fullest row that has enough space, or a new one
 			rowOf = append(rowOf, uint32(row))
 		}
 	}
 
-	// Order the pieces by row, with a counting sort.
-	next := make([]int, rows.Len())
+	// Order the pieces by row.
+	piecesPerRow := make([]int, rows.Len())
 	for _, row := range rowOf {
-		next[row]++
+		piecesPerRow[row]++
 	}
-	toStarts(next) // next is now the next free index for each row
-	pieces := make([]piece, len(sorted))
+	byRow := newCountingSort(piecesPerRow)
 	for i, row := range rowOf {
-		pieces[next[row]] = sorted[i]
-		next[row]++
+		byRow.add(int(row), byLength.pieces[i])
 	}
-	return grouping{pieces: pieces, ends: next} // each index has advanced to the end of its row
-}
-
-// paddedLengths returns the lengths that count against the size of a bucket: see
-// shards.Options.PadMultiple. first is the number of the first document, for errors.
-func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
-	if c.Strategy != Buckets || c.Options.PadMultiple <= 1 {
-		return lengths, nil
-	}
-	padded := make([]int, len(lengths))
-	for i, n := range lengths {
-		padded[i] = padding.Length(n, c.Options.PadMultiple)
-		if padded[i] > c.Size {
-			return nil, fault.Optionf("pipeline: %s: row %d has %d tokens (%d after padding to Options.PadMultiple), "+
-				"which exceeds the limit of %d tokens per bucket; increase the limit, or truncate rows with Options.MaxLength",
-				c.Name, first+i, n, padded[i], c.Size)
-		}
-	}
-	return padded, nil
+	return grouping{pieces: byRow.pieces, ends: byRow.ends}
 }
 
 // buckets implements the Buckets strategy. A bucket's first row is its longest, and determines how many rows fit.
 func buckets(lengths []int, size int) (g grouping) {
 	maxLength := max(1, slices.Max(lengths)) // with this size, no document is split
-	g.pieces, _ = longestFirst(lengths, maxLength)
+	g.pieces = longestFirst(lengths, maxLength).pieces
 	for first := 0; first < len(g.pieces); {
 		longest := max(1, lengths[g.pieces[first].document])
 		rowsThatFit := size / longest
@@ -155,43 +129,4 @@ func buckets(lengths []int, size int) (g grouping) {
 		first = end
 	}
 	return g
-}
-
-// longestFirst splits documents into pieces of up to size tokens, and sorts the pieces from longest to
-// shortest. Pieces of equal length are shuffled with a fixed seed, since neighbors in the data are often
-// similar.
-//
-// It is a counting sort by shortfall, which is size minus the length of a piece. ends[k] is the index in
-// sorted at which the pieces with shortfall k end. An empty document counts as one empty piece.
-//
-// For example, with size 3, documents of 4 and 3 tokens become pieces of 3, 3 and 1 tokens, and ends is 2, 2, 3, 3.
-func longestFirst(lengths []int, size int) (sorted []piece, ends []int) {
-	next := make([]int, size+1)
-	for _, n := range lengths {
-		for offset := 0; offset < max(1, n); offset += size {
-			shortfall := max(0, size-(n-offset))
-			next[shortfall]++
-		}
-	}
-	total := toStarts(next) // next is now the next free index for each shortfall
-	sorted = make([]piece, total)
-	shuffled := sampler.Distributed{Order: sampler.Shuffled(len(lengths))}
-	for document := range shuffled.Epoch(0, 0) {
-		n := lengths[document]
-		for offset := 0; offset < max(1, n); offset += size {
-			shortfall := max(0, size-(n-offset))
-			sorted[next[shortfall]] = piece{uint32(document), uint32(offset)}
-			next[shortfall]++
-		}
-	}
-	return sorted, next
-}
-
-// toStarts replaces each count by the sum of those before it, and returns the sum of all.
-func toStarts(counts []int) (sum int) {
-	for i, n := range counts {
-		counts[i] = sum
-		sum += n
-	}
-	return sum
 }

@@ -1,0 +1,103 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/padding"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Config describes the documents, and how to group them. A group is a packed row, or a bucket of rows with
+// similar lengths.
+type Config struct {
+	Strategy Strategy
+	Size     int // the maximum number of tokens in a group
+	// Drop omits the documents that are longer than Size. By default, packing splits them.
+	Drop bool
+	// Split is optional. It is called for each document that is longer than Size and not dropped, and may return an
+	// error to forbid splitting it.
+	Split func(ctx context.Context, document, tokens int) error
+
+	Name    string // the name of the dataset, for messages
+	Version string // a cache key that changes whenever the documents change
+	Shards  []int  // the number of documents in each shard
+	// Lengths returns the lengths of the documents from first to end-1.
+	Lengths func(ctx context.Context, first, end int) ([]int, error)
+	// Stored is optional, and avoids reading all lengths at the start. It returns a function that maps a shard to its
+	// histogram (the number of documents of each length), or nil if the dataset stores no histograms.
+	Stored func() (histogramOf func(shard int) (map[int]int, error), err error)
+
+	// The strategy GivenLengths uses GivenSize instead of Size, and Given instead of Lengths and Stored.
+	// Given returns the lengths of all documents.
+	GivenSize float64
+	Given     func(ctx context.Context) ([]float64, error)
+
+	Options  shards.Options // provides Cache, CacheSize, Progress and PadMultiple
+	InMemory bool           // whether to bypass the cache; Version is then unused
+}
+
+// group reads the lengths of the documents in a window (a range of documents), and groups them. It also returns
+// their total number of tokens or, for GivenLengths, a checksum of the lengths.
+func (c Config) group(ctx context.Context, w *window) (g grouping, tokens int, err error) {
+	if c.Strategy == GivenLengths {
+		return c.groupGiven(ctx)
+	}
+	lengths, err := c.Lengths(ctx, w.first, w.end)
+	if err != nil {
+		return g, 0, err
+	}
+	tooLong, err := c.dropTooLong(ctx, lengths, w.first) // sets the lengths of dropped documents to 0
+	if err != nil {
+		return g, 0, err
+	}
+	padded, err := c.paddedLengths(lengths, w.first)
+	if err != nil {
+		return g, 0, err
+	}
+	if g, err = c.Strategy.group(padded, c.Size, w.first); err != nil {
+		return g, 0, fmt.Errorf("pipeline: %s: %w", c.Name, err)
+	}
+	g.tooLong = tooLong
+	for _, n := range lengths {
+		tokens += n
+	}
+	return g, tokens, nil
+}
+
+// dropTooLong applies Config.Drop and Config.Split. It sets the length of each dropped document to 0, and
+// returns how many it dropped. first is the number of the document that lengths[0] describes.
+func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (dropped int, err error) {
+	for i, n := range lengths {
+		switch {
+		case n <= c.Size:
+		case c.Drop:
+			lengths[i] = 0
+			dropped++
+		case c.Split != nil:
+			if err := c.Split(ctx, first+i, n); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return dropped, nil
+}
+
+// paddedLengths returns the lengths that count against the size of a bucket: see
+// shards.Options.PadMultiple. first is the number of the first document, for errors.
+func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
+	if c.Strategy != Buckets || c.Options.PadMultiple <= 1 {
+		return lengths, nil
+	}
+	padded := make([]int, len(lengths))
+	for i, n := range lengths {
+		padded[i] = padding.Length(n, c.Options.PadMultiple)
+		if padded[i] > c.Size {
+			return nil, fault.Optionf("pipeline: %s: row %d has %d tokens (%d after padding to Options.PadMultiple), "+
+				"which exceeds the limit of %d tokens per bucket; increase the limit, or truncate rows with Options.MaxLength",
+				c.Name, first+i, n, padded[i], c.Size)
+		}
+	}
+	return padded, nil
+}

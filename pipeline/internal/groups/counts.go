@@ -1,0 +1,126 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file computes how many groups (packed rows or buckets) each window (range of documents) has. That is all
+// that a Plan needs in order to number its groups.
+
+// Counts has the number of groups and of tokens in each window. For GivenLengths, Tokens has a
+// checksum of the lengths instead, so that a resumed run can detect a change.
+type Counts struct {
+	Groups, Tokens []int
+	TooLong        int `json:",omitempty"` // the documents of all windows that Config.Drop omits
+}
+
+// Checksum returns a hash of the counts.
+func (c Counts) Checksum() uint32 {
+	return crc32.Checksum(fmt.Append(nil, c.Groups, c.Tokens), castagnoli)
+}
+
+// ensureCounts sets p.Counts. One process of a machine counts, and the others wait for it.
+func (p *Plan) ensureCounts(ctx context.Context) error {
+	if p.cfg.InMemory {
+		return p.count(ctx)
+	}
+	load := func() error { return p.store.loadCounts(&p.Counts) }
+	triedCounting := false
+	build := func(error) error {
+		triedCounting = true
+		return p.countAndSave(ctx)
+	}
+	lock := p.store.lock(func(why string) { p.report(shards.Progress{Waiting: why}) })
+	err := cachedir.Ensure(ctx, lock, load, build) // if load fails, this calls build under the lock
+	cacheFailed := err != nil && !triedCounting
+	if cacheFailed && ctx.Err() == nil { // count without the lock, since the cache may be read-only
+		return p.countAndSave(ctx)
+	}
+	return err
+}
+
+func (p *Plan) countAndSave(ctx context.Context) error {
+	if err := p.count(ctx); err != nil {
+		return err
+	}
+	p.store.saveCounts(p.Counts)
+	return nil
+}
+
+// windowCounts is one window's part of the Counts.
+type windowCounts struct{ groups, tokens, tooLong int }
+
+// A histogramFunc returns the number of documents of each length in a shard.
+type histogramFunc func(shard int) (map[int]int, error)
+
+// count sets p.Counts, and reports its progress.
+func (p *Plan) count(ctx context.Context) (err error) {
+	var histogramOf histogramFunc // nil if the dataset stores no histograms
+	if p.cfg.Stored != nil {
+		if histogramOf, err = p.cfg.Stored(); err != nil {
+			return err
+		}
+	}
+	p.Counts = Counts{Groups: make([]int, len(p.windows)), Tokens: make([]int, len(p.windows))}
+	var windowsDone, documentsDone, tooLong atomic.Int64
+	workers := min(8, 2*cores.Of(ctx))
+	err = parallel.For(ctx, len(p.windows), workers, func(ctx context.Context, i int) error {
+		counts, err := p.countWindow(ctx, i, histogramOf)
+		p.Groups[i], p.Tokens[i] = counts.groups, counts.tokens
+		tooLong.Add(int64(counts.tooLong))
+		p.report(shards.Progress{
+			Done:  int(windowsDone.Add(1)),
+			Parts: len(p.windows),
+			Rows:  int(documentsDone.Add(int64(p.windows[i].documents()))),
+		})
+		return err
+	})
+	p.TooLong = int(tooLong.Load())
+	return err
+}
+
+// countWindow counts the groups of window i. Without histograms, it has to plan the window to do so.
+func (p *Plan) countWindow(ctx context.Context, i int, histogramOf histogramFunc) (windowCounts, error) {
+	// A histogram describes a whole shard, so it is of no use if the window has only part of one.
+	if w := p.windows[i]; histogramOf != nil && w.hasOnlyWholeShards() {
+		return p.countFromHistograms(w, histogramOf)
+	}
+	g, tokens, err := p.planWindow(ctx, i)
+	return windowCounts{groups: len(g.ends), tokens: tokens, tooLong: g.tooLong}, err
+}
+
+// countFromHistograms computes the counts of a window from the histograms of its shards, without reading documents.
+func (p *Plan) countFromHistograms(w *window, histogramOf histogramFunc) (counts windowCounts, err error) {
+	histogram := map[int]int{}
+	for _, shard := range w.wholeShards {
+		shardHistogram, err := histogramOf(shard)
+		if err != nil {
+			return windowCounts{}, err
+		}
+		for length, documents := range shardHistogram {
+			if p.cfg.Drop && length > p.cfg.Size {
+				counts.tooLong += documents
+			} else {
+				histogram[length] += documents
+			}
+		}
+	}
+	counts.groups, counts.tokens = p.cfg.Strategy.count(histogram, p.cfg.Size)
+	return counts, nil
+}
+
+// report passes progress to the user's callback, if there is one.
+func (p *Plan) report(progress shards.Progress) {
+	if show := p.cfg.Options.Progress; show != nil {
+		progress.Source = "the lengths of " + p.cfg.Name
+		show(progress)
+	}
+}

@@ -1,0 +1,85 @@
+package groups
+
+import (
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file sorts pieces of documents in linear time. Saved states depend on the exact order, including that of ties.
+
+// A countingSort sorts pieces by a small integer key, and keeps the order of pieces with equal keys.
+type countingSort struct {
+	pieces []piece // sorted, once all have been added
+	// ends[key] is the index in pieces after the last piece that was added with that key, and so the place of the next.
+	ends []int
+}
+
+// newCountingSort returns a sort with space for counts[key] pieces of each key. It takes ownership of counts.
+func newCountingSort(counts []int) countingSort {
+	total := 0
+	for key, count := range counts {
+		counts[key] = total // the start of the key's space
+		total += count
+	}
+	return countingSort{pieces: make([]piece, total), ends: counts}
+}
+
+func (s *countingSort) add(key int, p piece) {
+	s.pieces[s.ends[key]] = p
+	s.ends[key]++
+}
+
+// count returns the number of pieces with a key. All pieces must have been added.
+func (s *countingSort) count(key int) int {
+	if key == 0 {
+		return s.ends[0]
+	}
+	return s.ends[key] - s.ends[key-1]
+}
+
+// longestFirst splits documents into pieces of up to size tokens, and sorts the pieces from longest to
+// shortest. The key of a piece is size minus its length. An empty document counts as one empty piece.
+//
+// Pieces of equal length are shuffled with a fixed seed, since neighbors in the data are often similar.
+func longestFirst(lengths []int, size int) countingSort {
+	keyOf := func(documentLength, offset int) int {
+		pieceLength := min(size, documentLength-offset)
+		return size - pieceLength
+	}
+	counts := make([]int, size+1)
+	for _, length := range lengths {
+		for offset := 0; offset < max(1, length); offset += size {
+			counts[keyOf(length, offset)]++
+		}
+	}
+	sorted := newCountingSort(counts)
+	shuffled := sampler.Distributed{Order: sampler.Shuffled(len(lengths))}
+	for document := range shuffled.Epoch(0, 0) {
+		length := lengths[document]
+		for offset := 0; offset < max(1, length); offset += size {
+			sorted.add(keyOf(length, offset), piece{uint32(document), uint32(offset)})
+		}
+	}
+	return sorted
+}
+
+// roughlyLongestFirst returns one piece per row, from longest to shortest. It rounds the lengths to 65,536 levels,
+// which serve as keys. Rows on the same level are shuffled with a fixed seed.
+func roughlyLongestFirst(lengths []float64) []piece {
+	const levels = 1 << 16
+	longest := max(slices.Max(lengths), math.SmallestNonzeroFloat64) // never 0, since level divides by it
+	// The longest rows are on level 0, rows of half that length on level 32,768, and empty rows on level 65,536.
+	level := func(length float64) int { return levels - int(math.Ceil(length/longest*levels)) }
+	counts := make([]int, levels+1)
+	for _, length := range lengths {
+		counts[level(length)]++
+	}
+	sorted := newCountingSort(counts)
+	shuffled := sampler.Distributed{Order: sampler.Shuffled(len(lengths))}
+	for document := range shuffled.Epoch(0, 0) {
+		sorted.add(level(lengths[document]), piece{document: uint32(document)})
+	}
+	return sorted.pieces
+}
