@@ -2,18 +2,18 @@ package bookmark
 
 import "testing"
 
-// A stretch may begin inside a file. A lane that began at row 0 instead would repeat delivered rows.
+// A range may begin inside a file. A lane that began at row 0 instead would repeat delivered rows.
 func TestBacklogStart(t *testing.T) {
 	backlog := Backlog{
-		Stretches: []Stretch{
+		Ranges: []FileRange{
 			{Pass: 3, From: FileRow{File: 4, Row: 50}, EndFile: 5},
 			{Pass: 4, From: FileRow{File: 6, Row: 70}, EndFile: 8},
 		},
 		Next: Position{Pass: 5, File: 2, Row: 9},
 	}
 	for i, want := range []Position{
-		{Stretch: 2, Pass: 3, File: 4, Row: 50},
-		{Stretch: 1, Pass: 4, File: 6, Row: 70},
+		{RangesLeft: 2, Pass: 3, File: 4, Row: 50},
+		{RangesLeft: 1, Pass: 4, File: 6, Row: 70},
 		{Pass: 5, File: 2, Row: 9},
 	} {
 		if got := backlog.Start(i); got != want {

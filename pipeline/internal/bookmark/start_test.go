@@ -11,10 +11,10 @@ import (
 )
 
 func TestParseBookmark(t *testing.T) {
-	short := Bookmark{Lane: 1, Position: Position{Pass: 2, File: 3, Row: 36, Offset: 5}, Before: 10, Rows: 7, Hash: 35, Length: 64}
+	short := Bookmark{Lane: 1, Position: Position{Pass: 2, File: 3, Row: 36, Offset: 5}, FirstRow: 10, Rows: 7, Hash: 35, PackedLength: 64}
 	long := short
-	long.Until = FileRow{File: 4, Row: 11}
-	long.Length = 16
+	long.WindowEnd = FileRow{File: 4, Row: 11}
+	long.PackedLength = 16
 	long.Passed = 12
 	const longWord = "1.2.3.10.5.a.7.z.4.b.g.c"
 	if got := long.String(); got != longWord {
@@ -34,7 +34,7 @@ func TestParseBookmark(t *testing.T) {
 
 // markOfRows10To19 returns a bookmark that was saved when its lane had passed so many rows.
 func markOfRows10To19(lane, passed int) Bookmark {
-	return Bookmark{Lane: lane, Before: 10, Rows: 10, Until: FileRow{Row: 20}, Passed: passed}
+	return Bookmark{Lane: lane, FirstRow: 10, Rows: 10, WindowEnd: FileRow{Row: 20}, Passed: passed}
 }
 
 // The rank reads lane 0 of two.
@@ -71,7 +71,7 @@ func TestBookmarksThatAChangeNeeds(t *testing.T) {
 }
 
 // The cursor's step has passed 50 rows of the lane and reached 52.
-func TestJumpBeginsBeforeSkippedRows(t *testing.T) {
+func TestRestartBeginsBeforeSkippedRows(t *testing.T) {
 	for _, c := range []struct {
 		name            string
 		savedAt         int
@@ -94,15 +94,15 @@ func TestJumpBeginsBeforeSkippedRows(t *testing.T) {
 // exampleBookmark returns a bookmark with a record and a backlog.
 func exampleBookmark() Bookmark {
 	windows := []Selection{{
-		Spans:   []shards.Span{{File: 2, Row: 7, Rows: 5}, {File: 4, Rows: 300}},
-		Whole:   Runs{{0, 3}, {9, 10}, {200, 305}},
-		Partial: []Unit{{Positions: Runs{{4, 6}}, Fingerprints: []uint32{1<<19 + 5, 77, 0}, Bits: 20, Whole: Runs{{0, 1}}, Pieces: []Cut{{2, 4096, 12}}}},
+		Spans:     []shards.Span{{File: 2, Row: 7, Rows: 5}, {File: 4, Rows: 300}},
+		WholeRows: IntSet{{0, 3}, {9, 10}, {200, 305}},
+		Partial:   []PartialInput{{Positions: IntSet{{4, 6}}, Fingerprints: []uint32{1<<19 + 5, 77, 0}, Bits: 20, WholeDocuments: IntSet{{0, 1}}, Pieces: []Piece{{2, 4096, 12}}}},
 	}}
-	b := Bookmark{Lane: 3, Position: Position{Stretch: 1, Pass: 2}, Before: 10, Rows: 7, IsRecent: true, Deal: 1}
-	b.Losses, b.OwnLosses = Losses{LeftOut: 1, TooLong: 2, Uncounted: 3}, Losses{LeftOut: 4, TooLong: 5}
-	b.Record = Record{Pending: Runs{{12, 13}, {15, 17}}, Windows: windows, Documents: 9, Omitted: Losses{LeftOut: 6}, Later: windows}.Sealed()
-	s := Stretch{Lanes: 8, Lane: 5, Pass: 2, From: FileRow{2, 7}, EndFile: 6, Share: Share{1 << 30, 9}, Windows: windows, Length: 64}
-	b.Backlog = Backlog{Stretches: []Stretch{s}, Next: Position{Pass: 3, File: 1, Row: 2}, Holes: Runs{{11, 12}}}.StoredWith(b)
+	b := Bookmark{Lane: 3, Position: Position{RangesLeft: 1, Pass: 2}, FirstRow: 10, Rows: 7, IsRecent: true, Deal: 1}
+	b.EarlierLosses, b.SectionLosses = Losses{LeftOut: 1, TooLong: 2, UncountedSkips: 3}, Losses{LeftOut: 4, TooLong: 5}
+	b.Record = Record{Pending: IntSet{{12, 13}, {15, 17}}, Windows: windows, Documents: 9, Omitted: Losses{LeftOut: 6}, RestOfWindow: windows}.Encoded()
+	s := FileRange{Lanes: 8, Lane: 5, Pass: 2, From: FileRow{2, 7}, EndFile: 6, Share: Share{1 << 30, 9}, Windows: windows, PackedLength: 64}
+	b.Backlog = Backlog{Ranges: []FileRange{s}, Next: Position{Pass: 3, File: 1, Row: 2}, UsedNumbers: IntSet{{11, 12}}}.ToSave(b)
 	return b
 }
 
@@ -133,13 +133,13 @@ func FuzzRecordsAndBacklogs(f *testing.F) {
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		text := encode(func(c *coder) { c.data = slices.Clone(data) })
+		text := encode(func(w *bitWriter) { w.data = slices.Clone(data) })
 		var r, sameRecord Record
-		if decode(text, r.code) == nil && (decode(encode(r.code), sameRecord.code) != nil || !reflect.DeepEqual(r, sameRecord)) {
+		if decode(text, r.readFrom) == nil && (decode(encode(r.writeTo), sameRecord.readFrom) != nil || !reflect.DeepEqual(r, sameRecord)) {
 			t.Errorf("the record %+v is read back as %+v", r, sameRecord)
 		}
 		var b, sameBacklog Backlog
-		if decode(text, b.code) == nil && (decode(encode(b.code), sameBacklog.code) != nil || !reflect.DeepEqual(b, sameBacklog)) {
+		if decode(text, b.readFrom) == nil && (decode(encode(b.writeTo), sameBacklog.readFrom) != nil || !reflect.DeepEqual(b, sameBacklog)) {
 			t.Errorf("the backlog %+v is read back as %+v", b, sameBacklog)
 		}
 	})

@@ -6,58 +6,57 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file warns the user when a run resumes with a changed stream, for example with a new transform. Each
-// lane (one of the stream's independent sequences of rows) that is affected then jumps to a new position,
-// which it derives from its bookmarks in the saved state. A jump may skip or repeat documents.
+// This file warns the user when a run resumes with a changed stream, for example with a new transform. Each affected
+// lane (one of the stream's parallel readers) then restarts near its saved position, which may skip or repeat documents.
 
-// change describes what was found when the lanes were compared with their bookmarks.
-type change struct {
-	isNew         bool // some lane produces different rows than when it was saved
-	isUnrecorded  bool // such a lane was saved by an older release, which did not record the undelivered rows
-	isApproximate bool // the bookmarks of some rank or step are missing, so lanes resume only approximately
+// resumeOutcome describes what was found when the lanes were compared with the saved state.
+type resumeOutcome struct {
+	rowsDiffer    bool // some lane produces different rows than when it was saved
+	lacksRecords  bool // such a lane was saved by an older release, which did not record the undelivered rows
+	isApproximate bool // the positions of some rank or step are missing, so lanes resume only approximately
 }
 
 const reportInputsAdvice = "make the transform report the input row of each output row (with the __input__ key in a " +
 	"batched Python transform, or with Rows.SetInputs in Go)"
 
-// warnOfChange tells the user how a changed stream continues, and whether its jumps lose or repeat
+// warnOfChange tells the user how a changed stream continues, and whether its restarts lose or repeat
 // documents.
-func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
+func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome resumeOutcome) {
 	const differs = "stream %s produces different rows than when the state was saved, because its transform, " +
 		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
 	switch {
-	case c.isApproximate:
+	case outcome.isApproximate:
 		s.Options.Warn(fmt.Sprintf("stream %s is resuming from an approximate position after a change to its files, "+
 			"transform or settings, so documents may be repeated or skipped. "+
 			"To resume exactly, load the saved states of all ranks", s.name))
-	case c.isUnrecorded:
+	case outcome.lacksRecords:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "The state was saved by an older version of shardfeed, "+
 			"so each affected lane (parallel reader) skips the rest of its current shuffle window (in a mixture, "+
 			"also some rows after it). A lane that reaches the end of its files starts its next pass"))
-	case c.isNew:
+	case outcome.rowsDiffer:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "Reading resumes with the input rows that have not been delivered "+
 			"yet. The rest of a partially delivered row may be skipped; "+
 			"the consumption statistics report how many documents are affected"))
 	}
-	s.warnOfLosses(st, jumps, c)
+	s.warnOfLosses(start, restarts, outcome)
 }
 
-// warnOfLosses warns about the documents that the jumps omit, and about training steps that the program skips.
-// jumps is nil for each lane that does not jump.
-func (s *Stream) warnOfLosses(st bookmark.Start, jumps []*jump, c change) {
+// warnOfLosses warns about the documents that the restarts omit, and about training steps that the program skips.
+// restarts is nil for each lane that does not restart.
+func (s *Stream) warnOfLosses(start bookmark.Start, restarts []*restart, outcome resumeOutcome) {
 	var omitted bookmark.Losses
-	skipsSteps := st.Skipped
-	for _, j := range jumps {
-		if j == nil {
+	skipsSteps := start.SkippedSteps
+	for _, r := range restarts {
+		if r == nil {
 			continue
 		}
-		omitted = omitted.Plus(j.omitted)
-		if j.skipped && !c.isApproximate {
+		omitted = omitted.Plus(r.omitted)
+		if r.skippedSteps && !outcome.isApproximate {
 			skipsSteps = true
 		}
 	}
-	omitsUnknownNumber := omitted.Uncounted > 0
-	if omitsUnknownNumber && !c.isApproximate { // an approximate resume has its own warning
+	omitsUnknownNumber := omitted.UncountedSkips > 0
+	if omitsUnknownNumber && !outcome.isApproximate { // an approximate resume has its own warning
 		s.Options.Warn(fmt.Sprintf("%s: resuming skips the remaining rows of some shuffle windows because the "+
 			"saved state does not record which rows were already used", s.name))
 	}

@@ -3,30 +3,15 @@ package stream
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/base/fault"
-	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file determines the output columns of a stream before training starts, by running the user's transform
-// on sample rows. The rows are loaded in small chunks, called windows.
-
-// A stream learns its columns from the first row that the transform returns. A filter may drop many rows
-// before that one, so these constants limit the search.
-const (
-	firstRows   = 16      // the rows in the first call of the transform
-	sampleFiles = 32      // the search first samples about this many files, since a filter may drop whole files
-	searchBytes = 1 << 30 // the search gives up after reading this many bytes: see reachedLimit
-
-	largeResults = 1 << 24 // once the results total this many bytes, each call gets only firstRows, to save memory
-)
-
-var searchWindow = shards.WindowLimit{Rows: 256, Bytes: 1 << 20}
+// This file determines the output columns of a stream before training starts, by running the user's transform on
+// some rows. The output of one call of the transform is a result.
 
 // Describe determines the stream's columns, unless they are known. It transforms rows until the transform
 // returns one, so it fails if the transform drops everything.
@@ -34,12 +19,12 @@ func (s *Stream) Describe(ctx context.Context) error {
 	if s.columns != nil {
 		return nil
 	}
-	search := newSearch(s)
+	search := newColumnSearch(s) // passes each result to learnColumns
 	search.isDone = func() bool { return s.columns != nil }
-	if err := search.run(ctx); err != nil { // sets s.columns if the transform returns a row
+	if err := search.run(ctx); err != nil {
 		return err
 	}
-	if search.isDone() {
+	if s.columns != nil {
 		return nil
 	}
 	if search.reachedLimit() {
@@ -48,119 +33,54 @@ func (s *Stream) Describe(ctx context.Context) error {
 	return s.noRowsError("the input files")
 }
 
-// search transforms rows from the start of the files to learn the columns, until isDone returns true.
-type search struct {
-	*Stream
-	order       *order
-	isDone      func() bool
-	rows        int   // the rows read so far
-	bytes       int64 // the bytes read so far
-	resultBytes int   // the bytes of the results
-}
-
-// newSearch returns a search that reads rows without shuffling them. The caller sets isDone.
-func newSearch(s *Stream) *search {
-	return &search{Stream: s, order: &order{Order: Order{Sequential: true}}}
-}
-
-// run tries the first window of evenly spaced files. If that isn't enough, it reads all files in order.
-func (s *search) run(ctx context.Context) error {
-	var names []string
-	for _, f := range s.Files() {
-		names = append(names, f.Name)
-	}
-	stride := 1 + len(names)/sampleFiles
-	for i := 0; i < len(names) && !s.isDone(); i += stride {
-		const maxWindows = 1
-		if err := s.inFiles(ctx, names[i:i+1], maxWindows); err != nil {
-			return err
-		}
-	}
-	if s.isDone() {
-		return nil
-	}
-	// The search gives up after manyDropped rows, so allowing that many windows imposes no further limit.
-	const allWindows = manyDropped
-	return s.inFiles(ctx, names, allWindows)
-}
-
-// reachedLimit reports whether the search must give up, having read a million rows (manyDropped) or searchBytes.
-func (s *search) reachedLimit() bool { return s.rows >= manyDropped || s.bytes >= searchBytes }
-
-// inFiles searches at most the given number of windows from the start of some files.
-func (s *search) inFiles(ctx context.Context, files []string, windows int) error {
-	scanner := s.files.Scan(ctx, files, 0, searchWindow)
-	defer scanner.Close()
-	for range windows {
-		if s.isDone() || s.reachedLimit() {
-			break
-		}
-		read, err := scanner.Next()
-		if err == io.EOF {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		allRows := bookmark.Share{}
-		w := newWindow(s.order, read, files, 0, allRows)
-		if err := s.inWindow(ctx, w); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// inWindow searches a window, and closes it. The calls of the transform double in size, so that the usual
-// search is short, and a selective filter needs few calls.
-func (s *search) inWindow(ctx context.Context, w *window) error {
-	defer w.Close()
-	s.bytes += w.Size
-	for rest := w.rows; len(rest) > 0 && !s.isDone(); {
-		// Taking as many rows as were read so far gives calls of 16, 16, 32, 64 rows and so on.
-		n := min(len(rest), max(firstRows, s.rows))
-		if s.resultBytes > largeResults {
-			n = min(n, firstRows)
-		}
-		r, err := s.transform(ctx, w, rest[:n])
-		if err != nil {
-			return err
-		}
-		if err := s.learn(r); err != nil {
-			return err
-		}
-		if s.packing != nil && s.columns != nil {
-			s.learnOptional(r) // add the per-token columns that only some documents have
-		}
-		s.resultBytes += r.bytes()
-		s.rows += n
-		rest = rest[n:]
-	}
-	return nil
-}
-
-// learn sets the stream's columns from a result of the transform, unless the result is empty. Without packing,
-// they are simply the result's columns.
+// learnColumns updates the stream's columns from a result. Without packing, they are simply the result's columns.
 //
-// A packed stream gets the token columns that Packing.Choose selects, followed by the columns of Packing.Keep.
-// They are chosen once, but every call records the result's column names and the types of its Packing.Keep columns.
-func (s *Stream) learn(r *result) error {
-	if r.rows() == 0 {
-		return nil
-	}
-	columns := s.describeColumns(r)
+// A packed stream gets the per-token columns that Packing.Choose selects, followed by the per-document columns of
+// Packing.Keep. Later results may add per-token columns that only some documents have.
+func (s *Stream) learnColumns(r *result) error {
 	if s.packing == nil {
-		s.columns = columns
+		if r.rows() > 0 {
+			s.columns = s.describeColumns(r)
+		}
 		return nil
 	}
+	if r.rows() > 0 {
+		if err := s.learnPackedColumns(r); err != nil {
+			return err
+		}
+	}
+	if s.columns != nil {
+		s.learnOptional(r)
+	}
+	return nil
+}
+
+// describeColumns returns the columns of a result. A column with the name, type and shape of a stored one keeps
+// the stored column's Kind, unless the transform is foreign.
+func (s *Stream) describeColumns(r *result) (columns []shards.Column) {
+	stored := s.Head().Columns() // the columns of the files
+	for _, c := range r.columns {
+		column := shards.Column{Field: c.Field, Kind: "number"}
+		i := slices.IndexFunc(stored, func(other shards.Column) bool { return other.Field.Equal(c.Field) })
+		if i >= 0 && !s.Foreign {
+			column = stored[i]
+		}
+		columns = append(columns, column)
+	}
+	return columns
+}
+
+// learnPackedColumns records the column names of a result, and the types of its Packing.Keep columns. It then chooses
+// the stream's columns, unless they are already chosen.
+func (s *Stream) learnPackedColumns(r *result) error {
+	columns := s.describeColumns(r)
 	for _, c := range columns {
-		s.seen[c.Name] = true
+		s.seenColumns[c.Name] = true
 	}
 	for _, name := range r.leftOut { // columns that the transform computed, but did not return
-		s.seen[name] = true
+		s.seenColumns[name] = true
 	}
-	// The call records the types of the Packing.Keep columns. Their values are not needed here.
-	if _, err := s.keptColumns(r); err != nil {
+	if _, err := s.collectKeptColumns(r); err != nil { // records their types in s.keptTypes
 		return err
 	}
 	if s.columns != nil {
@@ -193,27 +113,9 @@ func (s *Stream) choosePackedColumns(r *result, columns []shards.Column) error {
 		packed = append(packed, c)
 	}
 	for _, name := range s.packing.Keep {
-		field, _ := s.kept.Of(name)
+		field, _ := s.keptTypes.Of(name)
 		packed = append(packed, shards.Column{Field: field, Kind: keep.Kind})
 	}
 	s.columns = packed
 	return nil
-}
-
-// noRowsError returns the error for a stream that produces no rows. rows describes what was read, such as "the
-// input files".
-func (s *Stream) noRowsError(rows string) error {
-	dropsLong := s.packing != nil && s.packing.Drop
-	switch {
-	case dropsLong && s.columns != nil:
-		return fault.Optionf("pipeline: stream %s has nothing to pack: every document in %s is empty or longer than %d tokens; "+
-			"increase the packed length, or unset Packing.TooLong to keep long documents", s.name, rows, s.packing.Length)
-	case s.Transform == nil:
-		return fault.Optionf("pipeline: stream %s has no tokens to pack in %s; check that the token column is not empty",
-			s.name, rows)
-	case s.packing != nil:
-		return fault.Optionf("pipeline: %s: transform %s returned no tokens for %s; "+
-			"check whether the transform filters out every row", s.name, s.Name, rows)
-	}
-	return fault.Optionf("pipeline: %s: transform %s dropped every row of %s; check its filter condition", s.name, s.Name, rows)
 }

@@ -8,26 +8,19 @@
 // the number of lanes. The files are decoded by shards.Scanner. Package bookmark defines the stored
 // position of a lane, and this package has the running lanes.
 //
-// These terms are used throughout:
-//
-//   - A stored row is a row of a file.
-//   - The transform is the user's function that processes stored rows. Its output rows are called documents.
-//   - A transform reports its inputs if it says which stored row produced each document ([TransformBatch.SetInputs]).
-//   - A foreign transform runs in another process, such as a Python worker.
-//   - A cursor is the saved position of a run.
-//   - A row is delivered once a training step has received it, and pending until then.
+// An input row is a row of a file. The transform is the user's function that turns input rows into documents. A row
+// is delivered once a training step has received it, and pending until then.
 //
 // # Lanes, passes, windows and sections
 //
-// The function deal (deal.go) divides the files into one group for each lane, with about equal
-// bytes. Such a division is called a deal, as in a card game.
+// The files are divided into one group for each lane, with about equal bytes (filegroups.go).
 //
 // A pass is one reading of a group, with its files in a random order. In pass p, lane l
 // reads group (l+p) mod lanes. The groups rotate because equal bytes need not give equal rows,
 // while all lanes are read equally fast: a lane that kept a small group would repeat it more often
 // than the others. Each lane counts its own passes, and they have no connection to epochs.
 //
-// A lane reads a pass in windows (window.go). A window is a run of stored rows that is held in
+// A lane reads a pass in windows (window.go). A window is a run of input rows that is held in
 // memory and shuffled. It may span files, but not passes. Its shuffled rows go to the transform
 // a few at a time, as a [TransformBatch], and the transform may return any number of rows for each.
 //
@@ -41,7 +34,7 @@
 //
 // Nothing carries over from one section to the next. So row r of a lane depends only on the files,
 // the [Config], the [Packing] and the [Order], and never on the rank, the timing or an earlier
-// resume. Everything below relies on that. Saved positions also rely on the exact deal, window
+// resume. Everything below relies on that. Saved states also rely on the exact groups, window
 // limits, transform batch sizes and seeds: to change one of them, add a format version in package
 // streamstate.
 //
@@ -82,26 +75,26 @@
 // A lane is idle until one of its rows is requested. It then starts a read session (lane.go) at its last
 // bookmark before that row, or at row 0 if it has none. The session's producer (produce.go) reads windows,
 // transforms their rows in parallel, and adds the sections in order. It stays about one section ahead of the
-// readers, and the lane evicts the sections behind them. A request for an evicted row starts a new session.
+// requests, and the lane evicts the sections behind them. A request for an evicted row starts a new session.
 // After an error, the lane returns that error for all later rows until [Stream.Retry].
 //
 // # Bookmarks and resuming
 //
-// The step of a cursor determines the number of each lane's next row. It does not determine where that row is
+// The step of a saved state determines the number of each lane's next row. It does not determine where that row is
 // in the files, because the rows were never counted and the transform may drop some. A [bookmark.Bookmark]
 // provides that link for one section. It has the pass, the file and row at which the window begins, the range
 // of the lane's rows in the section, and a hash of these rows.
 //
-// A lane records a bookmark for each section that it makes. A rank's cursor stores the current bookmarks of
-// that rank's lanes ([Stream.Bookmarks]), and pipeline.JoinCursors joins the cursors of all ranks.
+// A lane records a bookmark for each section that it makes. A rank's saved state has the current bookmarks of
+// that rank's lanes ([Stream.Bookmarks]), and pipeline.JoinCursors joins the states of all ranks.
 //
 // [Stream.Resume] only hands the bookmarks to the lanes. The first request then makes the
-// bookmarked section again, and lane.add compares it with its bookmark. A lane without a bookmark
+// bookmarked section again, and the lane compares it with its bookmark. A lane without a bookmark
 // replays all its rows from row 0, which is slow but gives the same rows. A resume on another
 // number of ranks needs nothing more: the lanes and slots stay, and each rank uses the bookmarks of
 // the lanes that it now reads.
 //
-// In the example, the cursors after step 2 have these bookmarks:
+// In the example, the saved states after step 2 have these bookmarks:
 //
 //	lane 0: pass 0, file 0, row 4; 4 rows before it; 2 rows    [a4 a5]
 //	lane 1: pass 1, file 0, row 0; 5 rows before it; 4 rows    [a0 a1 a2 a3]
@@ -112,48 +105,47 @@
 // # Changing the transform, the packed length or a file
 //
 // A section that differs from its bookmark is an error, unless the resume allows changes. Then,
-// before any row is read, findChanges (change.go) makes the bookmarked sections again. That is the
+// before any row is read, a check produces the bookmarked sections again (compare.go). That is the
 // only way to detect a new transform. A lane whose sections agree with their bookmarks continues
 // exactly. A lane that has skipped a lost file needs no option: it accepts the different section,
 // and drops its bookmarks from there on.
 //
-// A lane that differs cannot reproduce its old rows. So a cursor stores a record ([bookmark.Record]) with each
-// bookmark, which lists the undelivered part of the section in terms of stored rows (contents.go). Most stored
-// rows are delivered either entirely or not at all, and take one bit.
+// A lane that differs cannot reproduce its old rows. So each saved bookmark has a record ([bookmark.Record]), which
+// lists the pending part of the section in terms of input rows (contents.go). Most input rows are delivered either
+// entirely or not at all, and take one bit.
 //
-// A stored row can also be partially delivered, because packing split its document, or because it produced
+// An input row can also be partly delivered, because packing split its document, or because it produced
 // several documents. For such a row, the record has a fingerprint of each document, and lists the pending
-// pieces. They are delivered if the new transform produces the same documents, and are otherwise counted as
-// left out. If the transform does not report its inputs, all rows of one call are tracked together
-// ([bookmark.Unit]).
+// pieces ([bookmark.PartialInput]). They are delivered if the new transform produces the same documents, and are
+// otherwise counted as left out. If the transform does not say which row produced each document
+// ([TransformBatch.SetInputs]), all rows of one call are tracked together.
 //
-// A cursor that would be too large stores less detailed records, so that a change skips more documents.
+// A state that would be too large stores less detailed records, so that a change skips more documents.
 //
-// A lane that differs restarts at its pending stored rows, which is called a jump. The lane reads these rows first,
-// and then continues with its own passes. The rows to read first are its backlog ([bookmark.Backlog]), which is
-// stored as a list of file ranges, called stretches. Here the only stretch is the current window, restricted to the
-// rows that the record selects.
+// A lane that differs restarts (restart.go): it reads its pending input rows first, and then continues with its own
+// passes. The rows to read first are its backlog ([bookmark.Backlog]), which is stored as a list of file ranges. Here
+// the only range is the current window, restricted to the rows that the record selects.
 //
-// After a jump, the lane's row numbers continue from the first pending row. A later number may already be used,
-// because some slots take rows ahead of others. Such a number is called a hole, and is skipped. If rows 0 to 5 and 7
-// were delivered, 7 is a hole, and the new rows are numbered 6, 8, 9 and so on.
+// After a restart, the lane's row numbers continue from the first pending row. A later number may already be used,
+// because some slots take rows ahead of others. Such a number is skipped. If rows 0 to 5 and 7 were delivered, the new
+// rows are numbered 6, 8, 9 and so on.
 //
 // If the example resumes after step 2 with a transform that gives capitals, lane 1 has the backlog a1 a2
-// a3, and step 3 is B0 B1 | A1 A2. A jump depends only on the bookmarks, so ranks that share a lane
-// agree on it. It is stored as a bookmark without rows, and cursors have the backlog until the lane is
-// through it. Its sections have records like any others, so a second change needs nothing more.
+// a3, and step 3 is B0 B1 | A1 A2. A restart depends only on the bookmarks, so ranks that share a lane
+// agree on it. It is stored as a bookmark without rows, and saved states include the backlog until the lane has
+// finished it. Its sections have records like any others, so a second change needs nothing more.
 //
-// If the number of lanes changes, all lanes jump, with backlogs that divide the rest of the current
-// pass (redeal.go). Lanes may then read the same file, and each takes a share of its rows
-// ([bookmark.Share]). Bookmarks of earlier releases have no records (unrecorded.go).
+// If the number of lanes changes, all lanes restart, with backlogs that divide the rest of the current
+// pass (rebalance.go). Lanes may then read the same file, and each takes a share of its rows
+// ([bookmark.Share]). Bookmarks of earlier releases have no records (legacy.go).
 //
-// After a jump, a replay from row 0 would no longer reproduce the run's rows. So the cursor marks
+// After a restart, a replay from row 0 would no longer reproduce the run's rows. So the saved state marks
 // the stream as changed, and each later resume needs a bookmark for every lane ([bookmark.Start.CanGoOn]). If the
-// resume allows changes, a lane without a bookmark jumps to an estimated position instead (estimate.go).
+// resume allows changes, a lane without a bookmark restarts at an estimated position instead (estimate.go).
 //
 // A change may not show in a rank's own lanes. So each rank also checks the first few lanes that have bookmarks,
 // even if it doesn't read them.
 //
 // Changes of the listing are handled before they get here. Package streamstate rejects new files,
-// and passes a lost or replaced file in [Order] with its old size, so that the deal stays the same.
+// and passes a lost or replaced file in [Order] with its old size, so that the groups stay the same.
 package stream

@@ -117,15 +117,15 @@ func TestStepsAreTheSameOnAnyRanks(t *testing.T) {
 
 func TestBookmarksNameTheCurrentSections(t *testing.T) {
 	got := afterStep2(t, nil)
-	if r := got[1].Record; len(got[0].Record.Windows) > 0 || !slices.Equal(r.Pending, bookmark.Between(6, 9)) || !slices.Equal(r.Windows[0].Whole, bookmark.Between(1, 4)) {
+	if r := got[1].Record; len(got[0].Record.Windows) > 0 || !slices.Equal(r.Pending, bookmark.Between(6, 9)) || !slices.Equal(r.Windows[0].WholeRows, bookmark.Between(1, 4)) {
 		t.Errorf("the records are %+v and %+v", got[0].Record, r)
 	}
 	for i := range got {
 		got[i].Hash, got[i].Record, got[i].IsRecent = 0, nil, false
 	}
 	want := []bookmark.Bookmark{
-		{Lane: 0, Position: bookmark.Position{Row: 4}, Before: 4, Rows: 2, Until: bookmark.FileRow{Row: 6}, Passed: 6},
-		{Lane: 1, Position: bookmark.Position{Pass: 1}, Before: 5, Rows: 4, Until: bookmark.FileRow{Row: 4}, Passed: 6},
+		{Lane: 0, Position: bookmark.Position{Row: 4}, FirstRow: 4, Rows: 2, WindowEnd: bookmark.FileRow{Row: 6}, Passed: 6},
+		{Lane: 1, Position: bookmark.Position{Pass: 1}, FirstRow: 5, Rows: 4, WindowEnd: bookmark.FileRow{Row: 4}, Passed: 6},
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the bookmarks are %v, want %v", got, want)
@@ -157,7 +157,7 @@ func TestBookmarksOnlySaveWork(t *testing.T) {
 	}
 }
 
-func TestOnlyLanesThatDifferJump(t *testing.T) {
+func TestOnlyLanesThatDifferRestart(t *testing.T) {
 	replacing := func(old string) func(string) string { return strings.NewReplacer(old, "x").Replace }
 	for _, c := range []struct {
 		name    string

@@ -11,68 +11,78 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file is the fallback for resuming a changed stream from an incomplete saved state. A stream is divided
-// into lanes, each of which reads one group of files per pass. A lane's saved positions are called bookmarks,
-// and restarting it at a new position is called a jump.
-
-// estimate approximates the position of a lane whose bookmarks are missing, from that of a known lane. The
-// lane cannot find its position by replaying its rows from the start, because the change has altered them.
+// This file is the fallback for resuming a changed stream from an incomplete saved state. A stream is read by parallel
+// readers, called lanes. Each reads one group of files per pass, and saves its position in bookmarks.
 //
-// All lanes are read equally fast and have about equal bytes. So if a lane with a bookmark is 40 % through
-// the bytes of pass 2, the others are probably near 40 % of pass 2 as well.
-type estimate struct {
-	pass         int
-	fractionRead float64 // the fraction of the pass's bytes that the known lane has read
-	offset       int     // how many shuffled rows of its current window the known lane had used before its bookmark
-	// rowsPerByte converts bytes to rows within a file. It is counted in the file that the known lane is in.
-	rowsPerByte float64
+// A lane whose bookmarks are missing cannot find its position by producing its rows again, because the change has
+// altered them. So its position is estimated from a reference lane that has bookmarks. All lanes are read equally fast
+// and have about equal bytes. If the reference lane is 40 % through the bytes of pass 2, the others are probably near
+// 40 % of pass 2 as well.
+
+// restartEstimator returns a function that estimates where a lane without bookmarks restarts. firstRow is the number
+// for the lane's next output row. The function returns nil if no lane shows progress.
+//
+// marks has the bookmarks of each lane. An estimate reads a whole file, so it is made once, on the first call.
+func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []bookmark.List) func(lane, firstRow int) (*restart, error) {
+	estimateOnce := sync.OnceValues(func() (*estimate, error) { return s.newEstimate(ctx, set, marks) })
+	return func(lane, firstRow int) (*restart, error) {
+		e, err := estimateOnce()
+		if e == nil {
+			return nil, err
+		}
+		position := e.positionIn(set.fileOffsets(len(marks), lane, e.pass))
+		unknownLoss := bookmark.Losses{UncountedSkips: 1} // the restart may skip any number of documents
+		return &restart{backlog: bookmark.Backlog{Next: position}, firstRow: firstRow, losses: unknownLoss}, nil
+	}
 }
 
-// estimateFrom bases an estimate on the first lane whose bookmarks show progress. It returns nil if no
-// lane's do.
-func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.List) (*estimate, error) {
-	hasMoved := func(b bookmark.Bookmark) bool {
-		pointsToStart := b.IsJump() && b.Position == bookmark.Position{}
-		return !pointsToStart
-	}
-	lane := slices.IndexFunc(marks, func(all bookmark.List) bool { return slices.ContainsFunc(all, hasMoved) })
+// estimate describes how far the reference lane has read.
+type estimate struct {
+	pass         int
+	fractionRead float64 // the fraction of the pass's bytes
+	offset       int     // the number of rows that it had used of its current shuffle window
+	rowsPerByte  float64 // converts bytes to rows; measured in its current file
+}
+
+// newEstimate takes the first lane whose bookmarks show progress as the reference. It returns nil if there is none.
+func (s *Stream) newEstimate(ctx context.Context, set *laneSet, marks []bookmark.List) (*estimate, error) {
+	showsProgress := func(b bookmark.Bookmark) bool { return b.HasRows() || b.Position != bookmark.Position{} }
+	lane := slices.IndexFunc(marks, func(all bookmark.List) bool { return slices.ContainsFunc(all, showsProgress) })
 	if lane < 0 {
 		return nil, nil
 	}
-	// The lane's last bookmark has two positions in the input files: the start of its shuffle window
-	// (mark.File and mark.Row) and the end (mark.Until). Use the start by default.
 	mark := marks[lane][len(marks[lane])-1]
-	at := bookmark.FileRow{File: mark.File, Row: mark.Row}
 
-	// Use the end instead if the bookmark covers the whole window, and over half of its rows were delivered.
-	// This test counts the lane's output rows, not rows in a file. For example, with Before = 100, Rows = 50 and
-	// Passed = 130, the bookmark covers output rows 100 to 149, of which 30 were delivered.
-	deliveredRows := mark.Passed - mark.Before
-	pastHalf := 2*deliveredRows > mark.Rows
-	if pastHalf && s.packsWholeWindows() && mark.HasWindowEnd() {
-		at = mark.Until
-	}
+	// Find the files that the lane was reading. After a change of the number of lanes, they may be those of an old lane.
+	current := set.rangeAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
+	files := set.passFiles(current.Lanes, current.Lane, current.Pass)
+	offsets := set.fileOffsets(current.Lanes, current.Lane, current.Pass) // 0, 10, 40 for files of 10 and 30 bytes
 
-	// Find the list of files that the lane was reading, and convert its position to bytes within that list.
-	numLanes := len(marks)
-	// current.Lanes and current.Lane normally equal numLanes and lane. But after a change in the number of lanes,
-	// this lane may still be finishing the files of an old lane. They are then the old count and that old lane.
-	current := o.stretchAt(marks[lane].Backlog(), numLanes, lane, mark.Position)
-	files := o.passFiles(current.Lanes, current.Lane, current.Pass)
-	// starts has the cumulative sizes: 0, 10, 40 for files of 10 and 30 bytes.
-	starts := o.fileOffsets(current.Lanes, current.Lane, current.Pass)
+	// Convert its position to bytes within those files.
+	at := s.approximateInputRow(mark)
 	at.File = min(at.File, len(files)-1)
-	rows, err := s.countRows(ctx, files[at.File])
+	fileRows, err := s.countRows(ctx, files[at.File])
 	if err != nil {
 		return nil, err
 	}
-	fileBytes := starts[at.File+1] - starts[at.File]
-	rowsPerByte := float64(max(1, rows)) / float64(fileBytes)
-	bytesRead := float64(starts[at.File]) + float64(at.Row)/rowsPerByte
-	totalBytes := float64(starts[len(files)])
+	fileBytes := offsets[at.File+1] - offsets[at.File]
+	rowsPerByte := float64(max(1, fileRows)) / float64(fileBytes)
+	bytesRead := float64(offsets[at.File]) + float64(at.Row)/rowsPerByte
+	totalBytes := float64(offsets[len(files)])
 	return &estimate{
 		pass: current.Pass, fractionRead: bytesRead / totalBytes, offset: mark.Offset, rowsPerByte: rowsPerByte,
 	}, nil
+}
+
+// approximateInputRow returns the start of a bookmark's shuffle window. It returns the end instead if the bookmark
+// covers the whole window, and over half of its output rows were delivered.
+func (s *Stream) approximateInputRow(mark bookmark.Bookmark) bookmark.FileRow {
+	deliveredRows := mark.Passed - mark.FirstRow
+	pastHalf := 2*deliveredRows > mark.Rows
+	if pastHalf && s.packsWholeWindows() && mark.HasWindowEnd() {
+		return mark.WindowEnd
+	}
+	return mark.WindowStart()
 }
 
 // countRows reads a file, and returns the number of its rows.
@@ -92,31 +102,14 @@ func (s *Stream) countRows(ctx context.Context, file string) (rows int, err erro
 	}
 }
 
-// jump returns the jump that restarts a lane at the estimated position, and numbers its rows from nextRow on.
-func (e estimate) jump(o *order, numLanes, lane, nextRow int) jump {
-	starts := o.fileOffsets(numLanes, lane, e.pass)
-	numFiles := len(starts) - 1
+// positionIn returns the corresponding position in another lane's files, given their cumulative sizes.
+func (e estimate) positionIn(offsets []int64) bookmark.Position {
+	numFiles := len(offsets) - 1
 	// The explicit float64 conversions prevent fused multiply-add, so that every CPU computes the same position.
-	targetByte := float64(e.fractionRead * float64(starts[numFiles]))
+	targetByte := float64(e.fractionRead * float64(offsets[numFiles]))
 	// Find the first file that ends after targetByte, or else the last file.
-	file := sort.Search(numFiles-1, func(i int) bool { return float64(starts[i+1]) > targetByte })
-	byteInFile := targetByte - float64(starts[file])
+	file := sort.Search(numFiles-1, func(i int) bool { return float64(offsets[i+1]) > targetByte })
+	byteInFile := targetByte - float64(offsets[file])
 	row := int(float64(byteInFile*e.rowsPerByte) + 0.5) // the nearest row
-	next := bookmark.Position{Pass: e.pass, File: file, Row: row, Offset: e.offset}
-	unknownLoss := bookmark.Losses{Uncounted: 1} // the jump may skip any number of documents
-	return jump{Backlog: bookmark.Backlog{Next: next}, before: nextRow, losses: unknownLoss}
-}
-
-// jumpEstimator returns a function that estimates the jump of a lane without bookmarks. An estimate reads a
-// whole file, so it is made once, on the first call. The function returns nil if no lane shows progress,
-// and the lane then begins at its start.
-func (s *Stream) jumpEstimator(ctx context.Context, o *order, marks []bookmark.List) func(lane, before int) (*jump, error) {
-	estimateOnce := sync.OnceValues(func() (*estimate, error) { return s.estimateFrom(ctx, o, marks) })
-	return func(lane, before int) (*jump, error) {
-		e, err := estimateOnce()
-		if e == nil {
-			return nil, err
-		}
-		return new(e.jump(o, len(marks), lane, before)), nil
-	}
+	return bookmark.Position{Pass: e.pass, File: file, Row: row, Offset: e.offset}
 }

@@ -30,14 +30,25 @@ func (s *Stream) hash(results []*result) int {
 		}
 		for _, c := range s.hashedColumns(r) {
 			h.Write(batch.Values("", c.Offsets).Data)
-			// The types from Float16 on are the floats.
-			if c.Type < batch.Float16 {
+			if !isFloat(c) {
 				h.Write(c.Data)
 			}
 		}
 	}
 	return withRowKind(h.Sum32(), s.rowKind())
 }
+
+func isFloat(c batch.Column) bool { return c.Type >= batch.Float16 }
+
+// combineHashes returns the hash of two merged sections, given their 32-bit hashes.
+func combineHashes(first, second int) int {
+	both := binary.LittleEndian.AppendUint64(nil, uint64(first)<<32|uint64(second))
+	kind := first % bookmark.RowKinds
+	return withRowKind(crc32.Checksum(both, castagnoli), kind)
+}
+
+// addToHash returns a 32-bit hash that also depends on n. It preserves the lowest two bits.
+func addToHash(hash, n int) int { return (hash + n*bookmark.RowKinds) % (1 << 32) }
 
 // withRowKind replaces the lowest two bits of a checksum with kind, a result of rowKind.
 func withRowKind(checksum uint32, kind int) int {
@@ -54,9 +65,9 @@ func (s *Stream) hashedColumns(r *result) []batch.Column {
 		// Column 1 has a digest of each row, which is the same in every process.
 		return r.columns[1:]
 	case s.packing != nil:
-		// Hash the per-token columns, which come first. s.added counts those at the end that the stream's first
-		// documents did not have. Earlier releases dropped such columns, so their bookmarks' hashes exclude them.
-		return r.columns[:s.numTokenColumns()-s.added]
+		// Hash the per-token columns, which come first. The last few may be late columns, which the stream's first
+		// documents did not have. Earlier releases dropped those, so the saved hashes exclude them.
+		return r.columns[:s.numTokenColumns()-s.numLateColumns]
 	case s.Transform == nil && s.Traits().Moves != nil:
 		// The reader has reordered the columns, but hashes use the order in the file: see moved.go.
 		r.storedOrderOnce.Do(func() { r.storedOrder = s.restoreStoredOrder(r.columns) })
@@ -78,11 +89,11 @@ func (s *Stream) rowKind() int {
 	return bookmark.StoredRows
 }
 
-// fingerprintOf hashes one document, so that it can be recognized after a change: see [bookmark.Unit]. It
+// fingerprintOf hashes one document, so that it can be recognized after a change: see [bookmark.PartialInput]. It
 // covers the same values as Stream.hash.
 func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
 	for _, c := range s.hashedColumns(r) {
-		if isFloat := c.Type >= batch.Float16; isFloat {
+		if isFloat(c) {
 			continue
 		}
 		values := c.Row(row)
@@ -94,7 +105,7 @@ func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
 		}
 		sum = crc32.Update(sum, castagnoli, values.Data)
 	}
-	// A cursor may keep only the lowest bits. A CRC is linear, so without scrambling, those could be equal for
+	// A saved state may keep only the lowest bits. A CRC is linear, so without scrambling, those could be equal for
 	// all similar documents.
 	return uint32(scramble(uint64(sum)))
 }

@@ -41,26 +41,26 @@ func (s *Stream) asInput(b *batch.Batch) (*batch.Batch, error) {
 // the matrix.
 func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
 	moves := s.Traits().Moves
-	var shape value.Buffer // with Options.Whole, each row ends with an encoded shape; only its length matters here
+	// A row of the matrix ends with its values. With Options.Whole, they are followed by an encoded shape.
+	var shapeSuffix value.Buffer
 	if s.Options.Whole {
-		shape.Int(0)
+		shapeSuffix.Int(0)
 	}
 	columns = s.inStoredOrder(columns)
 	for i, c := range columns {
-		isFloat := c.Type >= batch.Float16
-		if c.Name != moves.Matrix || isFloat { // floats aren't hashed
+		if c.Name != moves.Matrix || isFloat(c) { // floats aren't hashed
 			continue
 		}
 		columns[i].Data = alignedCopy(c.Data)
 		for row := range c.Rows {
-			from, to := c.Row(row).Data, columns[i].Row(row).Data
-			begin := len(from) - len(shape) - len(moves.Bytes) // the offset of the row's values
-			if begin < 0 {                                     // a bad row, which is too short to contain the values
+			delivered, stored := c.Row(row).Data, columns[i].Row(row).Data
+			begin := len(delivered) - len(shapeSuffix) - len(moves.Bytes) // the offset of the row's values
+			if begin < 0 {                                                // a bad row, which is too short to contain the values
 				continue
 			}
 			// moves.Bytes is a permutation: byte k in the stored order is byte moves.Bytes[k] as delivered.
 			for k, source := range moves.Bytes {
-				to[begin+k] = from[begin+source]
+				stored[begin+k] = delivered[begin+source]
 			}
 		}
 	}

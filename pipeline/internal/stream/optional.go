@@ -14,8 +14,8 @@ import (
 // optional if Packing.Fills has a fill value for it. A document without the column gets an empty list, which
 // the stream's caller replaces with fill values.
 //
-// An optional column that is missing from the first documents is added later, by AddOptional. Earlier releases
-// dropped such a column. To keep their saved states valid, an added column is ignored in hashes and in the
+// An optional column that is missing from the first documents is a late column, which AddOptional adds. Earlier
+// releases dropped such a column. To keep their saved states valid, it is ignored in hashes and in the
 // size limits that decide which documents are packed together.
 
 // Optional returns the names of the token columns that a document of a packed stream may lack.
@@ -34,14 +34,15 @@ func (s *Stream) lacksOptional(r *result, name string) bool {
 	if !s.isOptional(name) {
 		return false
 	}
-	if k := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == name }); k >= 0 {
+	if k := r.columnIndex(name); k >= 0 {
 		return len(r.columns[k].Data) == 0
 	}
 	if s.Transform != nil {
 		return true
 	}
-	// r comes straight from the file reader, which also omits a column whose type differs between files. So a
-	// column that was in the stream's first rows may still have real values, which fill values must not replace.
+	// Without a transform, a column can also be missing from r because the file reader has omitted it for its
+	// inconsistent type. Fill values must not replace such a column's real values. So a column counts as absent
+	// only if it was not in the stream's first rows either.
 	wasInFirstRows := slices.ContainsFunc(s.Head().Columns(), func(c shards.Column) bool { return c.Name == name })
 	return !wasInFirstRows
 }
@@ -54,7 +55,7 @@ func (s *Stream) AddOptional(c shards.Column) {
 		c.Type = batch.Int64
 	}
 	s.columns = slices.Insert(s.columns, s.numTokenColumns(), c) // after the last token column
-	s.added++
+	s.numLateColumns++
 	// The file reader normally skips a column that first appears in a later file. Make that an error, or fill
 	// values would replace the real ones.
 	s.files.Need(c.Name)
@@ -69,7 +70,7 @@ func (s *Stream) FindOptional(ctx context.Context, name string) error {
 // to have one value for each token. Each document with values votes on that, by comparing the two lengths.
 func (s *Stream) learnOptional(r *result) {
 	// The stream's first column contains the tokens.
-	tokenColumn := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == s.columns[0].Name })
+	tokenColumn := r.columnIndex(s.columns[0].Name)
 	if tokenColumn < 0 {
 		return
 	}

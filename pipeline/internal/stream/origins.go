@@ -63,13 +63,13 @@ func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file st
 	// locate converts the stream's internal reference to a row into the public form.
 	locate := func(o origin) batch.Origin { return newOrigin(s.files.Locate(o.file, o.row)) }
 	origins := make([]batch.Origin, len(pieces))
-	// The documents of a row are scattered in memory. This first loop only fetches their origins, so
-	// that the processor can overlap the cache misses. Until the second loop, origins holds internal references.
+	// The documents of a sample are scattered in memory. For speed, this first loop only fetches the internal file
+	// and row of each, so that the processor can overlap the cache misses. It stores them in origins temporarily.
 	for i, p := range pieces {
 		origins[i].Row = unknownInput
 		if input := s.inputOf(p.result, p.row); input != unknownInput {
-			origins[i].File = p.origins[input].file
-			origins[i].Row = p.origins[input].row
+			origins[i].File = p.result.origins[input].file
+			origins[i].Row = p.result.origins[input].row
 		}
 	}
 	// The second loop replaces each fetched file and row with its public form.
@@ -78,8 +78,8 @@ func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file st
 			origins[i] = locate(origin{file: o.File, row: o.Row})
 			continue
 		}
-		origins[i] = newOrigin("", -1)
-		origins[i].Candidates = p.locateAll(locate)
+		origins[i] = newOrigin("", -1) // the file and row are unknown
+		origins[i].Candidates = p.result.locateAll(locate)
 	}
 	return origins, nil
 }

@@ -10,10 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file packs tokenized documents into rows of a fixed length. It works on one section (a chunk of
-// documents) at a time: measure finds the lengths, planPackedRows plans the rows, and pack applies the plan. Before
-// packing, each of the section's pieces is a document. Afterwards, a piece is the part of a document that lies
-// in one row.
+// This file packs tokenized documents into rows of a fixed length. It works on one section (a chunk of documents) at a
+// time: measureDocuments finds the lengths, planPackedRows plans the rows, and pack applies the plan.
+//
+// Before packing, each element of section.pieces is a document. Afterwards, it is the part of a document that lies in
+// one row.
 
 // Packing says how to pack the result of the transform.
 type Packing struct {
@@ -30,17 +31,14 @@ type Packing struct {
 	Split   func()
 }
 
-// reportSplitDocument notifies the stream's owner that a document was split across packed rows.
-func (s *Stream) reportSplitDocument() { s.packing.Split() }
-
-// measure sets the length of each document of a section, and sums the tokens. A document that Packing.Drop
+// measureDocuments sets the length of each document of a section, and sums the tokens. A document that Packing.Drop
 // omits gets the length 0. It fails if the per-token columns of a document differ in length, or if its values
 // in the columns of Packing.Keep cannot be packed.
-func (s *Stream) measure(sec *laneSection) error {
+func (s *Stream) measureDocuments(sec *section) error {
 	for i, doc := range sec.pieces {
 		// Column 0 contains the tokens. The other per-token columns, such as labels, follow it.
-		_, length := itemsOf(&doc.columns[0], doc.row)
-		for _, c := range doc.columns[1:s.numTokenColumns()] {
+		_, length := itemsOf(&doc.result.columns[0], doc.row)
+		for _, c := range doc.result.columns[1:s.numTokenColumns()] {
 			_, n := itemsOf(&c, doc.row)
 			willBeFilled := n == 0 && s.isOptional(c.Name)
 			if n != length && !willBeFilled {
@@ -78,7 +76,7 @@ func (s *Stream) warnOfTooLong(doc piece, length int) {
 }
 
 // planPackedRows plans the packed rows for the documents of a section.
-func (s *Stream) planPackedRows(sec *laneSection) [][]groups.Segment {
+func (s *Stream) planPackedRows(sec *section) [][]groups.Segment {
 	lengths := make([]int, len(sec.pieces))
 	for i, doc := range sec.pieces {
 		lengths[i] = doc.length
@@ -87,7 +85,7 @@ func (s *Stream) planPackedRows(sec *laneSection) [][]groups.Segment {
 }
 
 // pack replaces the documents of a section by packed rows, in a random order.
-func (sec *laneSection) pack(rows [][]groups.Segment) {
+func (sec *section) pack(rows [][]groups.Segment) {
 	documents := sec.pieces
 	sec.pieces = make([]piece, 0, len(documents)+len(rows))
 	shuffledRows := sec.shuffle(len(rows), "packed")
@@ -96,7 +94,7 @@ func (sec *laneSection) pack(rows [][]groups.Segment) {
 			doc := documents[segment.Document]
 			sec.pieces = append(sec.pieces, piece{result: doc.result, row: doc.row, offset: doc.offset + segment.Offset, length: segment.Length})
 		}
-		sec.ends = append(sec.ends, len(sec.pieces))
+		sec.rowEnds = append(sec.rowEnds, len(sec.pieces))
 	}
 	sec.shuffle = nil // the closure refers to the input rows, which can now be freed
 }
@@ -104,12 +102,12 @@ func (sec *laneSection) pack(rows [][]groups.Segment) {
 // documentName names a row of a result in a message.
 func (s *Stream) documentName(doc piece) string {
 	if s.Transform == nil {
-		return s.rowName(doc.origins[doc.row])
+		return s.rowName(doc.result.origins[doc.row])
 	}
 	if input := s.inputOf(doc.result, doc.row); input != unknownInput {
-		return fmt.Sprintf("the output of transform %s for %s", s.Name, s.rowName(doc.origins[input]))
+		return fmt.Sprintf("the output of transform %s for %s", s.Name, s.rowName(doc.result.origins[input]))
 	}
-	return fmt.Sprintf("an output row of transform %s for file %s", s.Name, s.files.Path(doc.origins[0].file))
+	return fmt.Sprintf("an output row of transform %s for file %s", s.Name, s.files.Path(doc.result.origins[0].file))
 }
 
 // itemsOf returns the index of a row's first item in the column, and its number of items. A scalar is one item.

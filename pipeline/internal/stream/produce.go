@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
@@ -9,8 +10,7 @@ import (
 
 // This file starts the producer of a lane: the background goroutines that turn files into rows.
 //
-// A lane is one of the independent sequences of rows that a stream is divided into. Its rows are produced in
-// chunks called sections, in three stages:
+// A lane is one of a stream's parallel readers. Its rows are produced in chunks called sections, in three stages:
 //
 //  1. The scheduler (schedule.go) reads the files, and starts a task whenever the lane needs more rows.
 //  2. Each task runs the user's transform on some rows, which yields a section. Tasks run in parallel.
@@ -25,7 +25,7 @@ type task struct {
 	flush bool
 
 	done    chan struct{} // closed once section or err is set
-	section *laneSection
+	section *section
 	err     error
 
 	afterLostFile bool // whether the scheduler skipped a missing file at any time before this task
@@ -34,7 +34,7 @@ type task struct {
 // produce adds sections to session, starting at the saved position from, until an error occurs or ctx is done.
 // backlog lists rows that must be read before the lane's regular files, and is usually empty.
 func (l *lane) produce(ctx context.Context, session *readSession, from bookmark.Bookmark, backlog bookmark.Backlog) {
-	tasks := make(chan *task, l.order.pace.Load().Sections)
+	tasks := make(chan *task, l.set.pace.Load().Sections)
 	var background sync.WaitGroup
 	defer background.Wait()
 
@@ -45,13 +45,79 @@ func (l *lane) produce(ctx context.Context, session *readSession, from bookmark.
 		readErr = sched.run(ctx, from)
 	})
 
-	err := newAssembler(l, session, from, backlog.Holes).run(tasks)
+	err := newAssembler(l, session, from, backlog.UsedNumbers).run(tasks)
 	if err == nil { // the scheduler stopped first
 		err = readErr
 	}
-	l.fail(session, err)
+	l.failSession(session, err)
 
 	// Drain the channel, so that a scheduler that is blocked on it can exit.
 	for range tasks {
 	}
+}
+
+// failSession ends a session. Requests for the rows that it hasn't produced get err.
+func (l *lane) failSession(session *readSession, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	session.err = err
+	session.cancel()
+	l.wakeConsumers()
+}
+
+// addSection makes a finished section available to the lane's consumers. t is the task that finished it.
+//
+// The lane keeps a bookmark for each section, with its position in the files and its hash. If it already has one for
+// these rows, as after a resume, the section must match it. That is how a changed transform or file is detected.
+func (l *lane) addSection(session *readSession, sec *section, t *task) error {
+	mark := l.markOf(sec)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.session != session {
+		return context.Canceled
+	}
+	if expected, ok := l.existingBookmark(sec); ok && !expected.Agrees(mark) {
+		if !l.toleratesMismatch(expected, t) {
+			return l.stream.newMismatchError(sec, mark)
+		}
+		isOutdated := func(m bookmark.Bookmark) bool { return m.FirstRow >= sec.firstRow }
+		l.marks = slices.DeleteFunc(l.marks, isOutdated)
+	}
+	if sec.rows() > 0 {
+		l.marks = l.marks.With(mark)
+		session.sections = append(session.sections, sec)
+	}
+	session.end = sec.end()
+	if !t.flush { // a flushed section stopped counting as in flight when the assembler held it back
+		session.inFlight--
+	}
+	session.totalSections++
+	session.totalRows += sec.rows()
+	l.evict()
+	l.wakeProducer()
+	l.wakeConsumers()
+	return nil
+}
+
+// existingBookmark returns the bookmark that the lane already has for a section, if any.
+func (l *lane) existingBookmark(sec *section) (bookmark.Bookmark, bool) {
+	mark, ok := l.marks.At(sec.firstRow)
+	if !ok || !mark.HasRows() {
+		return mark, false
+	}
+	if mark.FirstRow != sec.firstRow {
+		return mark, false
+	}
+	// An empty section has the same row number as the next one, so its position in the files must match too.
+	return mark, sec.rows() > 0 || mark.Position == sec.Position
+}
+
+// toleratesMismatch reports whether the lane accepts the section of task t, although it differs from the bookmark
+// expected. That requires a missing file, which explains the difference.
+func (l *lane) toleratesMismatch(expected bookmark.Bookmark, t *task) bool {
+	// The check for changes after a resume can do better if the bookmark has a Record of its undelivered rows. Given
+	// the error, it restarts the lane at exactly those rows.
+	isChecking := l.set.check.Load() != nil
+	canRestartExactly := isChecking && expected.Record != nil
+	return t.afterLostFile && !canRestartExactly
 }

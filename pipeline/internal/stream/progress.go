@@ -22,7 +22,7 @@ type stall struct {
 	reported bool // whether the current wait has been reported
 }
 
-// begin records that a reader waits.
+// begin records that a goroutine starts waiting.
 func (s *stall) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -39,7 +39,7 @@ func (s *stall) begin() {
 	}
 }
 
-// end records that a reader has stopped waiting. After the last one, it reports that a reported wait is
+// end records that a goroutine has stopped waiting. After the last one, it reports that a reported wait is
 // over.
 func (s *stall) end() {
 	s.mu.Lock()
@@ -55,6 +55,7 @@ func (s *stall) end() {
 	}
 }
 
+// tick reports the progress, and schedules the next report.
 func (s *stall) tick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -142,18 +142,23 @@ func (s *Stream) WatchSorting(report func(column string)) {
 	}
 }
 
-// checkWindowSorting compares w with the first window that the caller probed in this pass. first holds the
-// histograms of that window, or is nil if there is none yet. The caller passes the result to the next call.
-func (s *Stream) checkWindowSorting(ctx context.Context, first histograms, w *shards.Window) histograms {
-	hasNoClassColumn := first != nil && len(first) == 0
-	isWatching := s.sorting.report.Load() != nil
+// sortCheck compares the windows of one pass over the files with the first of them.
+type sortCheck struct {
+	watch *sortWatch
+	first histograms // nil until a window has been probed
+}
+
+// add probes the next window, and notifies the watch if it is very different from the first.
+func (c *sortCheck) add(ctx context.Context, w *shards.Window) {
+	hasNoClassColumn := c.first != nil && len(c.first) == 0
+	isWatching := c.watch.report.Load() != nil
 	if !isWatching || hasNoClassColumn {
-		return first
+		return
 	}
 	now := probe(ctx, w.Table, 0, w.Len())
-	if first == nil {
-		return now
+	if c.first == nil {
+		c.first = now
+		return
 	}
-	s.sorting.notify(first.sortedColumn(now))
-	return first
+	c.watch.notify(c.first.sortedColumn(now))
 }

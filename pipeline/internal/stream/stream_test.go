@@ -40,11 +40,11 @@ func TestChooseLanes(t *testing.T) {
 	}
 }
 
-func TestDealIgnoresTheOrderOfTheListing(t *testing.T) {
+func TestGroupsIgnoreTheOrderOfTheListing(t *testing.T) {
 	files := sized(5, 5, 5, 9, 1, 5, 5)
-	want := deal(Order{Seed: 3, Lanes: 3, Files: files}, 3)
+	want := groupFiles(Order{Seed: 3, Lanes: 3, Files: files}, 3)
 	slices.Reverse(files)
-	if got := deal(Order{Seed: 3, Lanes: 3, Files: files}, 3); !slices.EqualFunc(got, want, slices.Equal) {
+	if got := groupFiles(Order{Seed: 3, Lanes: 3, Files: files}, 3); !slices.EqualFunc(got, want, slices.Equal) {
 		t.Errorf("the groups are %v, and for the reversed listing %v", want, got)
 	}
 }

@@ -19,8 +19,8 @@ func TestIdentifyDocuments(t *testing.T) {
 			}
 		}
 		for _, c := range []struct{ before, now []uint32 }{{all, all}, {all, fewer}, {fewer, all}, {all, others}} {
-			long := Unit{Fingerprints: c.before, Bits: LongBits}
-			for _, u := range []Unit{long, long.shortened()} {
+			long := PartialInput{Fingerprints: c.before, Bits: FullFingerprintBits}
+			for _, u := range []PartialInput{long, long.shortened()} {
 				missed := 0
 				for i, got := range u.Identify(c.now) {
 					want := slices.Index(c.now, c.before[i])
@@ -31,7 +31,7 @@ func TestIdentifyDocuments(t *testing.T) {
 						missed++
 					}
 				}
-				if most := (LongBits - u.Bits) * max(len(c.before)-len(c.now), len(c.now)-len(c.before)) / 8; missed > most {
+				if most := (FullFingerprintBits - u.Bits) * max(len(c.before)-len(c.now), len(c.now)-len(c.before)) / 8; missed > most {
 					t.Errorf("seed %d, %d bits: %d documents are missed, want at most %d", seed, u.Bits, missed, most)
 				}
 			}
@@ -41,7 +41,7 @@ func TestIdentifyDocuments(t *testing.T) {
 
 // Documents may differ only in floats, which have no fingerprint. If one of them is dropped, nobody knows which.
 func TestEqualFingerprintsAreIdentifiedOnlyByTheirPlaces(t *testing.T) {
-	u := Unit{Fingerprints: []uint32{7, 5, 5, 9}, Bits: LongBits}
+	u := PartialInput{Fingerprints: []uint32{7, 5, 5, 9}, Bits: FullFingerprintBits}
 	if got := u.Identify(u.Fingerprints); !slices.Equal(got, []int{0, 1, 2, 3}) {
 		t.Errorf("the same documents are found at %v", got)
 	}
@@ -50,21 +50,21 @@ func TestEqualFingerprintsAreIdentifiedOnlyByTheirPlaces(t *testing.T) {
 	}
 }
 
-func TestRunsAgreeWithLists(t *testing.T) {
+func TestIntSetsAgreeWithLists(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		draw := func() []int { return slices.Sorted(slices.Values(random.Perm(20)[:random.IntN(21)])) }
 		a, b := draw(), draw()
 		first := random.IntN(len(a) + 1)
 		end := first + random.IntN(len(a)-first+1)
-		those := func(of []int, keep func(int) bool) Runs {
-			return RunsOf(slices.DeleteFunc(slices.Clone(of), func(n int) bool { return !keep(n) }))
+		those := func(of []int, keep func(int) bool) IntSet {
+			return SetOf(slices.DeleteFunc(slices.Clone(of), func(n int) bool { return !keep(n) }))
 		}
-		for name, pair := range map[string][2]Runs{
-			"union":   {RunsOf(a).Union(RunsOf(b)), RunsOf(slices.Concat(a, b))},
-			"without": {RunsOf(a).Without(RunsOf(b)), those(a, func(n int) bool { return !slices.Contains(b, n) })},
-			"within":  {RunsOf(a).Within(first, end), those(a, func(n int) bool { return first <= n && n < end })},
-			"slice":   {RunsOf(a).Slice(first, end), RunsOf(a[first:end])},
+		for name, pair := range map[string][2]IntSet{
+			"union":   {SetOf(a).Union(SetOf(b)), SetOf(slices.Concat(a, b))},
+			"without": {SetOf(a).Without(SetOf(b)), those(a, func(n int) bool { return !slices.Contains(b, n) })},
+			"within":  {SetOf(a).Within(first, end), those(a, func(n int) bool { return first <= n && n < end })},
+			"slice":   {SetOf(a).Slice(first, end), SetOf(a[first:end])},
 		} {
 			if !slices.Equal(pair[0], pair[1]) {
 				t.Fatalf("%s of %v, with %v or %d to %d, is %v, want %v", name, a, b, first, end, pair[0], pair[1])

@@ -1,0 +1,90 @@
+package bookmark
+
+import "github.com/shardfeed/shardfeed/internal/base/fault"
+
+// This file decides whether a saved state has enough bookmarks (read positions) to resume a changed stream.
+//
+// A stream is read by parallel readers, called lanes. If the stream is unchanged, a lane without bookmarks can find
+// its position by producing all its rows again. After a change, such as a new transform, that is impossible. The lane
+// must restart from its bookmarks instead, and would repeat documents if they were missing or out of date.
+
+// Coverage says whether the saved bookmarks account for all rows that were delivered to training.
+//
+// It is derived from the row counts that each rank saves beside its bookmarks: see package tally. A state without
+// counts has no flag set. Each lane's bookmarks are then compared with Start.Passed, its number of used rows.
+type Coverage struct {
+	// Exact means that no delivered row lies beyond the bookmarks. It excludes LacksRank and Stale.
+	Exact bool
+	// LacksRank means that the bookmarks of some rank are missing.
+	LacksRank bool
+	// Stale means that the bookmarks are from an earlier step than the state, because the process that
+	// had the later ones has ended.
+	Stale bool
+	// Tolerance is how many rows Start.Passed may lie beyond a lane's bookmarks in that comparison. It is 0
+	// unless the stream has changed before. A change can leave row numbers that are never requested, and so
+	// never bookmarked.
+	Tolerance int
+}
+
+// CanChange returns nil if the stream can change at this resume without repeating documents. That requires up-to-date
+// bookmarks. Otherwise it returns an error that tells the user what to do.
+func (st Start) CanChange() error {
+	if st.Coverage.Exact {
+		return nil
+	}
+	if st.LacksNeededRank() {
+		return errMissingBookmarks
+	}
+	if st.Coverage.Stale {
+		return fault.Optionf("the stream positions in the saved state are out of date because the reader process had " +
+			"already exited when the state was saved; resume with the original stream and change it at a later checkpoint, " +
+			allowChangesAdvice)
+	}
+	if st.LaneCountChanged() { // Passed describes the new lanes, so it cannot be compared with the bookmarks
+		return nil
+	}
+	for lane, marks := range st.ByLane(len(st.Passed)) {
+		if st.needsBookmarksOf(lane) && !st.IsUpToDate(lane, marks) {
+			return errMissingBookmarks
+		}
+	}
+	return nil
+}
+
+// CanGoOn returns nil if a stream that changed at an earlier resume can resume again. Each lane that was read needs
+// a bookmark, but it need not be up to date, since the lane can reproduce the rows that follow it.
+func (st Start) CanGoOn() error {
+	if st.LaneCountChanged() { // that is a new change
+		return st.CanChange()
+	}
+	if st.LacksNeededRank() {
+		return errMissingBookmarks
+	}
+	if st.Coverage.Exact {
+		return nil
+	}
+	for lane, marks := range st.ByLane(len(st.Passed)) {
+		isMissing := st.needsBookmarksOf(lane) && len(marks) == 0
+		if isMissing && st.Reached[lane] > 0 {
+			return errMissingBookmarks
+		}
+	}
+	return nil
+}
+
+// LacksNeededRank reports whether this rank needs the bookmarks of all ranks, and some are missing.
+func (st Start) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
+
+// needsBookmarksOf reports whether this rank must have the bookmarks of a lane after a change.
+func (st Start) needsBookmarksOf(lane int) bool { return !st.OwnOnly || st.Owns(lane) }
+
+// IsUpToDate reports whether marks, the bookmarks of a lane, show where it was reading when the state was saved.
+func (st Start) IsUpToDate(lane int, marks List) bool {
+	return st.Coverage.Exact || marks.Cover(st.Passed[lane], st.Coverage.Tolerance)
+}
+
+var errMissingBookmarks = fault.Optionf("the saved state does not contain all of the stream's read positions, " +
+	"and a stream that has changed cannot resume without them; resume from the unmodified saved states of all ranks " +
+	"and run at least one step before skipping any steps, " + allowChangesAdvice)
+
+const allowChangesAdvice = "or set Config.AllowChanges to resume from an approximate position, which may repeat or skip documents"

@@ -1,0 +1,156 @@
+package bookmark
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file reads and validates a serialized Record or Backlog, the two variable-length parts of a bookmark.
+// encode.go writes them, and has examples of the format.
+
+const (
+	maxNumberBits = 44      // limits the numbers, so that no sum of them overflows
+	maxWindowRows = 1 << 30 // exceeds the size of any real shuffle window
+)
+
+// decode verifies the checksum of a result of encode, and calls read with a reader for its bits.
+func decode(text string, read func(*bitReader)) error {
+	data, err := base64.RawURLEncoding.DecodeString(text)
+	end := len(data) - crc32.Size
+	hasChecksum := err == nil && end >= 0
+	if !hasChecksum || crc32.Checksum(data[:end], castagnoli) != binary.LittleEndian.Uint32(data[end:]) {
+		return errors.New("the saved list of unread rows is malformed or does not match its checksum")
+	}
+	in := bitReader{data: data[:end]}
+	read(&in)
+	if in.failed {
+		return errors.New("the saved list of unread rows is truncated or contains an out-of-range value")
+	}
+	return nil
+}
+
+func (r *Record) readFrom(in *bitReader) {
+	r.Pending = in.intSet()
+	r.Windows = readList(in, in.selection)
+	in.numbers(&r.Documents, &r.Omitted.LeftOut, &r.Omitted.UncountedSkips)
+	r.RestOfWindow = readList(in, in.selection)
+}
+
+func (b *Backlog) readFrom(in *bitReader) {
+	b.Ranges = readList(in, in.fileRange)
+	in.numbers(&b.Next.Pass, &b.Next.File, &b.Next.Row)
+	b.UsedNumbers = in.intSet()
+}
+
+// bitReader reads bits from a slice. After the first failure it returns only zeros, so callers need to check failed
+// only at the end.
+type bitReader struct {
+	data    []byte
+	numBits int  // the number of bits read so far
+	failed  bool // whether the data is truncated or invalid
+}
+
+// require makes the reader fail unless ok is true.
+func (in *bitReader) require(ok bool) { in.failed = in.failed || !ok }
+
+// readList reads a length, and then that many elements. It returns nil for an empty list.
+func readList[T any](in *bitReader, readElement func() T) (list []T) {
+	length := in.number()
+	for len(list) < length && !in.failed {
+		list = append(list, readElement())
+	}
+	return list
+}
+
+func (in *bitReader) fileRange() (r FileRange) {
+	in.numbers(&r.Lanes, &r.Lane, &r.Pass, &r.From.File, &r.From.Row, &r.EndFile, &r.Share.Below, &r.Share.Above, &r.PackedLength)
+	in.require(r.Lane < r.Lanes && r.Lanes <= MaxLanes)
+	r.Windows = readList(in, in.selection)
+	return r
+}
+
+func (in *bitReader) selection() (s Selection) {
+	file, totalRows := 0, 0
+	s.Spans = readList(in, func() (span shards.Span) {
+		file += in.number() // a file is written as its distance from the previous one
+		span.File = file
+		in.numbers(&span.Row, &span.Rows)
+		totalRows += span.Rows
+		in.require(file < 1<<maxNumberBits && totalRows <= maxWindowRows)
+		return span
+	})
+	in.require(totalRows > 0)
+	s.WholeRows = in.intSet()
+	s.Partial = readList(in, in.partialInput)
+	return s
+}
+
+func (in *bitReader) partialInput() (p PartialInput) {
+	p.Positions = in.intSet()
+	p.Bits = in.number()
+	in.require(p.Bits > 0 && p.Bits <= FullFingerprintBits)
+	p.Fingerprints = readList(in, func() uint32 { return uint32(in.bits(p.Bits)) })
+	numDocuments := len(p.Fingerprints)
+	p.WholeDocuments = in.intSet()
+	outOfRange := p.WholeDocuments.Within(numDocuments, NoLimit)
+	in.require(numDocuments > 0 && len(outOfRange) == 0)
+	p.Pieces = readList(in, func() (piece Piece) {
+		in.numbers(&piece.Document, &piece.Offset, &piece.Length)
+		in.require(piece.Document < numDocuments && piece.Length > 0)
+		return piece
+	})
+	return p
+}
+
+// intSet reads a list of ranges. Each is written as its distance from its earliest possible start, and its length
+// minus one.
+func (in *bitReader) intSet() IntSet {
+	earliest := 0
+	return readList(in, func() Range {
+		first := earliest + in.number()
+		length := in.number() + 1
+		end := first + length
+		in.require(end < 1<<maxNumberBits)
+		earliest = end + 1 // ranges never touch
+		return Range{first, end}
+	})
+}
+
+// numbers reads a number into each field.
+func (in *bitReader) numbers(fields ...*int) {
+	for _, field := range fields {
+		*field = in.number()
+	}
+}
+
+// number reads a number n. It is written as k zeros, followed by the k+1 binary digits of n+1.
+func (in *bitReader) number() int {
+	zeros := 0
+	for !in.failed && in.bits(1) == 0 {
+		zeros++
+		in.require(zeros <= maxNumberBits)
+	}
+	if in.failed {
+		return 0
+	}
+	nPlusOne := 1<<zeros | in.bits(zeros) // the loop has already consumed the leading 1
+	return int(nPlusOne) - 1
+}
+
+// bits reads n bits, most significant first.
+func (in *bitReader) bits(n int) (value uint64) {
+	in.require(in.numBits+n <= 8*len(in.data))
+	if in.failed {
+		return 0
+	}
+	for range n {
+		bit := (in.data[in.numBits/8] >> (7 - in.numBits%8)) & 1
+		value = value<<1 | uint64(bit)
+		in.numBits++
+	}
+	return value
+}

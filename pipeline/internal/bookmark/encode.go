@@ -1,0 +1,117 @@
+package bookmark
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"hash/crc32"
+	"math/bits"
+)
+
+// This file serializes a Record or a Backlog, the two variable-length parts of a bookmark, as a compact sequence of
+// bits. decode.go reads them back. Saved states rely on this format, so it must not change.
+//
+// A list is written as its length, followed by its elements.
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// encode calls write, and returns the written bits and their CRC-32C in base64.
+func encode(write func(*bitWriter)) string {
+	var w bitWriter
+	write(&w)
+	checksum := crc32.Checksum(w.data, castagnoli)
+	return base64.RawURLEncoding.EncodeToString(binary.LittleEndian.AppendUint32(w.data, checksum))
+}
+
+func (r *Record) writeTo(w *bitWriter) {
+	w.intSet(r.Pending)
+	w.selections(r.Windows)
+	w.numbers(r.Documents, r.Omitted.LeftOut, r.Omitted.UncountedSkips)
+	w.selections(r.RestOfWindow)
+}
+
+func (b *Backlog) writeTo(w *bitWriter) {
+	w.numbers(len(b.Ranges))
+	for _, r := range b.Ranges {
+		w.numbers(r.Lanes, r.Lane, r.Pass, r.From.File, r.From.Row, r.EndFile, r.Share.Below, r.Share.Above, r.PackedLength)
+		w.selections(r.Windows)
+	}
+	w.numbers(b.Next.Pass, b.Next.File, b.Next.Row)
+	w.intSet(b.UsedNumbers)
+}
+
+// bitWriter appends bits to a slice, filling each byte from its most significant bit down.
+type bitWriter struct {
+	data    []byte
+	numBits int // the number of bits written so far
+}
+
+func (w *bitWriter) selections(selections []Selection) {
+	w.numbers(len(selections))
+	for _, s := range selections {
+		w.numbers(len(s.Spans))
+		previousFile := 0
+		for _, span := range s.Spans {
+			w.numbers(span.File-previousFile, span.Row, span.Rows)
+			previousFile = span.File
+		}
+		w.intSet(s.WholeRows)
+		w.numbers(len(s.Partial))
+		for _, p := range s.Partial {
+			w.partialInput(p)
+		}
+	}
+}
+
+func (w *bitWriter) partialInput(p PartialInput) {
+	w.intSet(p.Positions)
+	w.numbers(p.Bits, len(p.Fingerprints))
+	for _, fingerprint := range p.Fingerprints {
+		w.bits(uint64(fingerprint), p.Bits)
+	}
+	w.intSet(p.WholeDocuments)
+	w.numbers(len(p.Pieces))
+	for _, piece := range p.Pieces {
+		w.numbers(piece.Document, piece.Offset, piece.Length)
+	}
+}
+
+// intSet writes a set as a list of ranges. Each is written as its distance from its earliest possible start, and
+// its length minus one. A random half of the numbers below 1000 takes about 1100 bits.
+//
+// For example, take the set 1, 2, 3, 7. The first range could start at 0, so it is written as (1, 2). Ranges never
+// touch, so the second could start at 5, and is written as (2, 0).
+func (w *bitWriter) intSet(set IntSet) {
+	w.numbers(len(set))
+	earliest := 0
+	for _, r := range set {
+		w.numbers(r.First-earliest, r.End-r.First-1)
+		earliest = r.End + 1
+	}
+}
+
+// numbers writes numbers that are not negative, using few bits for small ones. A number n is written as the Elias
+// gamma code of n+1: its binary digits, preceded by one zero for each digit but the first. So 0 is written as 1,
+// 1 as 010, and 4 as 00101.
+func (w *bitWriter) numbers(numbers ...int) {
+	for _, n := range numbers {
+		digits := bits.Len64(uint64(n + 1))
+		w.bits(0, digits-1)
+		w.bits(uint64(n+1), digits)
+	}
+}
+
+// bits writes the lowest n bits of value, most significant first.
+func (w *bitWriter) bits(value uint64, n int) {
+	for n > 0 {
+		if w.numBits%8 == 0 {
+			w.data = append(w.data, 0)
+		}
+		free := 8 - w.numBits%8 // the unused bits of the last byte
+		width := min(n, free)   // the number of bits that go into that byte
+		n -= width
+		// Copy the highest unwritten bits of the value into the highest free bits of the byte.
+		chunk := (value >> n) & (1<<width - 1)
+		w.data[w.numBits/8] |= byte(chunk) << (free - width)
+		w.numBits += width
+	}
+}

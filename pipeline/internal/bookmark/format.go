@@ -1,0 +1,105 @@
+package bookmark
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// This file converts a bookmark to and from the text in a saved state. The text has one of three formats:
+//
+//	v0.2.0    the first 8 numbers
+//	v0.3.0    the first 12 numbers
+//	current   all 19 numbers, a slash, the Record, a slash, and the Backlog
+//
+// The numbers are in base 36, and are separated by dots. A nil Record or Backlog is an empty string. Saved states
+// rely on these formats, so they must not change.
+
+const (
+	numbersInV020 = 8
+	numbersInV030 = 12
+)
+
+// numbers returns pointers to the numeric fields, in their saved order.
+func (b *Bookmark) numbers() []*int {
+	return []*int{
+		&b.Lane, &b.Pass, &b.File, &b.Row, &b.Offset, &b.FirstRow, &b.Rows, &b.Hash,
+		// Added in v0.3.0:
+		&b.WindowEnd.File, &b.WindowEnd.Row, &b.PackedLength, &b.Passed,
+		// Added in the current format:
+		&b.RangesLeft, &b.Deal,
+		&b.EarlierLosses.LeftOut, &b.EarlierLosses.TooLong, &b.EarlierLosses.UncountedSkips,
+		&b.SectionLosses.LeftOut, &b.SectionLosses.TooLong,
+	}
+}
+
+// String returns the text of the bookmark. It uses the current format if b.IsRecent is set, and otherwise that of
+// v0.3.0.
+func (b Bookmark) String() string {
+	if !b.IsRecent {
+		return joinNumbers(b.numbers()[:numbersInV030])
+	}
+	record, backlog := b.encodedParts()
+	return joinNumbers(b.numbers()) + "/" + record + "/" + backlog
+}
+
+// Size returns len(b.String()), without copying the long strings of the Record and the Backlog.
+func (b Bookmark) Size() int {
+	record, backlog := b.encodedParts()
+	b.Record, b.Backlog = nil, nil
+	return len(b.String()) + len(record) + len(backlog)
+}
+
+func joinNumbers(numbers []*int) string {
+	var text []byte
+	for i, n := range numbers {
+		if i > 0 {
+			text = append(text, '.')
+		}
+		text = strconv.AppendInt(text, int64(*n), 36)
+	}
+	return string(text)
+}
+
+// encodedParts returns the text of the Record and of the Backlog, or "" for one that is nil.
+func (b Bookmark) encodedParts() (record, backlog string) {
+	if b.Record != nil {
+		record = b.Record.encoded
+	}
+	if b.Backlog != nil {
+		backlog = b.Backlog.encoded
+	}
+	return record, backlog
+}
+
+// Parse reads a bookmark in any of the three formats. The format of v0.2.0 has no packed length, so such a bookmark
+// gets defaultPackedLength.
+func Parse(text string, defaultPackedLength int) (b Bookmark, err error) {
+	b.PackedLength = defaultPackedLength
+	parts := strings.Split(text, "/") // the numbers, the Record and the Backlog
+	numbers := strings.Split(parts[0], ".")
+	fields := b.numbers()
+	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)
+	isOldFormat := len(parts) == 1 && (len(numbers) == numbersInV020 || len(numbers) == numbersInV030)
+	if !b.IsRecent && !isOldFormat {
+		return b, fmt.Errorf("invalid stream read position %.80q: wrong number of fields", text)
+	}
+	for i, digits := range numbers {
+		n, numberErr := strconv.ParseUint(digits, 36, 48)
+		err = cmp.Or(err, numberErr)
+		*fields[i] = int(n)
+	}
+	if b.IsRecent && parts[1] != "" {
+		b.Record = &Record{encoded: parts[1]}
+		err = cmp.Or(err, decode(parts[1], b.Record.readFrom))
+	}
+	if b.IsRecent && parts[2] != "" {
+		b.Backlog = &Backlog{encoded: parts[2]}
+		err = cmp.Or(err, decode(parts[2], b.Backlog.readFrom))
+	}
+	if err != nil {
+		return b, fmt.Errorf("invalid stream read position %.80q: %w", text, err)
+	}
+	return b, nil
+}

@@ -1,0 +1,107 @@
+package bookmark
+
+import (
+	"math/bits"
+	"slices"
+)
+
+// This file recognizes documents after the transform has changed. A saved state has a fingerprint (a hash) of each
+// document that some input rows produced. Those rows are transformed again, and the two lists of fingerprints are
+// aligned. The saved fingerprints may be truncated to a few bits each, so short matches can occur by chance.
+
+// Identify returns the index in newFingerprints of each of p's documents, or -1 if the document is missing or
+// ambiguous. If A, B, C became A, C, it returns 0, -1, 1.
+func (p PartialInput) Identify(newFingerprints []uint32) []int {
+	before := p.Fingerprints
+	now := lowBits(newFingerprints, p.Bits)
+	newIndex := alignSubsequence(before, now, p.Bits)
+	if p.Bits < FullFingerprintBits {
+		return newIndex
+	}
+	// A full fingerprint identifies a document by itself, provided that it is unique in both lists.
+	for i, fingerprint := range before {
+		match := slices.Index(now, fingerprint)
+		if newIndex[i] >= 0 || match < 0 { // already matched, or missing
+			continue
+		}
+		if isUnique(now, match) && isUnique(before, i) {
+			newIndex[i] = match
+		}
+	}
+	return newIndex
+}
+
+// isUnique reports whether no other element equals element i.
+func isUnique(all []uint32, i int) bool {
+	return slices.Index(all, all[i]) == i && !slices.Contains(all[i+1:], all[i])
+}
+
+// alignSubsequence handles the case that documents were only added or only removed, as by a changed filter. It returns
+// the index in now of each element of before, or -1. width is the number of bits in a fingerprint.
+func alignSubsequence(before, now []uint32, width int) []int {
+	newIndex := slices.Repeat([]int{-1}, len(before))
+	shortLen, longLen := min(len(before), len(now)), max(len(before), len(now))
+	if !isSignificant(shortLen, longLen, width) {
+		return newIndex
+	}
+	if len(now) > len(before) { // documents may have been added
+		copy(newIndex, findSubsequence(before, now))
+		return newIndex
+	}
+	for i, oldIndex := range findSubsequence(now, before) { // documents may have been removed
+		if oldIndex >= 0 {
+			newIndex[oldIndex] = i
+		}
+	}
+	return newIndex
+}
+
+// isSignificant reports whether a sequence of shortLen fingerprints is very unlikely to be a subsequence of
+// longLen fingerprints by chance.
+//
+// A match provides shortLen*width bits of evidence. But the short sequence can be placed in the long one in many
+// ways, and each doubling of that number costs one bit. For example, 9 fingerprints of 7 bits provide 63 bits.
+// Placing them among 10 costs at most 6, which leaves more than minMatchBits.
+func isSignificant(shortLen, longLen, width int) bool {
+	return shortLen*width-log2Binomial(longLen, shortLen) >= minMatchBits
+}
+
+// log2Binomial returns an upper bound for log2(n choose k).
+func log2Binomial(n, k int) int {
+	k = min(k, n-k) // n choose k equals n choose n-k
+	if k <= 0 {
+		return 0
+	}
+	// n choose k is below both 2^n and (e*n/k)^k.
+	const log2E = 2                    // rounded up
+	log2Ratio := bits.Len(uint(n / k)) // log2(n/k), rounded up
+	return min(n, k*(log2E+log2Ratio))
+}
+
+// findSubsequence returns the index in long of each element of short, or nil if short is not a subsequence of
+// long. An element that could be at several indexes gets -1: for 7, 5, 9 in 7, 5, 5, 9, the result is 0, -1, 3.
+func findSubsequence(short, long []uint32) []int {
+	// Put each element at its earliest possible index.
+	indexes := make([]int, len(short))
+	next := 0
+	for i, f := range short {
+		skipped := slices.Index(long[next:], f)
+		if skipped < 0 {
+			return nil
+		}
+		indexes[i] = next + skipped
+		next = indexes[i] + 1
+	}
+	// Find each element's latest possible index. An index is certain only if the two agree.
+	latest := len(long) - 1
+	for i, f := range slices.Backward(short) {
+		for long[latest] != f {
+			latest--
+		}
+		if latest != indexes[i] {
+			indexes[i] = -1
+		}
+		latest--
+	}
+	return indexes
+}

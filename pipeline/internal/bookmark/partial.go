@@ -1,0 +1,72 @@
+package bookmark
+
+import "math"
+
+// PartialInput describes an input row whose output was only partly delivered to training when the state was saved.
+// The rest of the output is pending. If the transform does not report which row produced each document, a
+// PartialInput covers all input rows of one call instead.
+//
+// For example, a row gave the documents A, B and C. A and the first 100 tokens of B were delivered. WholeDocuments
+// then has C, and Pieces has the rest of B.
+//
+// If the run resumes with a change, the row is transformed again. Documents may now be missing, added or different,
+// so B and C are looked up by their fingerprints. A document that cannot be identified is skipped, rather than risk
+// repeating one.
+type PartialInput struct {
+	Positions    IntSet   // the indexes of the input rows in their shuffled window
+	Fingerprints []uint32 // a hash of each document, in order
+	Bits         int      // how many of the lowest bits of each fingerprint are kept
+
+	WholeDocuments IntSet  // the documents that are entirely pending, as indexes in Fingerprints
+	Pieces         []Piece // the pending parts of the other documents
+}
+
+// Piece is a range of the tokens of a document. Document is an index in PartialInput.Fingerprints.
+type Piece struct{ Document, Offset, Length int }
+
+// Documents returns how many documents are pending, entirely or in part.
+func (p PartialInput) Documents() int {
+	var split []int
+	for _, piece := range p.Pieces {
+		split = append(split, piece.Document)
+	}
+	numSplit := SetOf(split).Size() // a document may have several pieces
+	return p.WholeDocuments.Size() + numSplit
+}
+
+// Size returns the number of pending items. The items are the whole documents, followed by the pieces.
+func (p PartialInput) Size() int { return p.WholeDocuments.Size() + len(p.Pieces) }
+
+// Slice returns a copy with only the pending items from first to end-1. Indexes out of range are clipped.
+func (p PartialInput) Slice(first, end int) PartialInput {
+	numWhole := p.WholeDocuments.Size()
+	pieceIndex := func(item int) int { return min(max(0, item-numWhole), len(p.Pieces)) }
+	p.WholeDocuments = p.WholeDocuments.Slice(first, end)
+	p.Pieces = p.Pieces[pieceIndex(first):pieceIndex(end)]
+	return p
+}
+
+// A truncated fingerprint cannot identify a document alone, but a long enough sequence of them can.
+const (
+	FullFingerprintBits = 32
+	minFingerprintBits  = 3
+	minMatchBits        = 32 // how many bits of such a sequence must agree before its documents count as identified
+)
+
+// shortened returns a copy with truncated fingerprints, to make the saved state smaller. It aims for a total
+// of just over twice minMatchBits. For example, 10 documents keep 7 bits each.
+func (p PartialInput) shortened() PartialInput {
+	bitsEach := 2*minMatchBits/len(p.Fingerprints) + 1
+	p.Bits = min(p.Bits, max(minFingerprintBits, bitsEach))
+	p.Fingerprints = lowBits(p.Fingerprints, p.Bits)
+	return p
+}
+
+// lowBits returns the lowest width bits of each fingerprint.
+func lowBits(fingerprints []uint32, width int) []uint32 {
+	short := make([]uint32, len(fingerprints))
+	for i, f := range fingerprints {
+		short[i] = f & (math.MaxUint32 >> (FullFingerprintBits - width))
+	}
+	return short
+}

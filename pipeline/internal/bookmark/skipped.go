@@ -1,0 +1,56 @@
+package bookmark
+
+import "slices"
+
+// This file accounts for skipped training steps when a stream resumes with a change, such as a new transform.
+//
+// A program skips steps by raising the step number of a saved state. Start.Passed and Start.Reached are computed from
+// that number. For each lane (one of the stream's parallel readers), they say that all rows below Passed were used,
+// and none from Reached on. So they include the rows of the skipped steps, which the lane never produced.
+//
+// For example, a lane was saved at row 15, and the raised step puts it at row 50. No bookmark says where row 50 is in
+// the files. So the changed lane must restart at row 15, and the skipped steps then drop its new rows 15 to 49.
+
+// RewindToBookmarks handles steps that were skipped after the state was saved. It returns a copy with Passed and
+// Reached as they were when the bookmarks were saved, and sets its SkippedSteps if they were lower then.
+func (st Start) RewindToBookmarks() Start {
+	if st.Coverage.Stale { // the bookmarks are out of date, so the steps since then were delivered, not skipped
+		return st
+	}
+	if st.LaneCountChanged() { // the new lanes start at row 0, so any progress comes from skipped steps
+		st.SkippedSteps = slices.Max(st.Reached) > 0
+		return st
+	}
+	st.Passed, st.Reached = slices.Clone(st.Passed), slices.Clone(st.Reached)
+	for lane, marks := range st.ByLane(len(st.Passed)) {
+		if len(marks) == 0 {
+			continue
+		}
+		last := marks[len(marks)-1]
+		if !last.hasPassed() || st.Passed[lane] <= last.Passed {
+			continue
+		}
+		st.SkippedSteps = true
+		if !last.HasWindowEnd() { // the bookmark has no rows, because the lane has just restarted
+			continue
+		}
+		st.Passed[lane] = last.Passed
+		// Bookmarks do not store Reached, so cap it at the end of the bookmarked rows, but not below Passed.
+		st.Reached[lane] = min(st.Reached[lane], max(last.Passed, last.End()))
+	}
+	return st
+}
+
+// hasPassed reports whether b.Passed is set. v0.2.0 saved neither that field nor WindowEnd.
+func (b Bookmark) hasPassed() bool { return b.IsRecent || b.HasWindowEnd() }
+
+// Delivered handles steps that were skipped before the state was saved. It returns a lane's Passed and Reached
+// without the rows of those steps, as far as they are known. marks are the lane's bookmarks.
+func (st Start) Delivered(lane int, marks List) (passed, reached int) {
+	if !st.Coverage.Exact || len(marks) == 0 {
+		return st.Passed[lane], st.Reached[lane]
+	}
+	// The bookmarks cover every delivered row, so the rows beyond them were skipped.
+	end := marks[len(marks)-1].End()
+	return min(st.Passed[lane], end), min(st.Reached[lane], end)
+}

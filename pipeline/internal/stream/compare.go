@@ -1,0 +1,148 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+)
+
+// This file detects whether a stream still produces the rows that it produced when its state was saved.
+//
+// A stream is read by parallel readers, called lanes, which produce their rows in chunks called sections. For each
+// current section, the state has a bookmark with its position and hash. Whenever a lane produces a section for which
+// it has a bookmark, it compares the two, and fails with a mismatchError if they differ. So to detect a change, it is
+// enough to request the bookmarked rows again.
+
+// mismatchError reports a section that differs from its bookmark.
+type mismatchError struct {
+	produced bookmark.Bookmark // describes the new section; zero if the difference showed without producing one
+	err      error
+}
+
+func (e *mismatchError) Error() string { return e.err.Error() }
+func (e *mismatchError) Unwrap() error { return e.err }
+
+// newMismatchError returns the error for a section that differs from its bookmark.
+func (s *Stream) newMismatchError(sec *section, produced bookmark.Bookmark) error {
+	const advice = "if the change is intended, set Config.AllowChanges and resume from the states that all ranks saved " +
+		"at the end of an optimizer step"
+	if s.Transform == nil {
+		return &mismatchError{produced, fault.Optionf("pipeline: the rows in the shuffle window starting at row %d of "+
+			"file %s have changed since they were last read; restore the original file and read options; %s",
+			sec.Row, sec.file, advice)}
+	}
+	return &mismatchError{produced, fault.Optionf("pipeline: cannot resume exactly because the output of transform %s has "+
+		"changed for the shuffle window starting at row %d of file %s; restore the original transform and file, "+
+		"and seed any random number generator with the row's seed; %s", s.Name, sec.Row, sec.file, advice)}
+}
+
+// comparison is the outcome of compareLanes.
+type comparison struct {
+	marks       []bookmark.List  // the saved bookmarks of each lane
+	mismatches  []*mismatchError // the first mismatch of each lane; nil if it has none, or was not compared
+	commonLanes []int            // the lanes that every rank compares
+}
+
+func (c comparison) differs(lane int) bool { return c.mismatches[lane] != nil }
+
+func (c comparison) firstDifferingLane() (lane int, ok bool) {
+	lane = slices.IndexFunc(c.mismatches, func(m *mismatchError) bool { return m != nil })
+	return lane, lane >= 0
+}
+
+// maxCommonLanes is the number of lanes that every rank compares, even if it doesn't read them. That lets a
+// rank learn of a change that its own lanes don't show.
+const maxCommonLanes = 8
+
+// compareLanes compares this rank's lanes and the common lanes with their bookmarks, in parallel.
+func compareLanes(ctx context.Context, set *laneSet, start bookmark.Start) (comparison, error) {
+	c := comparison{marks: start.ByLane(set.Lanes), mismatches: make([]*mismatchError, set.Lanes)}
+	group, groupCtx := errgroup.WithContext(ctx)
+	for number, l := range set.lanes {
+		marks := c.marks[number]
+		isCommon := len(c.commonLanes) < maxCommonLanes && canBeCommonLane(start, number, marks)
+		if isCommon {
+			c.commonLanes = append(c.commonLanes, number)
+		}
+		if !isCommon && !start.Owns(number) {
+			continue
+		}
+		group.Go(func() (err error) {
+			// Of the sections that training was in, compare only those that a state never omits to save space.
+			current := marks.Current(start.Passed[number], start.Reached[number], start.Changed)
+			c.mismatches[number], err = l.findMismatch(groupCtx, current.Essential())
+			if !start.Owns(number) {
+				l.pause()
+			}
+			return err
+		})
+	}
+	err := group.Wait()
+	return c, err
+}
+
+// canBeCommonLane reports whether a lane's bookmarks are up to date, and one of them has rows to compare. A bookmark
+// in the format of an earlier release (not IsRecent) qualifies even without rows.
+func canBeCommonLane(start bookmark.Start, lane int, marks bookmark.List) bool {
+	qualifies := func(b bookmark.Bookmark) bool { return b.HasRows() || !b.IsRecent }
+	return slices.ContainsFunc(marks, qualifies) && start.IsUpToDate(lane, marks)
+}
+
+// findMismatch produces the sections of some bookmarks again. It returns the first mismatch, or nil.
+func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatchError, error) {
+	if !slices.ContainsFunc(marks, bookmark.Bookmark.HasRows) {
+		return nil, nil
+	}
+	if slices.ContainsFunc(marks, l.stream.hasDifferentLength) {
+		return &mismatchError{}, nil
+	}
+	for row := marks[0].FirstRow; row <= marks[len(marks)-1].FirstRow; {
+		sec, err := l.awaitSection(ctx, row)
+		if mismatch, ok := errors.AsType[*mismatchError](err); ok {
+			return mismatch, nil
+		}
+		if errors.Is(err, fault.ErrShortened) { // the file now ends before the bookmark
+			return &mismatchError{}, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		// If a bookmark begins in the middle of the new section, the boundaries of the sections have moved.
+		if mark, _ := marks.At(sec.end() - 1); mark.FirstRow > sec.firstRow {
+			return &mismatchError{}, nil
+		}
+		row = sec.end()
+	}
+	return nil, nil
+}
+
+// hasDifferentLength reports whether a bookmark was saved with a different packed length.
+func (s *Stream) hasDifferentLength(b bookmark.Bookmark) bool {
+	return b.HasRows() && b.PackedLength != s.packedLength()
+}
+
+// checkDeterministic distinguishes a changed transform from a nondeterministic one. It produces the section of a
+// mismatch a second time, and fails if the result is different again.
+func (l *lane) checkDeterministic(ctx context.Context, first *mismatchError) error {
+	if first.produced == (bookmark.Bookmark{}) { // no section was produced, so there is nothing to repeat
+		return nil
+	}
+	l.forgetFailure()
+	_, err := l.awaitSection(ctx, first.produced.FirstRow)
+	second, isMismatch := errors.AsType[*mismatchError](err)
+	if err != nil && !isMismatch {
+		return err
+	}
+	if isMismatch && second.produced.Agrees(first.produced) {
+		return nil
+	}
+	// The second result differs from the first: it either matches the bookmark, or is a third version.
+	return fault.Optionf("pipeline: cannot resume exactly because transform %s is not deterministic: "+
+		"it returned different results for the same rows of %s; make the transform stateless, "+
+		"and seed any random number generator with the row's seed", l.stream.Name, l.stream.name)
+}

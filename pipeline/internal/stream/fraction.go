@@ -1,0 +1,128 @@
+package stream
+
+import (
+	"math/bits"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+)
+
+// This file takes a fraction of a bookmark.FileRange, which is a range of unread input rows in consecutive files. When
+// a run resumes with a different number of lanes (parallel readers), each new lane gets such fractions of the old
+// lanes' work. Adjacent fractions never overlap, and leave no gap.
+
+// fraction is a range within a whole, from first/of to end/of. For example, {2, 3, 3} is the last third.
+type fraction struct{ first, end, of int }
+
+// overlap returns the fraction of [start, start+size) that lies in [first, end).
+func overlap(start, size, first, end int) fraction {
+	return fraction{first: max(0, first-start), end: min(size, end-start), of: size}
+}
+
+func (f fraction) isEmpty() bool { return f.first >= f.end }
+func (f fraction) isWhole() bool { return f.end-f.first == f.of }
+
+// apply returns the fraction's part of the numbers from 0 to n-1. The last third of 9 numbers is 6 to 9-1.
+func (f fraction) apply(n int) (first, end int) {
+	return mulDiv(n, f.first, f.of), mulDiv(n, f.end, f.of)
+}
+
+// mulDiv returns a*b/d without overflow in the product. The result must fit in an int.
+func mulDiv(a, b, d int) int {
+	high, low := bits.Mul64(uint64(a), uint64(b))
+	quotient, _ := bits.Div64(high, low, uint64(d))
+	return int(quotient)
+}
+
+// partOfRange returns the ranges that make up a fraction of r.
+func (set *laneSet) partOfRange(r bookmark.FileRange, f fraction) (parts []bookmark.FileRange) {
+	switch {
+	case r.From.File >= r.EndFile:
+		return nil
+	case f.isWhole():
+		return []bookmark.FileRange{r}
+	case r.SelectsRows():
+		return partOfSelectedRows(r, f)
+	}
+	if r.From.Row > 0 { // the remaining bytes of a partly read file are unknown, so divide it separately
+		parts = append(parts, partOfFile(r, r.From, f))
+		r.From = bookmark.FileRow{File: r.From.File + 1}
+	}
+	offsets := set.fileOffsets(r.Lanes, r.Lane, r.Pass) // file i covers the bytes from offsets[i] to offsets[i+1]-1
+	r.EndFile = min(r.EndFile, len(offsets)-1)
+	if r.From.File >= r.EndFile {
+		return parts
+	}
+	// Divide the unread files by their bytes, and take the part of each file that the fraction overlaps.
+	base := offsets[r.From.File]
+	firstByte, endByte := f.apply(int(offsets[r.EndFile] - base))
+	for file := r.From.File; file < r.EndFile; file++ {
+		start, size := int(offsets[file]-base), int(offsets[file+1]-offsets[file])
+		if inFile := overlap(start, size, firstByte, endByte); !inFile.isEmpty() {
+			parts = appendFile(parts, partOfFile(r, bookmark.FileRow{File: file}, inFile))
+		}
+	}
+	return parts
+}
+
+// appendFile appends a range with a single file. It merges consecutive undivided files into one range.
+func appendFile(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark.FileRange {
+	last := len(ranges) - 1
+	followsUndividedFile := last >= 0 && ranges[last].Share.IsAll()
+	if followsUndividedFile && file.Share.IsAll() {
+		ranges[last].EndFile = file.EndFile
+		return ranges
+	}
+	return append(ranges, file)
+}
+
+// partOfFile returns a fraction of the rows that r has in one file, starting at from.
+//
+// A file cannot be cut at a byte, so each lane reads all of it, and keeps only its share: the rows whose hashes lie
+// in an interval. A Share excludes the lowest Below and the highest Above hashes. r may already be limited to a share,
+// which is then subdivided. If there were 100 hashes, {Below: 20, Above: 40} would be the interval [20, 60), and its
+// second half would be {Below: 40, Above: 40}.
+func partOfFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmark.FileRange {
+	part := r
+	part.From = from
+	part.EndFile = from.File + 1
+	width := bookmark.ShareNumbers - r.Share.Below - r.Share.Above
+	first, end := f.apply(width)
+	part.Share = bookmark.Share{Below: r.Share.Below + first, Above: r.Share.Above + width - end}
+	return part
+}
+
+// partOfSelectedRows returns a fraction of a range that is restricted to the undelivered rows of some shuffle windows.
+// It divides each window separately.
+func partOfSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
+	var windows []bookmark.Selection
+	for _, w := range r.Windows {
+		first, end := f.apply(w.WholeRows.Size())
+		w.WholeRows = w.WholeRows.Slice(first, end)
+		w.Partial = partOfPartialInputs(w.Partial, f)
+		windows = bookmark.AppendSelection(windows, w)
+	}
+	if windows == nil {
+		return nil
+	}
+	r.From = windows[0].Start()
+	r.Windows = windows
+	return []bookmark.FileRange{r}
+}
+
+// partOfPartialInputs returns a fraction of the remaining documents of partly delivered rows.
+func partOfPartialInputs(inputs []bookmark.PartialInput, f fraction) (parts []bookmark.PartialInput) {
+	total := 0
+	for _, input := range inputs {
+		total += input.Size()
+	}
+	first, end := f.apply(total)
+	for _, input := range inputs {
+		if part := input.Slice(first, end); part.Size() > 0 {
+			parts = append(parts, part)
+		}
+		// Make the indexes relative to the next input.
+		first -= input.Size()
+		end -= input.Size()
+	}
+	return parts
+}

@@ -1,0 +1,82 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
+)
+
+// This file reads the input for one call of the user's transform from a window, which is a table of rows that were
+// loaded and shuffled together. It also tracks the file and row that each input row came from.
+
+// origin identifies an input row, and has the row's seed in the current pass.
+type origin struct {
+	file     string
+	row      int
+	seed     uint64
+	position int // the row's index in its shuffled window
+}
+
+// sample returns the row's value in Batch.Samples, as the transform sees it. It has 53 random bits,
+// so it is almost surely unique, and fits into a float64.
+func (o origin) sample() int { return int(o.seed >> 11) }
+
+// readInput returns some rows of a window, on the heap. It may leave out bad ones.
+func (s *Stream) readInput(ctx context.Context, w *window, rows []int) (*TransformBatch, error) {
+	b, err := s.readComplete(ctx, w, rows)
+	if err == nil {
+		b, err = s.asInput(b) // reorders the columns if necessary
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := &TransformBatch{Batch: b, stream: s, origins: make([]origin, len(b.Samples))}
+	for i, row := range b.Samples {
+		c.origins[i] = w.originOf(row)
+		b.Samples[i] = c.origins[i].sample()
+	}
+	return c, nil
+}
+
+// readComplete returns a batch with some rows of a window. It omits incomplete rows, such as a
+// sample of a tar archive that lacks a member, as far as Options.SkipBad allows.
+func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batch.Batch, error) {
+	rows = slices.Clone(rows)
+	for {
+		b, err := w.Read(ctx, batch.Step{Epoch: w.start.Pass, Samples: rows})
+		bad, ok := errors.AsType[*batch.SampleError](err)
+		if !ok {
+			return b, err
+		}
+		from := w.originOf(bad.Sample) // report the file and row, since bad.Sample is only a row of the table
+		if !errors.Is(bad, fault.ErrIncomplete) {
+			return nil, fmt.Errorf("pipeline: %s: %w", s.rowName(from), bad.Err)
+		}
+		if err := s.files.Skip(from.file, from.row, bad.Err); err != nil {
+			return nil, err
+		}
+		rows = slices.DeleteFunc(rows, func(row int) bool { return row == bad.Sample })
+	}
+}
+
+// rowName names a row in a message.
+func (s *Stream) rowName(o origin) string {
+	file, row := s.locateRow(o)
+	return fmt.Sprintf("row %d of %s", row, file)
+}
+
+// locateRow returns the file that has a row, without secrets, and the number of the row there.
+func (s *Stream) locateRow(o origin) (file string, row int) {
+	listedFile := s.files.Path(o.file)
+	actualFile, actualRow := s.files.Locate(o.file, o.row)
+	// In a directory of images, o.file is only the first of several files that are read together.
+	if redact.Path(actualFile) != listedFile {
+		return redact.Path(actualFile), actualRow
+	}
+	return listedFile, o.row
+}

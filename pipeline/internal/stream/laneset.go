@@ -1,0 +1,107 @@
+package stream
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file sets up the lanes of a stream. A lane is one of the stream's parallel readers. It reads its own group of
+// files, and produces an endless sequence of rows, in chunks called sections.
+
+// Order contains the settings that determine the rows of each lane. It is unrelated to sampler.Order.
+type Order struct {
+	Seed  uint64
+	Lanes int
+	// EarlierLanes lists the run's earlier numbers of lanes, oldest first. If a run went from 8 lanes to 4, it is [8].
+	EarlierLanes []int
+	Sequential   bool // keeps the files and rows in their stored order
+	FullRows     bool // packs more documents together if that reduces padding: see fullrows.go
+	// Files are the files to divide among the lanes, including any that have gone missing during the run.
+	// Their names are relative to Folder, so that the order stays the same if the data moves.
+	Files  []shards.StreamFile
+	Folder string
+}
+
+func (o Order) equal(other Order) bool {
+	sameLanes := o.Lanes == other.Lanes && slices.Equal(o.EarlierLanes, other.EarlierLanes)
+	sameSettings := o.Seed == other.Seed && o.Sequential == other.Sequential && o.FullRows == other.FullRows
+	sameFiles := o.Folder == other.Folder && slices.Equal(o.Files, other.Files)
+	return sameLanes && sameSettings && sameFiles
+}
+
+// Pace controls buffering and concurrency. It does not affect which rows the lanes produce.
+type Pace struct {
+	// Slack is the number of rows of a lane between the oldest and the newest step that may be read at
+	// the same time. A lane keeps that many rows behind the highest one that was requested.
+	Slack int
+	// Workers limits the number of concurrent transform calls. The streams of a pipeline share it.
+	Workers *semaphore.Weighted
+	// Sections is the maximum number of sections that a lane produces concurrently.
+	Sections int
+}
+
+// laneSet contains the lanes for one Order, and the state that they share.
+type laneSet struct {
+	Order
+	lanes []*lane
+	pace  atomic.Pointer[Pace]
+
+	groupsMu      sync.Mutex
+	groups        map[int][][]string // caches the results of groupFiles, by the number of lanes
+	fileSizesOnce sync.Once
+	fileSizes     map[string]int64 // the size of each file, by name
+	yields        groupYields      // row counts, for the warning about unevenly divided files
+
+	// These fields describe the last resume: see resume.go.
+	hasChanged         atomic.Bool                 // whether the transform or a file, say, has changed during the run
+	loadedAllBookmarks atomic.Bool                 // whether the loaded state has the current read positions of all ranks
+	check              atomic.Pointer[changeCheck] // the unfinished check for such a change, or nil
+	checkMu            sync.Mutex                  // held while starting, replacing or applying that check
+}
+
+// Arrange sets the order and the pace. If the order stays the same, the lanes keep their buffered rows
+// and read positions. Otherwise new lanes replace them.
+func (s *Stream) Arrange(order Order, pace Pace) {
+	old := s.laneSet.Load()
+	if old != nil && old.equal(order) {
+		old.pace.Store(&pace)
+		return
+	}
+	set := &laneSet{Order: order, groups: map[int][][]string{}}
+	set.pace.Store(&pace)
+	for number := range order.Lanes {
+		set.lanes = append(set.lanes, &lane{stream: s, set: set, number: number, updated: make(chan struct{})})
+	}
+	if old = s.laneSet.Swap(set); old != nil {
+		for _, l := range old.lanes {
+			l.retire()
+		}
+	}
+}
+
+// Retry makes the lanes that have failed try again.
+func (s *Stream) Retry() {
+	set := s.laneSet.Load()
+	for _, l := range set.lanes {
+		l.forgetFailure()
+	}
+	set.retryCheck()
+}
+
+// laneOf returns the lane of a sample, and its row there.
+func (s *Stream) laneOf(sample int) (*lane, int, error) {
+	lanes := s.laneSet.Load().lanes
+	number := sample / sampler.LaneRows
+	if number >= len(lanes) {
+		return nil, 0, fmt.Errorf("pipeline: sample index %d is out of range for stream %s; "+
+			"use only sample indexes that this pipeline produced", sample, s.name)
+	}
+	return lanes[number], sample % sampler.LaneRows, nil
+}

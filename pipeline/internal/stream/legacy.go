@@ -1,0 +1,107 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+)
+
+// This file resumes a changed stream from a state that was saved by v0.3.0 or earlier.
+//
+// Each lane (one of a stream's parallel readers) shuffles one window of input rows at a time. Its saved positions,
+// called bookmarks, normally record which rows of the window were delivered to training. Older bookmarks don't. To
+// avoid repeating documents, the lane then restarts at the beginning of the next window.
+
+// restartAtNextWindow returns the restart of a lane whose bookmarks are in an old format, or that has no bookmarks.
+func (l *lane) restartAtNextWindow(ctx context.Context, start bookmark.Start, marks bookmark.List) (restart, error) {
+	// Rows may be delivered out of order. The lane has delivered all output rows below contiguousEnd, and none from
+	// deliveredEnd on.
+	contiguousEnd, deliveredEnd := start.Delivered(l.number, marks)
+	next, err := l.firstUnusedWindow(ctx, marks, deliveredEnd)
+	unknownLoss := bookmark.Losses{UncountedSkips: 1} // the restart skips an unknown number of documents
+	return restart{backlog: bookmark.Backlog{Next: next}, firstRow: contiguousEnd, losses: unknownLoss}, err
+}
+
+// firstUnusedWindow returns the start of the first window that has no output row below deliveredEnd.
+func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliveredEnd int) (bookmark.Position, error) {
+	if len(marks) == 0 { // assume that the lane is in its first window
+		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), noMinRows)
+	}
+	last, ok := marks.At(deliveredEnd - 1) // the last bookmark at or before the highest delivered row
+	if !ok {                               // no row was delivered since an earlier restart
+		return marks[0].Position, nil
+	}
+	if !last.HasRows() { // the bookmark only marks the position of an earlier restart
+		return last.Position, nil
+	}
+	if rowsBeyond := deliveredEnd - last.End(); rowsBeyond > 0 {
+		return l.skipBeyondBookmark(ctx, last, rowsBeyond)
+	}
+	return l.endOfBookmarkedWindow(ctx, last)
+}
+
+// skipBeyondBookmark handles a lane that has delivered rowsBeyond output rows after those of its last bookmark. It
+// guesses how many windows they came from, and returns the position after those.
+func (l *lane) skipBeyondBookmark(ctx context.Context, last bookmark.Bookmark, rowsBeyond int) (bookmark.Position, error) {
+	if isPacked := last.PackedLength > 0; !isPacked {
+		// Assume that the rows are within 1024 input rows of the bookmark, which starts at row Offset of its
+		// window. If the window ends sooner than that, the next one is skipped too.
+		minRows := last.Offset + 1024
+		return l.skipWindow(ctx, last.Position, last.PackedLength, minRows)
+	}
+	// Assume that each window yields as many packed rows as the bookmarked one, and add a margin of 25%.
+	rowsWithMargin := rowsBeyond * 5 / 4
+	extraWindows := 1 + rowsWithMargin/last.Rows
+	next, err := l.endOfBookmarkedWindow(ctx, last)
+	for ; extraWindows > 0 && err == nil; extraWindows-- {
+		next, err = l.skipWindow(ctx, next, last.PackedLength, noMinRows)
+	}
+	return next, err
+}
+
+// endOfBookmarkedWindow returns the position after the window of mark. It reads the window only if necessary.
+func (l *lane) endOfBookmarkedWindow(ctx context.Context, mark bookmark.Bookmark) (bookmark.Position, error) {
+	if mark.HasWindowEnd() {
+		return bookmark.Position{Pass: mark.Pass, File: mark.WindowEnd.File, Row: mark.WindowEnd.Row}, nil
+	}
+	return l.skipWindow(ctx, mark.Position, mark.PackedLength, noMinRows)
+}
+
+// noMinRows makes skipWindow skip exactly one window.
+const noMinRows = 0
+
+// skipWindow reads the window that begins at a position, and returns the position after it. packedLength
+// is the packed length before the change, on which the size of the window depends. If the window
+// has fewer than minRows rows, skipWindow skips the next one too.
+func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, packedLength, minRows int) (bookmark.Position, error) {
+	// If no rows are left in this pass over the lane's files, try the next, until every file has been tried.
+	lastPass := from.Pass + l.set.Lanes
+	for ; from.Pass <= lastPass; from = from.NextPass() {
+		files := l.set.passFiles(l.set.Lanes, l.number, from.Pass)
+		unread := files[min(from.File, len(files)):]
+		scanner := l.stream.files.Scan(ctx, unread, from.Row, l.stream.windowLimit(packedLength))
+		read, err := scanner.Next()
+		scanner.Close()
+		switch {
+		case err == io.EOF:
+			continue
+		case errors.Is(err, fault.ErrShortened): // the file now ends before from.Row
+			return bookmark.Position{Pass: from.Pass, File: from.File + 1}, nil
+		case err != nil:
+			return from, err
+		}
+		shiftFileIndexes(read, from.File)
+		end := bookmark.EndOf(read.Spans)
+		rows := read.Len()
+		_ = read.Close() // it was only read
+		next := bookmark.Position{Pass: from.Pass, File: end.File, Row: end.Row}
+		if rows < minRows {
+			return l.skipWindow(ctx, next, packedLength, noMinRows)
+		}
+		return next, nil
+	}
+	return from, nil
+}

@@ -1,0 +1,145 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+)
+
+// This file turns input rows into a section, which is a chunk of a stream's output. The input rows come from a window:
+// consecutive rows of the files that are loaded and shuffled together. They are passed to the user's transform in
+// batches, and each call returns a result with any number of documents.
+
+// makeSection transforms the selected rows of a window from index first to end-1, in shuffled order. It returns their
+// documents as a section that is not packed yet.
+func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*section, error) {
+	taken := w.selected.Slice(first, end)
+	batches := slices.Collect(slices.Chunk(w.rowsAt(taken), s.transformBatchRows(w)))
+	numRegular := len(batches)
+	// After a resume with a change, the window may have inputs whose output was only partly delivered. Its first
+	// section delivers the rest. Each such input gets its own batch, so that its documents can be identified.
+	if first == 0 {
+		for _, input := range w.partial {
+			batches = append(batches, w.rowsAt(input.Positions.Within(0, len(w.shuffledRows))))
+		}
+	}
+	results, err := s.transformAll(ctx, w, batches)
+	if err != nil {
+		return nil, err
+	}
+
+	sec := &section{
+		Position:   w.start,
+		windows:    []sectionWindow{{spans: w.Spans, taken: taken, remaining: w.selected.Slice(end, bookmark.NoLimit)}},
+		windowEnd:  bookmark.EndOf(w.Spans),
+		file:       s.files.Path(w.spanFiles[0]),
+		inputRows:  end - first,
+		inputBytes: w.Size * int64(end-first) / int64(w.Len()),
+		hash:       s.hash(results),
+	}
+	sec.Offset = first
+	for _, r := range results[:numRegular] {
+		s.addAllDocuments(sec, r)
+	}
+	for i, r := range results[numRegular:] {
+		s.addPendingDocuments(sec, r, w.partial[i])
+	}
+	if s.packing == nil {
+		return sec, nil
+	}
+
+	for _, r := range results {
+		sec.outputBytes += r.bytes() - r.lateColumnBytes
+	}
+	sec.shuffle = w.shuffle
+	sec.firstWindowRows = w.Len()
+	err = s.measureDocuments(sec)
+	sec.hash = addToHash(sec.hash, sec.tooLong) // so that a resume detects a change of Packing.Drop
+	return sec, err
+}
+
+// transformAll calls the transform for each batch of rows, in parallel. Of several errors, it returns the earliest.
+func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) ([]*result, error) {
+	results := make([]*result, len(batches))
+	errs := make([]error, len(batches))
+	workers := w.set.pace.Load().Workers
+	group, untilFirstError := errgroup.WithContext(ctx)
+	for i, rows := range batches {
+		if errs[i] = workers.Acquire(untilFirstError, 1); errs[i] != nil {
+			break
+		}
+		group.Go(func() error {
+			defer workers.Release(1)
+			results[i], errs[i] = s.transform(ctx, w, rows)
+			s.stall.rows.Add(int64(len(rows))) // for progress reports
+			if errs[i] == nil {
+				errs[i] = s.conformColumns(results[i])
+			}
+			return errs[i]
+		})
+	}
+	_ = group.Wait() // errs has the errors
+	if err := cmp.Or(errs...); err != nil {
+		return nil, s.explainOmittedColumn(w, err)
+	}
+	return results, nil
+}
+
+// addAllDocuments adds each document of a result to a section.
+func (s *Stream) addAllDocuments(sec *section, r *result) {
+	s.groupByInput(r)
+	for row := range r.rows() {
+		sec.pieces = append(sec.pieces, piece{result: r, row: row})
+	}
+}
+
+// addPendingDocuments adds the undelivered output of a partly delivered input to a section. r is the result of
+// transforming that input again.
+func (s *Stream) addPendingDocuments(sec *section, r *result, input bookmark.PartialInput) {
+	r.wasPartlyDelivered = true
+	r.isUntraced = true // a later saved state tracks these rows together again
+	pieces, numMissing := s.findPending(r, input)
+	sec.pieces = append(sec.pieces, pieces...)
+	sec.leftOut += numMissing
+	hasSeveralRows := input.Positions.Size() > 1
+	lostAllDocuments := numMissing > 1 && len(pieces) == 0
+	if hasSeveralRows && lostAllDocuments {
+		s.inputsWarning.Do(func() {
+			s.Options.Warn(fmt.Sprintf("%s: the output of batched transform %s has changed since the state was saved, "+
+				"so the rest of a partly read batch of documents is skipped to avoid duplicates; to prevent this in the future, %s",
+				s.name, s.Name, reportInputsAdvice))
+		})
+	}
+}
+
+// findPending looks up the undelivered documents and pieces of input in r, by their fingerprints (hashes). It also
+// returns the number of documents that it can't find there.
+func (s *Stream) findPending(r *result, input bookmark.PartialInput) (pieces []piece, numMissing int) {
+	fingerprints := make([]uint32, r.rows())
+	for row := range fingerprints {
+		fingerprints[row] = s.fingerprintOf(r, row)
+	}
+	rowOf := input.Identify(fingerprints) // the row in r of each saved document, or -1
+	var missing bookmark.PartialInput
+	for document := range input.WholeDocuments.All() {
+		if rowOf[document] < 0 {
+			missing.WholeDocuments = bookmark.AppendRange(missing.WholeDocuments, document, document+1)
+			continue
+		}
+		pieces = append(pieces, piece{result: r, row: rowOf[document]})
+	}
+	for _, saved := range input.Pieces {
+		p := piece{result: r, row: rowOf[saved.Document], offset: saved.Offset, length: saved.Length}
+		if p.row < 0 || p.offset+p.length > p.documentLength() {
+			missing.Pieces = append(missing.Pieces, saved)
+			continue
+		}
+		pieces = append(pieces, p)
+	}
+	return pieces, missing.Documents()
+}

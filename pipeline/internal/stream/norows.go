@@ -1,0 +1,65 @@
+package stream
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+)
+
+// This file reports a stream that produces no rows, usually because its transform filters out all of them.
+
+// manyDropped is how many consecutive rows a filter may drop before it is suspected of dropping everything.
+const manyDropped = 1_000_000
+
+// dropWatch watches the output of a lane (one of a stream's parallel readers), which would otherwise read its files
+// forever. A pass is one reading of the lane's files.
+type dropWatch struct {
+	lane               *lane
+	lastPassWithOutput int // the last pass that produced a row; initially the starting pass
+	droppedRows        int // the number of input rows read since the last output row
+}
+
+// check examines the lane's next section (chunk of transformed rows). It warns after manyDropped input rows without
+// output, and returns an error once the lane has read all of the stream's files without output.
+func (w *dropWatch) check(sec *section) error {
+	stream := w.lane.stream
+	hasOutput := len(sec.pieces) > 0
+	if stream.Packed() && sec.tokens == 0 { // empty documents fill no packed row
+		hasOutput = false
+	}
+	// A backlog has the rows left over from before a resume. It is normal for the transform to drop all of them.
+	if hasOutput || sec.InBacklog() {
+		w.lastPassWithOutput = sec.Pass
+		w.droppedRows = 0
+		return nil
+	}
+	// Files rotate among the lanes with each pass, so this lane has seen them all only after maxEmptyPasses passes.
+	if sec.Pass > w.lastPassWithOutput+w.lane.set.maxEmptyPasses() {
+		return stream.noRowsError("the input files")
+	}
+	alreadyWarned := w.droppedRows >= manyDropped
+	w.droppedRows += sec.inputRows
+	if w.droppedRows >= manyDropped && !alreadyWarned {
+		stream.Options.Warn(fmt.Sprintf("%s: loading is stalled because %d consecutive input rows produced no output "+
+			"(now reading file %s); exclude files whose rows are all filtered out", stream.name, manyDropped, sec.file))
+	}
+	return nil
+}
+
+// noRowsError returns the error for a stream that produces no rows. rows describes what was read, such as "the
+// input files".
+func (s *Stream) noRowsError(rows string) error {
+	dropsLong := s.packing != nil && s.packing.Drop
+	switch {
+	case dropsLong && s.columns != nil:
+		return fault.Optionf("pipeline: stream %s has nothing to pack: every document in %s is empty or longer than %d tokens; "+
+			"increase the packed length, or unset Packing.TooLong to keep long documents", s.name, rows, s.packing.Length)
+	case s.Transform == nil:
+		return fault.Optionf("pipeline: stream %s has no tokens to pack in %s; check that the token column is not empty",
+			s.name, rows)
+	case s.packing != nil:
+		return fault.Optionf("pipeline: %s: transform %s returned no tokens for %s; "+
+			"check whether the transform filters out every row", s.name, s.Name, rows)
+	}
+	return fault.Optionf("pipeline: %s: transform %s dropped every row of %s; check its filter condition", s.name, s.Name, rows)
+}

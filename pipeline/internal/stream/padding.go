@@ -1,0 +1,88 @@
+package stream
+
+import "fmt"
+
+// This file warns if a selective filter makes the packed rows of a stream contain much padding. It does not affect
+// the output.
+//
+// Documents are packed in chunks called sections, and the last row of each section is only partly filled. If the
+// transform drops most documents, the sections are small, so many rows are such last rows.
+
+const (
+	maxPadding = 0.02 // the fraction of padding above which the user is warned
+	enoughRows = 50   // in a section of this many rows, one partly filled row stays within maxPadding
+)
+
+// paddingWatch sums up what a lane (one of a stream's parallel readers) has packed in its current pass over its files.
+type paddingWatch struct {
+	lane            *lane
+	fromStartOfPass bool // false if the lane began counting in the middle of the pass, as after a resume
+
+	inputRows, documents int // the rows that the transform received, and those that it returned
+	sections, packedRows int
+	tokens               int
+}
+
+// countDocuments counts the input and output of the transform for a section that is not packed yet.
+func (w *paddingWatch) countDocuments(sec *section) {
+	if sec.InBacklog() { // rows left over from before a resume are not typical of the data
+		return
+	}
+	w.inputRows += sec.inputRows
+	w.documents += len(sec.pieces)
+}
+
+// countPackedRows counts the result of packing one section.
+func (w *paddingWatch) countPackedRows(rows, tokens int) {
+	if rows > 0 {
+		w.sections++
+	}
+	w.packedRows += rows
+	w.tokens += tokens
+}
+
+// checkSoFar checks the padding before the end of the pass, if that is conclusive. With Order.FullRows it is not,
+// since small sections are then merged, and only a whole pass can be too small.
+func (w *paddingWatch) checkSoFar() {
+	if !w.lane.set.FullRows && w.packedRows >= enoughRows/2 {
+		w.check()
+	}
+}
+
+// endPass checks the padding of the pass that has ended, and resets the counts.
+func (w *paddingWatch) endPass() {
+	if w.fromStartOfPass {
+		w.check()
+	} else {
+		w.checkSoFar()
+	}
+	*w = paddingWatch{lane: w.lane, fromStartOfPass: true}
+}
+
+// check warns, once per stream, if a filter has caused too much padding.
+func (w *paddingWatch) check() {
+	s := w.lane.stream
+	padding := s.padding(w.tokens, w.packedRows)
+	sectionsAreSmall := w.packedRows < enoughRows*w.sections
+	dropsMostRows := 2*w.documents < w.inputRows
+	causedByFilter := sectionsAreSmall && dropsMostRows
+	if padding <= maxPadding || !causedByFilter {
+		return
+	}
+	s.paddingWarning.Do(func() {
+		s.Options.Warn(fmt.Sprintf("%s: the transform returned only %d documents for %d input rows, "+
+			"so the packed rows are %.0f%% padding and this stream contributes fewer tokens than intended; %s",
+			s.name, w.documents, w.inputRows, 100*padding, w.advice()))
+	})
+}
+
+func (w *paddingWatch) advice() string {
+	switch {
+	case w.lane.set.FullRows:
+		return "reduce Streaming.Lanes, use more data, or filter the dataset in advance with shardfeed.write"
+	case w.lane.stream.Window > 0:
+		return "start a new run with Streaming.Window increased or unset"
+	}
+	return "start a new run to reduce the padding, because this run keeps the packing behavior of the older " +
+		"shardfeed version that started it"
+}

@@ -1,0 +1,119 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+)
+
+// This file lets a run resume with a different number of lanes. A lane is one of a stream's parallel readers, and
+// reads one group of files per pass.
+//
+// The new lanes can't just begin their own groups of files, because they would repeat the rows that the
+// old lanes have read in the current pass. So they first finish that pass, and any later one that an old
+// lane has begun. Each new lane takes an equal part of the old lanes. From 2 lanes to 3:
+//
+//	old  |     0     |     1     |
+//	new  |   0   |   1   |   2   |
+//
+// New lane 1 takes the last third of old lane 0's remaining work, and the first third of old lane 1's. So all new
+// lanes reach the next pass at about the same time.
+//
+// The remaining work of a lane, old or new, is described by a restart. It has a backlog of file ranges to read
+// first, and the position backlog.Next, at which the lane's regular passes continue.
+
+// rebalanceLanes restarts this rank's lanes from a state that was saved with a different number of lanes.
+func (s *Stream) rebalanceLanes(ctx context.Context, set *laneSet, check *changeCheck) error {
+	start := check.start
+	oldLanes, isApproximate, err := s.workOfOldLanes(ctx, set, start)
+	if err != nil {
+		return err
+	}
+	restarts := make([]*restart, set.Lanes)
+	for lane := start.FirstLane; lane < start.EndLane; lane++ {
+		restarts[lane] = new(set.workOfNewLane(oldLanes, lane))
+	}
+	if set.applyRestarts(check, restarts) {
+		s.warnOfChange(start, restarts, resumeOutcome{isApproximate: isApproximate})
+	}
+	return nil
+}
+
+// workOfOldLanes returns the remaining work of each old lane. isApproximate reports whether some of their bookmarks
+// (saved positions) are missing or out of date.
+func (s *Stream) workOfOldLanes(ctx context.Context, set *laneSet, start bookmark.Start) (_ []restart, isApproximate bool, _ error) {
+	numOldLanes := set.EarlierLanes[start.LaneChangesWhenSaved()]
+	marks := start.ByLane(numOldLanes)
+	estimateRestart := s.restartEstimator(ctx, set, marks)
+	isApproximate = start.CanChange() != nil
+	work := make([]restart, numOldLanes) // the zero restart is a lane at its start, with all its work remaining
+	for lane := range work {
+		if len(marks[lane]) > 0 {
+			work[lane] = set.restartFromRecords(numOldLanes, marks[lane])
+			continue
+		}
+		if start.Coverage.Exact { // no bookmark is missing, so the lane has delivered nothing
+			continue
+		}
+		isApproximate = true
+		estimated, err := estimateRestart(lane, 0)
+		if err != nil {
+			return nil, false, err
+		}
+		if estimated != nil {
+			work[lane] = *estimated
+		}
+	}
+	return work, isApproximate, nil
+}
+
+// workOfNewLane returns a new lane's part of the work of the old lanes.
+func (set *laneSet) workOfNewLane(oldLanes []restart, lane int) restart {
+	freshPass := firstUnstartedPass(oldLanes)
+	work := restart{backlog: bookmark.Backlog{Next: bookmark.Position{Pass: freshPass}}}
+	// Scale the diagram above so that every lane has a whole width. From 2 lanes to 3, the old lanes cover [0, 3) and
+	// [3, 6), and the new lanes cover [0, 2), [2, 4) and [4, 6).
+	oldWidth, newWidth := set.Lanes, len(oldLanes)
+	first, end := lane*newWidth, (lane+1)*newWidth
+	for oldLane := first / oldWidth; oldLane*oldWidth < end; oldLane++ {
+		old := oldLanes[oldLane]
+		part := overlap(oldLane*oldWidth, oldWidth, first, end)
+		for _, r := range set.unreadRanges(oldLanes, oldLane, freshPass) {
+			work.backlog.Ranges = append(work.backlog.Ranges, set.partOfRange(r, part)...)
+		}
+		work.skippedSteps = work.skippedSteps || old.skippedSteps
+		// Only one new lane inherits an old lane's count of dropped documents, so that they are counted once.
+		if part.first == 0 {
+			work.losses = work.losses.Plus(old.losses)
+			work.omitted = work.omitted.Plus(old.omitted)
+		}
+	}
+	slices.SortStableFunc(work.backlog.Ranges, func(a, b bookmark.FileRange) int { return cmp.Compare(a.Pass, b.Pass) })
+	return work
+}
+
+// firstUnstartedPass returns the first pass that no old lane has begun.
+func firstUnstartedPass(oldLanes []restart) (pass int) {
+	for _, old := range oldLanes {
+		next := old.backlog.Next
+		pass = max(pass, next.Pass)
+		if isMidPass := next.File > 0 || next.Row > 0; isMidPass {
+			pass = max(pass, next.Pass+1)
+		}
+	}
+	return pass
+}
+
+// unreadRanges returns what an old lane still had to read before endPass: its backlog, and then the rest of each pass.
+func (set *laneSet) unreadRanges(oldLanes []restart, lane, endPass int) []bookmark.FileRange {
+	backlog := oldLanes[lane].backlog
+	ranges := slices.Clone(backlog.Ranges)
+	for at := backlog.Next; at.Pass < endPass; at = at.NextPass() {
+		r := set.wholePass(len(oldLanes), lane, at.Pass)
+		r.From = at.WindowStart()
+		ranges = append(ranges, r)
+	}
+	return ranges
+}

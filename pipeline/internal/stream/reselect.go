@@ -1,0 +1,70 @@
+package stream
+
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file restricts a shuffle window to the rows that were still undelivered when a run resumed with a change.
+//
+// The saved state has a selection for each window that was being read. A selection identifies rows by their positions,
+// which are their indexes in the shuffled window. It lists the entirely undelivered rows (WholeRows), and the partly
+// delivered ones (Partial).
+
+// selectUndelivered sets w.selected and w.partial from the selections in saved, whose spans refer to files.
+func (w *window) selectUndelivered(saved bookmark.FileRange, files []string) {
+	// Usually, one selection has exactly the same rows as w, so its positions apply directly.
+	hasSameSpans := func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }
+	if i := slices.IndexFunc(saved.Windows, hasSameSpans); i >= 0 {
+		w.selected = saved.Windows[i].WholeRows.Within(0, len(w.shuffledRows))
+		w.partial = saved.Windows[i].Partial
+		return
+	}
+
+	// If a file has changed, the windows may have different boundaries, and thus a different shuffle. Recompute the
+	// shuffle of each old window that overlaps w, and translate its positions.
+	w.selected = nil
+	newPositions := w.positionsByFileRow()
+	for _, old := range saved.Windows {
+		if !w.overlaps(old) || old.End().File >= len(files) {
+			continue
+		}
+		oldWindow := newWindow(w.set, &shards.Window{Spans: old.Spans}, files, saved.Pass, saved.Share)
+		w.selected = w.selected.Union(translatePositions(old.WholeRows, oldWindow, newPositions))
+		for _, input := range old.Partial {
+			input.Positions = translatePositions(input.Positions, oldWindow, newPositions)
+			if len(input.Positions) > 0 {
+				w.partial = append(w.partial, input)
+			}
+		}
+	}
+}
+
+// overlaps reports whether w has any rows in common with the window of a selection.
+func (w *window) overlaps(old bookmark.Selection) bool {
+	start, end := w.start.WindowStart(), bookmark.EndOf(w.Spans)
+	return old.End().Compare(start) > 0 && old.Start().Compare(end) < 0
+}
+
+// positionsByFileRow maps each row of a file in w to its position.
+func (w *window) positionsByFileRow() map[bookmark.FileRow]int {
+	positions := make(map[bookmark.FileRow]int, len(w.shuffledRows))
+	for position := range w.shuffledRows {
+		positions[w.fileRowAt(position)] = position
+	}
+	return positions
+}
+
+// translatePositions maps each position in oldWindow to a row of a file, and that row to its new position. It omits
+// the rows that have none.
+func translatePositions(positions bookmark.IntSet, oldWindow *window, newPositions map[bookmark.FileRow]int) bookmark.IntSet {
+	var translated []int
+	for position := range positions.Within(0, len(oldWindow.shuffledRows)).All() {
+		if newPosition, ok := newPositions[oldWindow.fileRowAt(position)]; ok {
+			translated = append(translated, newPosition)
+		}
+	}
+	return bookmark.SetOf(translated)
+}

@@ -1,0 +1,198 @@
+package stream
+
+import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+
+// This file computes where a lane (one of a stream's parallel readers) restarts when a run resumes with a change,
+// such as a new transform.
+//
+// The saved state has a bookmark for each chunk of output rows (a section) that training was in. A bookmark's record
+// lists the section's input rows that are pending, meaning not yet delivered. These rows become the lane's backlog,
+// which it reads before it returns to its regular files.
+//
+// For example, a section has output rows 5 to 8, of which 5 and 7 were delivered. The backlog gets the input rows
+// behind 6 and 8. The new output rows are numbered from 6 on, and skip the used number 7.
+
+// restart describes how a lane continues after a change.
+type restart struct {
+	backlog  bookmark.Backlog
+	firstRow int             // the number of the lane's first new output row
+	losses   bookmark.Losses // the documents that the lane has lost during the whole run
+	omitted  bookmark.Losses // the part of losses that this restart causes: pending documents that no record lists
+	// skippedSteps reports whether the program has skipped training steps whose rows are still pending.
+	// After the change, those steps contain different documents, so the user gets a warning.
+	skippedSteps bool
+}
+
+// bookmark returns a bookmark without rows that makes l continue as r describes.
+func (r restart) bookmark(l *lane) bookmark.Bookmark {
+	mark := l.newBookmark()
+	mark.Position = r.backlog.Start(0)
+	mark.FirstRow = r.firstRow
+	mark.Passed = r.firstRow
+	mark.EarlierLosses = r.losses
+	mark.Backlog = &r.backlog
+	return mark
+}
+
+// restartFromRecords builds a lane's restart from its bookmarks. numLanes is the number of lanes when they were saved.
+func (set *laneSet) restartFromRecords(numLanes int, marks bookmark.List) restart {
+	saved := newSavedLane(marks)
+	last := saved.last
+	if !last.HasRows() { // the lane has delivered nothing since its previous restart, which is therefore still valid
+		backlog := saved.backlog.After(last.Position)
+		backlog.UsedNumbers = saved.backlog.UsedNumbers
+		return restart{backlog: backlog, firstRow: last.FirstRow, losses: last.EarlierLosses}
+	}
+	r := restart{firstRow: saved.firstPendingRow(), omitted: saved.omittedDocuments()}
+	r.losses = last.TotalLosses().Plus(r.omitted)
+	r.losses.TooLong = max(0, r.losses.TooLong-saved.tooLongToRecount())
+
+	// The lane reads the pending rows, and then continues after its last window, which may lie in an earlier backlog.
+	r.backlog = saved.backlog.After(positionAfterWindow(last))
+	r.backlog.Ranges = append(saved.pendingRanges(set, numLanes), r.backlog.Ranges...)
+	r.backlog.UsedNumbers = saved.usedNumbers().Within(r.firstRow, bookmark.NoLimit)
+
+	// Rows that training has moved past are normally used. Any that are not must belong to skipped steps.
+	passedButUnused := r.backlog.UsedNumbers.Gaps(r.firstRow, saved.passed)
+	r.skippedSteps = len(passedButUnused) > 0
+	return r
+}
+
+// positionAfterWindow returns the position in the files that follows the last window of a bookmark's section.
+func positionAfterWindow(mark bookmark.Bookmark) bookmark.Position {
+	end := mark.WindowEnd
+	if !mark.HasWindowEnd() { // v0.2.0 did not save it, so continue with the next file
+		end.File = mark.File + 1
+	}
+	return bookmark.Position{RangesLeft: mark.RangesLeft, Pass: mark.Pass, File: end.File, Row: end.Row}
+}
+
+// savedLane is the saved state of one lane.
+type savedLane struct {
+	passed     int               // training had moved past all output rows below this number
+	unfinished bookmark.List     // the bookmarks that have rows from passed on
+	last       bookmark.Bookmark // the last bookmark, finished or not
+	backlog    bookmark.Backlog  // the backlog from an earlier change; usually empty
+}
+
+func newSavedLane(marks bookmark.List) savedLane {
+	saved := savedLane{last: marks[len(marks)-1], backlog: marks.Backlog()}
+	for _, mark := range marks {
+		saved.passed = max(saved.passed, mark.Passed)
+	}
+	for _, mark := range marks {
+		if mark.HasRows() && mark.End() > saved.passed {
+			saved.unfinished = append(saved.unfinished, mark)
+		}
+	}
+	return saved
+}
+
+// firstPendingRow returns the number of the first output row that was not delivered.
+func (saved savedLane) firstPendingRow() int {
+	first := min(saved.passed, saved.last.End())
+	for _, mark := range saved.unfinished {
+		if mark.Record != nil && len(mark.Record.Pending) > 0 {
+			first = min(first, mark.Record.Pending[0].First)
+		}
+	}
+	return first
+}
+
+// usedNumbers returns the numbers of the output rows that were delivered, and that new rows must not reuse.
+func (saved savedLane) usedNumbers() bookmark.IntSet {
+	used := saved.backlog.UsedNumbers
+	for _, mark := range saved.unfinished {
+		if mark.Record != nil {
+			delivered := mark.Record.Pending.Gaps(mark.FirstRow, mark.End())
+			used = used.Union(delivered)
+		}
+	}
+	return used
+}
+
+// omittedDocuments counts the pending documents that are lost, because no record lists their input rows.
+func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
+	previousEnd := saved.passed
+	for _, mark := range saved.unfinished {
+		followsMissingBookmark := mark.FirstRow > previousEnd
+		if followsMissingBookmark || mark.Record == nil {
+			omitted.UncountedSkips++
+		}
+		if mark.Record != nil {
+			omitted = omitted.Plus(mark.Record.Omitted)
+		}
+		previousEnd = mark.End()
+	}
+	// Even if the last section is finished, its window may have further rows that its record fails to list.
+	lastIsFinished := saved.last.End() <= saved.passed
+	if lastIsFinished && saved.last.Record != nil {
+		omitted.UncountedSkips += saved.last.Record.Omitted.UncountedSkips
+	}
+	return omitted
+}
+
+// tooLongToRecount returns the number of overlong documents that the lane will read, drop and count a second time.
+func (saved savedLane) tooLongToRecount() (n int) {
+	for _, mark := range saved.unfinished {
+		if mark.Record != nil && len(mark.Record.Windows) > 0 {
+			n += mark.SectionLosses.TooLong
+		}
+	}
+	return n
+}
+
+// pendingRanges returns the pending input rows of each unfinished section, followed by the rows of the last window
+// that no section had reached.
+func (saved savedLane) pendingRanges(set *laneSet, numLanes int) []bookmark.FileRange {
+	b := rangeBuilder{set: set, numLanes: numLanes, oldBacklog: saved.backlog}
+	for _, mark := range saved.unfinished {
+		if mark.Record != nil {
+			b.add(mark, mark.Record.Windows)
+		}
+	}
+	if saved.last.Record != nil {
+		b.add(saved.last, saved.last.Record.RestOfWindow)
+	}
+	return b.ranges
+}
+
+// rangeBuilder collects pending rows into the file ranges of a new backlog.
+type rangeBuilder struct {
+	set        *laneSet
+	numLanes   int              // the number of lanes when the bookmarks were saved
+	oldBacklog bookmark.Backlog // the lane's backlog at that time
+
+	ranges    []bookmark.FileRange
+	lastStart bookmark.Position // the position of the section that started the last range
+}
+
+// add appends the selected rows of a bookmark's section. A range refers to a single list of files, so a
+// section that was read from a different list starts a new range.
+func (b *rangeBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection) {
+	if len(windows) == 0 {
+		return
+	}
+	sameFiles := b.lastStart.RangesLeft == mark.RangesLeft && b.lastStart.Pass == mark.Pass
+	if len(b.ranges) == 0 || !sameFiles {
+		b.startRange(mark, windows[0].Start())
+	}
+	last := &b.ranges[len(b.ranges)-1]
+	for _, w := range windows {
+		last.Windows = bookmark.AppendSelection(last.Windows, w)
+	}
+}
+
+// startRange appends a copy of the range that a bookmark's section was read from, with no rows selected yet.
+func (b *rangeBuilder) startRange(mark bookmark.Bookmark, from bookmark.FileRow) {
+	r := b.set.rangeAt(b.oldBacklog, b.numLanes, mark.Lane, mark.Position)
+	// Rereading the same windows requires the packed length that they were first read with. A range that
+	// already selects rows has that length from an earlier change.
+	if !r.SelectsRows() {
+		r.PackedLength = mark.PackedLength
+	}
+	r.From = from
+	r.Windows = nil
+	b.ranges = append(b.ranges, r)
+	b.lastStart = mark.Position
+}

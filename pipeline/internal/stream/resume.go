@@ -1,0 +1,166 @@
+package stream
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+)
+
+// This file loads a saved state into the lanes, which are the parallel readers of a stream. The state has bookmarks
+// for each lane. A bookmark says where in the files a chunk of rows (a section) comes from, and has its hash.
+//
+// If the transform or a file may have changed, a background check must finish before any row is read. This file
+// starts the check and waits for it. The check itself is in change.go: it restarts the lanes that no longer match
+// their bookmarks.
+
+// Resume gives the lanes the bookmarks of a saved state. Call it after Arrange. It reads nothing: if a check is
+// needed, the first request for a row begins it.
+func (s *Stream) Resume(start bookmark.Start) {
+	set := s.laneSet.Load()
+	needsCheck := s.needsCheck(start)
+	set.loadedAllBookmarks.Store(!start.Coverage.Stale && !start.LacksNeededRank())
+
+	// A restart renumbers the rows of a lane. So the lanes keep what they have in memory only if there has been no
+	// restart, in this process or in the saved run, and the check will not perform an exact one.
+	changedInThisProcess := set.hasChanged.Swap(start.Changed)
+	hasRestarted := changedInThisProcess || start.Changed
+	mayRestart := needsCheck && start.CanChange() == nil
+	for number, marks := range usableBookmarks(start, set.Lanes) {
+		if hasRestarted || mayRestart {
+			set.lanes[number].replaceBookmarks(marks)
+		} else {
+			set.lanes[number].mergeBookmarks(marks)
+		}
+	}
+
+	set.checkMu.Lock()
+	defer set.checkMu.Unlock()
+	set.check.Store(nil)
+	if needsCheck {
+		set.check.Store(newChangeCheck(start))
+	}
+}
+
+// needsCheck reports whether the stream differs from the saved one, or is allowed to.
+func (s *Stream) needsCheck(start bookmark.Start) bool {
+	if start.LaneCountChanged() || slices.ContainsFunc(start.Marks, s.hasDifferentLength) {
+		return true
+	}
+	hasHistory := start.Changed || len(start.Marks) > 0 // otherwise there is nothing to compare the stream with
+	return start.AllowChanges && hasHistory
+}
+
+// usableBookmarks returns the bookmarks from which each lane can start reading.
+func usableBookmarks(start bookmark.Start, numLanes int) []bookmark.List {
+	if start.LaneCountChanged() { // the bookmarks belong to the old lanes, and only the check uses them
+		return make([]bookmark.List, numLanes)
+	}
+	byLane := start.ByLane(numLanes)
+	if !start.Changed { // a bookmark without rows then only points to the lane's start
+		for lane, marks := range byLane {
+			byLane[lane] = slices.DeleteFunc(marks, func(b bookmark.Bookmark) bool { return !b.HasRows() })
+		}
+	}
+	return byLane
+}
+
+// replaceBookmarks discards everything that the lane has in memory, and gives it new bookmarks.
+func (l *lane) replaceBookmarks(marks bookmark.List) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stopSession()
+	l.marks = slices.Clone(marks)
+	l.backlog = marks.Backlog()
+}
+
+// mergeBookmarks adds bookmarks to those that the lane already has.
+func (l *lane) mergeBookmarks(marks bookmark.List) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, mark := range marks {
+		if i, exists := l.marks.Search(mark.FirstRow); exists {
+			own := l.marks[i]
+			if !own.Agrees(mark) {
+				l.stopSession() // discard the buffered section, so that it is produced again and compared with mark
+			} else if own.Contents != nil {
+				continue // the lane's own bookmark is more detailed
+			}
+		}
+		l.marks = l.marks.With(mark)
+	}
+}
+
+// Changed reports whether the stream is known to have changed since the run began.
+func (s *Stream) Changed() bool { return s.laneSet.Load().hasChanged.Load() }
+
+// changeCheck is the state of the check for changes. Resume stores it in laneSet.check. If the check succeeds, it
+// removes itself. If it fails, it stays there with its error until Retry or Resume replaces it.
+type changeCheck struct {
+	start bookmark.Start
+	begun bool
+	done  chan struct{}
+	err   error // set before done is closed
+}
+
+func newChangeCheck(start bookmark.Start) *changeCheck {
+	return &changeCheck{start: start, done: make(chan struct{})}
+}
+
+// IsUnchecked reports whether the check has yet to succeed, so that lanes may still restart. A state that is saved
+// meanwhile must copy the loaded bookmarks unchanged, so that resuming from it gives the same restarts.
+func (s *Stream) IsUnchecked() bool { return s.laneSet.Load().check.Load() != nil }
+
+// AwaitCheck waits until each lane has either matched its bookmarks or restarted. Before a step, call it for
+// every stream, even if the step reads nothing from it. Otherwise a state that is saved later could contain
+// bookmarks from before a change.
+func (s *Stream) AwaitCheck(ctx context.Context) error {
+	for check := s.beginCheck(); check != nil; check = s.beginCheck() {
+		s.stall.begin()
+		err := s.await(ctx, check.done)
+		s.stall.end()
+		if err != nil {
+			return err
+		}
+		isCurrent := s.laneSet.Load().check.Load() == check // false if Retry or Resume has replaced the check
+		if check.err != nil && isCurrent {
+			return check.err
+		}
+	}
+	return nil
+}
+
+// beginCheck begins the check unless it has begun, and returns it. It returns nil if there is none to wait for.
+func (s *Stream) beginCheck() *changeCheck {
+	set := s.laneSet.Load()
+	if set.check.Load() == nil { // the usual case needs no lock
+		return nil
+	}
+	set.checkMu.Lock()
+	defer set.checkMu.Unlock()
+	check := set.check.Load()
+	if check == nil || check.begun {
+		return check
+	}
+	check.begun = true
+	s.goUnlessClosed(func() {
+		defer close(check.done)
+		if check.err = s.runCheck(s.ctx, set, check); check.err == nil {
+			set.check.CompareAndSwap(check, nil)
+		}
+	})
+	return check
+}
+
+// retryCheck lets a check that has failed begin again.
+func (set *laneSet) retryCheck() {
+	check := set.check.Load()
+	if check == nil {
+		return
+	}
+	select {
+	case <-check.done:
+		set.check.CompareAndSwap(check, newChangeCheck(check.start))
+	default:
+	}
+}

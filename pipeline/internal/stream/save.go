@@ -1,0 +1,116 @@
+package stream
+
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+)
+
+// This file provides the read position of a lane (one of a stream's parallel readers) for a saved state.
+//
+// A lane produces its rows in chunks called sections, and keeps a bookmark for each, which says where in the files the
+// section comes from. A saved state has the bookmarks of the sections that training is in.
+//
+// That is enough unless the run resumes with a change, such as a new transform. For that case, a saved bookmark also
+// has a record, which lists the input rows whose output training has not received yet.
+
+// Bookmarks returns the bookmarks to save for a lane. Each comes in several levels of detail, so that the caller
+// can choose one that fits its size limit.
+//
+// progress says which rows of the lane were delivered. streamHasBegun says that some lane has delivered a row.
+func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun bool) (all []bookmark.Forms) {
+	set := s.laneSet.Load()
+	l := set.lanes[lane]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	streamHasChanged := set.hasChanged.Load()
+	marks := l.marks.Current(progress.Passed, progress.Reached(), streamHasChanged)
+	// An unread lane has no current section. It gets a bookmark that points to its start, so that a resume can tell
+	// it from a lane whose bookmarks are missing. That matters once the stream has begun or changed.
+	atStartAfterChange := progress.Passed == 0 && streamHasChanged
+	unreadInBegunStream := progress.Reached() == 0 && streamHasBegun
+	if len(marks) == 0 && (atStartAfterChange || unreadInBegunStream) {
+		return []bookmark.Forms{bookmark.Only(l.newBookmark())}
+	}
+	for i, mark := range marks {
+		records := l.recordsOf(mark, progress)
+		mark.Passed = progress.Passed
+		mark.Contents, mark.Backlog = nil, nil
+		if i == 0 { // the rows left over from an earlier change are saved once, with the first bookmark
+			mark.Backlog = l.backlog.ToSave(mark)
+		}
+		forms := withEachRecord(mark, records)
+		if !marks.IsEssential(i) {
+			forms[0] = nil // at the lowest level of detail, the bookmark is omitted
+		}
+		all = append(all, forms)
+	}
+	return all
+}
+
+// recordsOf returns the record for a bookmark at each level of detail. It returns nil if the bookmark
+// cannot have a record. The caller holds the lane's mutex.
+func (l *lane) recordsOf(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.Record {
+	if !mark.HasRows() || !mark.HasWindowEnd() { // a bookmark that was saved by v0.2.0 has no window end
+		return nil
+	}
+	pending := progress.PendingOf(mark)
+	if mark.Contents != nil { // this process produced the section, so it can build an exact record
+		return mark.Contents.Records(pending)
+	}
+	// Otherwise there is at most the record that was loaded. It is outdated if rows were delivered since.
+	if mark.Record != nil {
+		// If the loaded state had the bookmarks of all ranks, an outdated record does no harm: the rank
+		// that delivered those rows saves a newer one, which takes precedence.
+		outdatedIsSafe := l.set.loadedAllBookmarks.Load()
+		if outdatedIsSafe || slices.Equal(mark.Record.Pending, pending) {
+			return mark.Record.DetailLevels()
+		}
+	}
+	// An outdated record could repeat documents, so save one that lists no rows.
+	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).DetailLevels()
+}
+
+// withEachRecord returns a copy of mark for each of the records. If there are none, every form is mark itself.
+func withEachRecord(mark bookmark.Bookmark, records []*bookmark.Record) bookmark.Forms {
+	forms := bookmark.Only(mark)
+	for level, record := range records {
+		form := mark
+		form.Record = record
+		form.IsRecent = true // use the current format, even if the bookmark was loaded from an older one
+		forms[level] = &form
+	}
+	return forms
+}
+
+// newBookmark returns a bookmark in the current format that has no rows, and points to the start of the lane.
+func (l *lane) newBookmark() bookmark.Bookmark {
+	laneCountChanges := len(l.set.EarlierLanes)
+	return bookmark.Bookmark{Lane: l.number, IsRecent: true, Deal: laneCountChanges}
+}
+
+// markOf returns the bookmark of a finished section.
+func (l *lane) markOf(sec *section) bookmark.Bookmark {
+	mark := l.newBookmark()
+	mark.Position = sec.Position
+	mark.WindowEnd = sec.windowEnd
+	mark.FirstRow = sec.firstRow
+	mark.Rows = sec.end() - sec.firstRow
+	mark.Hash = sec.hash
+	mark.PackedLength = l.stream.packedLength()
+	mark.EarlierLosses, mark.SectionLosses = sec.earlierLosses, sec.losses()
+	if mark.HasRows() {
+		mark.Contents = l.stream.contentsOf(sec)
+	}
+	return mark
+}
+
+// Replay returns how many rows a lane must produce and discard before it reaches a row. It counts from the
+// end of the last bookmarked section before that row, or from row 0 if there is none.
+func (s *Stream) Replay(lane, row int) int {
+	l := s.laneSet.Load().lanes[lane]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	mark, _ := l.marks.At(row)
+	return max(0, row-mark.End())
+}

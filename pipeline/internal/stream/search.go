@@ -1,0 +1,116 @@
+package stream
+
+import (
+	"context"
+	"io"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file searches for the output columns of a stream, by running the user's transform on rows from the start of the
+// files. The first row usually suffices. But a filter may drop many rows, and some columns appear only in some
+// documents. The rows are loaded in small chunks, called windows.
+
+const (
+	sampleFiles = 32 // the search first samples about this many files, since a filter may drop whole files
+
+	smallCallRows = 16      // the number of rows in the first call of the transform
+	largeOutput   = 1 << 24 // once the output totals this many bytes, all calls are that small, to save memory
+
+	// The search gives up after reading this much.
+	maxSearchRows  = manyDropped
+	maxSearchBytes = 1 << 30
+)
+
+var searchWindow = shards.WindowLimit{Rows: 256, Bytes: 1 << 20}
+
+// columnSearch passes the transform's output to Stream.learnColumns until isDone returns true.
+type columnSearch struct {
+	stream     *Stream
+	isDone     func() bool
+	unshuffled *laneSet // the settings with which the windows are read
+
+	rows        int   // the rows read so far
+	inputBytes  int64 // the bytes read so far
+	outputBytes int   // the bytes that the transform has returned so far
+}
+
+// newColumnSearch returns a search. The caller sets isDone.
+func newColumnSearch(s *Stream) *columnSearch {
+	return &columnSearch{stream: s, unshuffled: &laneSet{Order: Order{Sequential: true}}}
+}
+
+// run tries the first window of evenly spaced files. If that isn't enough, it reads all files in order.
+func (s *columnSearch) run(ctx context.Context) error {
+	var names []string
+	for _, f := range s.stream.Files() {
+		names = append(names, f.Name)
+	}
+	stride := 1 + len(names)/sampleFiles
+	for i := 0; i < len(names) && !s.isDone(); i += stride {
+		const maxWindows = 1
+		if err := s.searchFiles(ctx, names[i:i+1], maxWindows); err != nil {
+			return err
+		}
+	}
+	if s.isDone() {
+		return nil
+	}
+	const maxWindows = maxSearchRows // no further limit, since a window has at least one row
+	return s.searchFiles(ctx, names, maxWindows)
+}
+
+// reachedLimit reports whether the search must give up.
+func (s *columnSearch) reachedLimit() bool {
+	return s.rows >= maxSearchRows || s.inputBytes >= maxSearchBytes
+}
+
+// searchFiles searches at most maxWindows windows from the start of some files.
+func (s *columnSearch) searchFiles(ctx context.Context, files []string, maxWindows int) error {
+	const firstRow, pass = 0, 0
+	scanner := s.stream.files.Scan(ctx, files, firstRow, searchWindow)
+	defer scanner.Close()
+	for range maxWindows {
+		if s.isDone() || s.reachedLimit() {
+			break
+		}
+		loaded, err := scanner.Next()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		allRows := bookmark.Share{}
+		if err := s.searchRows(ctx, newWindow(s.unshuffled, loaded, files, pass, allRows)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// searchRows searches a window, and closes it. The calls of the transform double in size, so that the usual
+// search is short, and a selective filter needs few calls.
+func (s *columnSearch) searchRows(ctx context.Context, w *window) error {
+	defer w.Close()
+	s.inputBytes += w.Size
+	for rest := w.shuffledRows; len(rest) > 0 && !s.isDone(); {
+		// Taking as many rows as were read so far gives calls of 16, 16, 32, 64 rows and so on.
+		n := min(len(rest), max(smallCallRows, s.rows))
+		if s.outputBytes > largeOutput {
+			n = min(n, smallCallRows)
+		}
+		r, err := s.stream.transform(ctx, w, rest[:n])
+		if err != nil {
+			return err
+		}
+		if err := s.stream.learnColumns(r); err != nil {
+			return err
+		}
+		s.outputBytes += r.bytes()
+		s.rows += n
+		rest = rest[n:]
+	}
+	return nil
+}

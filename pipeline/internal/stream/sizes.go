@@ -1,0 +1,53 @@
+package stream
+
+import (
+	"math/bits"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file has the sizes in which a stream processes its input rows. Saved states rely on them, so they must not change.
+//
+// The rows are loaded and shuffled one window at a time. A window is divided into sections, which are produced and
+// buffered independently. The rows of a section are passed to the user's transform in batches.
+
+// windowLimit returns the maximum size of a window. packedLength is the number of tokens in a packed row, or 0
+// without packing.
+func (s *Stream) windowLimit(packedLength int) shards.WindowLimit {
+	switch {
+	case s.Window > 0: // the user has set the number of rows
+		return shards.WindowLimit{Rows: s.Window, Bytes: 1 << 30}
+	case packedLength > 0:
+		const packedRows, bytesPerToken = 192, 4 // aim for this many packed rows of typical text
+		bytes := packedRows * bytesPerToken * int64(packedLength)
+		return shards.WindowLimit{Rows: 1 << 17, Bytes: min(max(1<<20, bytes), 32<<20)}
+	}
+	return shards.WindowLimit{Rows: 1 << 13, Bytes: 8 << 20}
+}
+
+// transformBatchRows returns how many rows of a window are transformed together: a power of two, and about
+// 256 KiB at most. A transform without packing, or with Packing.Keep, gets fewer rows, because its output
+// may be far larger than its input, as decoded images are.
+func (s *Stream) transformBatchRows(w *window) int {
+	maxRows := 256
+	if s.Transform != nil && s.packing == nil {
+		maxRows = 32
+	}
+	if s.keepsColumns() {
+		maxRows = 4
+	}
+	const maxBytes = 256 << 10
+	tableRows := int64(len(w.positions))
+	rowsThatFit := max(1, maxBytes*tableRows/max(1, w.Size))
+	powerOfTwo := 1 << (bits.Len64(uint64(rowsThatFit)) - 1) // rounds down: 100 becomes 64
+	return min(maxRows, powerOfTwo)
+}
+
+// sectionRows returns how many input rows of a window go into one section. A packed section
+// may later be merged with the following ones: see fullrows.go.
+func (s *Stream) sectionRows(w *window) int {
+	if s.packsWholeWindows() {
+		return max(1, len(w.shuffledRows))
+	}
+	return s.transformBatchRows(w)
+}

@@ -1,0 +1,100 @@
+package stream
+
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
+)
+
+// This file traces the documents that the user's transform returns back to its input rows, so that a saved state can
+// list the input rows that still have undelivered documents.
+
+// provenance says where the documents of a result come from. A result is the output of one call of the transform.
+type provenance struct {
+	windowIndex int // the shuffle window of the input rows, as an index in section.windows
+
+	// wasPartlyDelivered says that some output of the input rows was delivered before the run resumed with a change.
+	wasPartlyDelivered bool
+	// isUntraced says that the input rows must be tracked together, because a document may be from any of them.
+	isUntraced bool
+	// siblings maps the index of each input row that produced several documents to their rows in the result. If
+	// input 0 produced rows 0 and 1, and input 1 produced row 2, it is {0: [0, 1]}.
+	siblings map[int][]int
+}
+
+// groupByInput sets r.siblings. If the input of any document is unknown, it sets r.isUntraced instead.
+func (s *Stream) groupByInput(r *result) {
+	if s.Transform == nil {
+		return
+	}
+	firstDocument := slices.Repeat([]int{-1}, len(r.origins)) // for each input row; -1 until it has one
+	for row := range r.rows() {
+		input := s.inputOf(r, row)
+		switch {
+		case input == unknownInput:
+			r.isUntraced = true
+			return
+		case firstDocument[input] < 0:
+			firstDocument[input] = row
+		case r.siblings[input] == nil: // the input's second document
+			if r.siblings == nil {
+				r.siblings = map[int][]int{}
+			}
+			r.siblings[input] = []int{firstDocument[input], row}
+		default:
+			r.siblings[input] = append(r.siblings[input], row)
+		}
+	}
+}
+
+// inputRef identifies the input that a document was made from.
+type inputRef struct {
+	result *result
+	index  int // the input row, as an index in result.origins; unknownInput stands for all of them together
+}
+
+// traceInput returns the input of a piece, which is a document or a part of one.
+func (s *Stream) traceInput(p piece) inputRef {
+	if p.result.isUntraced {
+		return inputRef{p.result, unknownInput}
+	}
+	return inputRef{p.result, s.inputOf(p.result, p.row)}
+}
+
+// hasOneDocument reports whether the input is a single row that produced a single document.
+func (in inputRef) hasOneDocument() bool {
+	return in.index != unknownInput && in.result.siblings[in.index] == nil
+}
+
+// documentIndex returns the index of a row of the result among the documents of the input.
+func (in inputRef) documentIndex(row int) int {
+	if in.index == unknownInput {
+		return row
+	}
+	i, _ := slices.BinarySearch(in.result.siblings[in.index], row) // 0 if the document has no siblings
+	return i
+}
+
+// describeInput returns the positions of an input's rows in their shuffled window, and a fingerprint (hash) of each
+// of its documents. documentRow is the row of any one of those documents in the result.
+func (s *Stream) describeInput(in inputRef, documentRow int) bookmark.PartialInput {
+	r := in.result
+	var inputRows []origin
+	var documentRows []int
+	switch {
+	case in.index == unknownInput:
+		inputRows, documentRows = r.origins, slices.Collect(bookmark.Between(0, r.rows()).All())
+	case in.hasOneDocument():
+		inputRows, documentRows = r.origins[in.index:in.index+1], []int{documentRow}
+	default:
+		inputRows, documentRows = r.origins[in.index:in.index+1], r.siblings[in.index]
+	}
+	described := bookmark.PartialInput{Bits: bookmark.FullFingerprintBits}
+	for _, o := range inputRows {
+		described.Positions = bookmark.AppendRange(described.Positions, o.position, o.position+1)
+	}
+	for _, row := range documentRows {
+		described.Fingerprints = append(described.Fingerprints, s.fingerprintOf(r, row))
+	}
+	return described
+}

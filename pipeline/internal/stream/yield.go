@@ -1,0 +1,96 @@
+package stream
+
+import "sync"
+
+// This file compares how many rows different groups of files yield per byte. It serves only the warning about rows
+// that repeat early (repeats.go).
+//
+// The files of a stream are divided into groups of about equal bytes, which are read in parallel. One reading of a
+// group is a pass. A filter or a difference in compression can make one group yield far fewer rows than another.
+
+const (
+	// unevenCounts is the ratio between the rows of two groups that causes the warning. With 100 and 150 rows,
+	// the smaller group has 80 % of their mean.
+	unevenCounts = 1.5
+	// unevenEstimates replaces unevenCounts while the rows are estimated from a part of the files.
+	unevenEstimates = 2
+	// significantRows is the least number of rows to compare. Smaller counts may differ by chance.
+	significantRows = 100
+)
+
+// groupYield is the number of rows that a group of files has given in one pass, so far.
+//
+// Yields are compared in two ways. Once a group has been read completely, its exact count is used. To warn
+// sooner, the rows per byte are also estimated from a sample, which is the part that has been read.
+type groupYield struct {
+	// These fields are for the exact count.
+	storedBytes int64 // the size of the group's files
+	rows        int   // the rows known so far, which may include those from before a resume
+	complete    bool  // whether the pass has ended, so that rows is the exact count
+
+	// These fields are for the estimate.
+	sampleRows  int     // the rows that this process has produced in the pass
+	sampleBytes int64   // the decoded size of the input for those rows
+	coverage    float64 // the fraction of the group that the sample is assumed to be typical of, up to 1
+}
+
+// isFarBelow reports whether y yields far fewer rows per byte than the other group.
+func (y groupYield) isFarBelow(other groupYield) bool {
+	return y.countIsFarBelow(other) || y.estimateIsFarBelow(other)
+}
+
+// countIsFarBelow compares the final row count of y, if known, with the rows that other has yielded so far.
+func (y groupYield) countIsFarBelow(other groupYield) bool {
+	if !y.complete || other.rows < significantRows {
+		return false
+	}
+	const noiseMargin = significantRows / 4
+	expected := float64(y.rows) * float64(other.storedBytes) / float64(y.storedBytes) // other's rows at the rate of y
+	return float64(other.rows) >= unevenCounts*expected+noiseMargin
+}
+
+// estimateIsFarBelow compares the rows per byte of both groups, as estimated from the parts read so far.
+func (y groupYield) estimateIsFarBelow(other groupYield) bool {
+	if y.sampleBytes == 0 || other.sampleBytes == 0 {
+		return false
+	}
+	rate := float64(y.sampleRows) / float64(y.sampleBytes)
+	otherRate := float64(other.sampleRows) / float64(other.sampleBytes)
+	expected := otherRate * float64(y.sampleBytes)                          // the rows of y at the rate of other
+	if other.sampleRows < significantRows/3 || expected < significantRows { // the samples are too small
+		return false
+	}
+	// To be conservative, apply each group's rate only to the fraction that it covers, and assume the mean rate for the
+	// rest. With a mean of 10 and a coverage of 0.25, a rate of 2 becomes 10 + 0.25*(2-10) = 8.
+	mean := (y.coverage*rate + other.coverage*otherRate) / (y.coverage + other.coverage)
+	rate = mean + y.coverage*(rate-mean)
+	otherRate = mean + other.coverage*(otherRate-mean)
+	return otherRate >= unevenEstimates*rate
+}
+
+// groupYields compares the groups that the lanes of a rank have read.
+type groupYields struct {
+	mu     sync.Mutex
+	groups map[int]groupYield // each group's latest yield; a complete one is never replaced
+	warned bool
+}
+
+// record stores the yield of a group, and compares it with the others. It returns true only the first time
+// that it finds them uneven.
+func (all *groupYields) record(group int, y groupYield) bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.warned || all.groups[group].complete {
+		return false
+	}
+	if all.groups == nil {
+		all.groups = map[int]groupYield{}
+	}
+	all.groups[group] = y
+	for number, other := range all.groups {
+		if number != group && (y.isFarBelow(other) || other.isFarBelow(y)) {
+			all.warned = true
+		}
+	}
+	return all.warned
+}
