@@ -5,6 +5,8 @@ needed because a DataLoader has no reader process.
 
 usage.py   measures the Cost of each batch, in the process that builds it
 pacer.py   turns the recorded times into a number of workers and a prefetch depth, without reading a clock itself
+trials.py  judges whether added workers have helped
+memory.py  measures the memory of a worker, and the free memory
 budget.py  keeps the workers within their memory limit
 meter.py   separates the recent steps from startup and from the gaps between epochs
 advice.py  turns the measurements into the advice of stats()

@@ -73,24 +73,27 @@ def diagnose(report: Report) -> tuple[str, str]:
         return "", f"{text}: data loading is not the bottleneck"
     if report.is_short:
         return "", f"{text}: there are too few batches to determine the cause"
+    cause = _main_cause(report)
+    return cause, f"{text}, because {cause}"
+
+
+def _main_cause(report: Report) -> str:
     gaps_dominate = report.gaps > report.wait and min(report.shortfall, report.wait) < report.gaps / 2
     # For batches that take under a millisecond, the wait is just the cost of handing them over.
     deeper_queue_helps = report.shortfall < report.wait / 2 and report.fetch > 0.001
     if report.sampling > (report.wait + report.gaps) / 2:
-        cause = SAMPLER
-    elif report.workers and gaps_dominate:
-        cause = GAPS
-    elif report.is_in_loop():
-        cause = COMPUTING
-    elif report.ended and report.ended >= report.workers / 4:
-        cause = NO_DATA
-    elif report.workers and deeper_queue_helps:
-        cause = BURSTS if report.has_bursts else SLOW_SAMPLES
-    elif report.computing < 0.5:
-        cause = UNKNOWN if report.hides_demand else WAITING
-    else:
-        cause = COMPUTING
-    return cause, f"{text}, because {cause}"
+        return SAMPLER
+    if report.workers and gaps_dominate:
+        return GAPS
+    if report.is_in_loop():
+        return COMPUTING
+    if report.ended and report.ended >= report.workers / 4:
+        return NO_DATA
+    if report.workers and deeper_queue_helps:
+        return BURSTS if report.has_bursts else SLOW_SAMPLES
+    if report.computing < 0.5:
+        return UNKNOWN if report.hides_demand else WAITING
+    return COMPUTING
 
 
 def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
@@ -104,42 +107,61 @@ def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
         return f"only {active} of {report.workers} workers are reading, so provide at least one shard per worker"
     if stage == "download" and not setup.streams:
         return 'increase SHARDFEED_CACHE_SIZE until the dataset fits, and make sure that order is "streaming:auto"'
-    if report.is_in_loop() and setup.collates_in_loop:
+    if report.is_in_loop():
+        return _for_busy_main_process(setup)
+    if cause in (SLOW_SAMPLES, BURSTS):
+        return _for_short_queue(cause, report, setup)
+    if cause in (WAITING, UNKNOWN):
+        return _for_waiting(cause, stage, report, setup)
+    return _for_computing(stage, report, setup)
+
+
+def _for_busy_main_process(setup: Setup) -> str:
+    if setup.collates_in_loop:
         return (
             "collate_fn runs in the main process, so move its work to transform or collate_rows, "
             "which run in num_workers worker processes"
         )
-    if report.is_in_loop():
-        return (
-            "the main process is busy receiving batches, so use larger batches, "
-            "made of a few arrays instead of many objects"
-        )
+    return (
+        "the main process is busy receiving batches, so use larger batches, "
+        "made of a few arrays instead of many objects"
+    )
+
+
+def _for_short_queue(cause: str, report: Report, setup: Setup) -> str:
+    """Return the advice for a prefetch queue that runs empty although the workers are fast enough on average."""
     if cause == SLOW_SAMPLES and report.prefetch >= MOST_AHEAD * report.workers:
         return (
             "the prefetch queue is large, but starts empty in each epoch, "
             f"so {setup.for_gaps}, or speed up the slowest samples"
         )
-    if cause in (SLOW_SAMPLES, BURSTS):
-        factor = max(2, math.ceil(report.prefetch / report.workers))
-        return f"set prefetch_factor={4 * factor} if there is enough memory"
-    waits_for_files = cause == WAITING and stage == "gather" and not setup.streams
-    if waits_for_files and report.workers * report.batch_rows >= _MANY_ROWS:
-        return "rows are already read in parallel, so copy the data to a faster disk or file system"
-    if cause in (WAITING, UNKNOWN):
-        may_read_ahead = setup.has_custom_dataset or report.read_threads > 0
-        if stage == "user code" and may_read_ahead:
-            return _for_waiting_dataset(report, setup)
-        return _for_waiting(report, setup)
-    add_cpu = (
-        f"set num_workers={int(setup.cores)}"
-        if report.workers < int(setup.cores)
-        else "use more cores and increase num_workers to match"
+    factor = max(2, math.ceil(report.prefetch / report.workers))
+    return f"set prefetch_factor={4 * factor} if there is enough memory"
+
+
+def _for_computing(stage: str, report: Report, setup: Setup) -> str:
+    """Return the advice for CPU-bound loading: use more CPUs, or do less work."""
+    cores = int(setup.cores)
+    add_cpus = (
+        f"set num_workers={cores}" if report.workers < cores else "use more cores and increase num_workers to match"
     )
     fix_by_stage = {
         "user code": "precompute the deterministic preprocessing steps",
         "decode": "run shardfeed convert once",
     }
-    return f"{add_cpu}, or {setup.for_images or fix_by_stage.get(stage, 'read fewer columns in larger batches')}"
+    reduce_work = setup.for_images or fix_by_stage.get(stage, "read fewer columns in larger batches")
+    return f"{add_cpus}, or {reduce_work}"
+
+
+def _for_waiting(cause: str, stage: str, report: Report, setup: Setup) -> str:
+    """Return the advice for loading that is, or may be, I/O-bound."""
+    waits_for_files = cause == WAITING and stage == "gather" and not setup.streams
+    if waits_for_files and report.workers * report.batch_rows >= _MANY_ROWS:
+        return "rows are already read in parallel, so copy the data to a faster disk or file system"
+    may_read_ahead = setup.has_custom_dataset or report.read_threads > 0
+    if stage == "user code" and may_read_ahead:
+        return _for_waiting_dataset(report, setup)
+    return _more_workers(report, setup)
 
 
 def _for_waiting_dataset(report: Report, setup: Setup) -> str:
@@ -148,23 +170,27 @@ def _for_waiting_dataset(report: Report, setup: Setup) -> str:
         return "a method decorated with read_ahead is not being prefetched, so see the earlier warning for the reason"
     threads = report.read_threads
     if not threads:
-        otherwise = _for_waiting(report, setup)
+        otherwise = _more_workers(report, setup)
         return f"decorate the Dataset method that reads from storage with @shardfeed.read_ahead. Otherwise, {otherwise}"
-    knows_one_batch = setup.auto or not report.workers
-    known_rows = report.read_batch_size * (1 if knows_one_batch else report.prefetch_factor)
-    if known_rows > threads:
+    queues_one_batch = setup.auto or not report.workers
+    queued_rows = report.read_batch_size * (1 if queues_one_batch else report.prefetch_factor)
+    if queued_rows > threads:
         return (
             f"try read_ahead(threads={2 * threads}) or more workers, and check that all reads are in the decorated "
             "method. If that does not help, storage is the bottleneck"
         )
-    problem = f"each worker has only {known_rows} rows queued, too few to keep {threads} read_ahead threads busy"
-    if not knows_one_batch:
+    problem = f"each worker has only {queued_rows} rows queued, "
+    if queued_rows < threads:
+        problem += f"too few to keep {threads} read_ahead threads busy"
+    else:
+        problem += f"so its {threads} read_ahead threads run out of work after one read each"
+    if not queues_one_batch:
         return f"{problem}. Set prefetch_factor={math.ceil(2 * threads / report.read_batch_size)}"
     setting = 'With num_workers="auto"' if setup.auto else "Without workers"
     return f"{problem}. {setting}, only the current batch is queued, so set num_workers and prefetch_factor explicitly"
 
 
-def _for_waiting(report: Report, setup: Setup) -> str:
+def _more_workers(report: Report, setup: Setup) -> str:
     """Return the general advice for I/O-bound loading, which is to add workers."""
     if setup.streams:
         return "increase num_workers and the Stream's lanes argument"

@@ -79,16 +79,23 @@ class Meter:
     def add(self, steps: Sums, workers: int) -> None:
         """Add steps that are not the first of an iteration."""
         steps.shortfall = self.shortfall(steps)
-        half_window = min(max(1, self.others.elapsed() / 4), 30)  # seconds
-        if self._newer.steps >= max(64, 2 * workers) and self._newer.elapsed() > half_window:
+        if self._is_newer_full(workers):
             self._older, self._newer = self._newer, Sums()
         self._newer += steps
         self.others += steps
+
+        # The workers gain on training when a step's work exceeds its need, up to the time that a full queue lasts.
         greatest_lead = MOST_AHEAD * workers * self.others.work / max(1, self.others.steps)
         self._lead = min(max(0, self._lead + steps.work - steps.need), greatest_lead)
+
         older_is_outdated = self._newer.steps == self.others.steps  # _newer contains every step since outdate()
         if older_is_outdated and self._newer.steps >= 2 * workers:
             self._older = Sums()
+
+    def _is_newer_full(self, workers: int) -> bool:
+        """Report whether _newer has enough steps, and covers a quarter of the run, limited to 1 to 30 seconds."""
+        half_window_seconds = min(max(1, self.others.elapsed() / 4), 30)
+        return self._newer.steps >= max(64, 2 * workers) and self._newer.elapsed() > half_window_seconds
 
     def outdate(self) -> None:
         """Mark the steps so far as outdated after adding workers. They are dropped after two new steps per worker."""

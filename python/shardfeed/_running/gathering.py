@@ -86,7 +86,8 @@ def _call_the_roll(store: Any, round_number: int, rank: int, ranks: list[int], t
         return list(json.loads(store.get(verdict_key)))
     except RuntimeError as error:
         raise RuntimeError(
-            f"Failed to gather the loader states. Rank 0 or the launcher (such as torchrun) may have exited: {error}"
+            "Failed to gather the loader states from all ranks. Rank 0 or the launcher (such as torchrun) may have "
+            f"exited. torch.distributed reported: {error}"
         ) from None
 
 

@@ -1,28 +1,18 @@
 """Find this process's rank and the world size, and how many ranks share this machine.
 
-Each _of_* function queries one framework or launcher, and returns (rank, world size), or None if that is not in use.
+The information comes from the frameworks (detection.py), and from launchers such as srun (launchers.py).
 """
 
 from __future__ import annotations
 
 import os
-import re
 import sys
-from contextlib import suppress
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from .._base.system import is_linux
 from .._base.warning import warn
 from .._options.checks import integer
-from . import meshes
-
-# The environment variables of Open MPI, MVAPICH and Hydra, as (world size, ranks on this machine).
-_MPI = (
-    ("OMPI_COMM_WORLD_SIZE", "OMPI_COMM_WORLD_LOCAL_SIZE"),
-    ("MV2_COMM_WORLD_SIZE", "MV2_COMM_WORLD_LOCAL_SIZE"),
-    ("PMI_SIZE", "MPI_LOCALNRANKS"),
-)
+from . import detection, launchers, meshes
 
 
 class Place(NamedTuple):
@@ -47,7 +37,7 @@ class Ranks:
             if rank is not None or world_size is not None:
                 raise ValueError("mesh cannot be combined with rank or world_size, because the mesh determines both.")
             rank, world_size = meshes.place_in(mesh)
-            self._process = _of_torch()  # this rank is valid only for the mesh's owner, so record who that is
+            self._process = detection.of_torch()  # this rank is valid only for the mesh's owner, so record who that is
         self._world_size = None if world_size is None else integer("world_size", world_size, 1)
         self._rank = None if rank is None else integer("rank", rank, 0)
         self._last: Place | None = None
@@ -82,12 +72,12 @@ class Ranks:
         """Raise ValueError if the Loader was created with a mesh, and the global rank or world size has changed."""
         if self._process is None:
             return
-        current = _of_torch()
+        current = detection.of_torch()
         if current is not None and current != self._process:
             owner_rank, owner_size = self._process
             raise ValueError(
-                f"This Loader was created with the mesh of rank {owner_rank} of {owner_size}, and cannot "
-                "be used with a different rank or world size. Create a new Loader on each rank, and load the "
+                f"This Loader was created with a device mesh on rank {owner_rank} (world size {owner_size}), and "
+                "cannot be used with a different rank or world size. Create a new Loader on each rank, and load the "
                 "original Loader's state_dict() into it."
             )
 
@@ -107,13 +97,13 @@ class Ranks:
 
     def _detect(self) -> tuple[int, int] | None:
         """Return the rank and world size from a framework or torchrun, or None if none of them provides these."""
-        group = _of_torch()
+        group = detection.of_torch()
         if group is None:
-            return _of_jax() or _of_torchrun()
+            return detection.of_jax() or detection.of_torchrun()
         if self._has_argument():
             return group
         # With no arguments, prefer a framework's data-parallel rank to the global one.
-        data_parallel = self.of_strategy or _of_accelerate() or _of_fabric()
+        data_parallel = self.of_strategy or detection.of_accelerate() or detection.of_fabric()
         return data_parallel or group
 
     def warn_of_mesh(self) -> None:
@@ -121,7 +111,7 @@ class Ranks:
         if self._has_warned or self._has_argument():
             return
         # Accelerate's mesh says which ranks are data-parallel, so its answer is right even if all of them are.
-        uses_global_rank = self.find().world_size == group_size() and not _of_accelerate()
+        uses_global_rank = self.find().world_size == group_size() and not detection.of_accelerate()
         if uses_global_rank and meshes.may_share_rows():  # a mesh has a dimension that may not be data-parallel
             self._has_warned = True
             warn(
@@ -141,12 +131,12 @@ def rank_and_world_size() -> tuple[int, int]:
 
 def in_group() -> bool:
     """Report whether this process has joined a torch or JAX process group."""
-    return bool(_of_torch() or _of_jax())
+    return bool(detection.of_torch() or detection.of_jax())
 
 
 def group_size() -> int | None:
     """Return the number of all processes in torch's group, or None if there is none."""
-    group = _of_torch()
+    group = detection.of_torch()
     return None if group is None else group[1]
 
 
@@ -155,66 +145,30 @@ def warn_if_launched() -> None:
 
     Their environment variables are not used as the rank, because the processes may be independent runs.
     """
-    name = _variable_showing_several_processes()
+    name = launchers.variable_showing_several_processes()
     if name is not None:
+        value = launchers.env_int(name)
         warn(
-            f"srun or mpirun started several processes ({name} is {_env_int(name)}), but each process will read the "
+            f"srun or mpirun started several processes ({name} is {value}), but each process will read the "
             "whole dataset. Call init_process_group or jax.distributed.initialize before the training loop, or pass "
             "rank and world_size to the Loader. If the processes are independent runs, pass rank=0, world_size=1."
         )
 
 
-def _variable_showing_several_processes() -> str | None:
-    """Return the name of an environment variable that shows that several processes were started, if there is one."""
-    count_names = [total_name for total_name, _ in _MPI]
-    if "SLURM_STEP_NUM_TASKS" in os.environ:
-        count_names.append("SLURM_STEP_NUM_TASKS")
-    elif not _is_sbatch_script():  # such a script is one process, but sees the SLURM_NTASKS of the whole job
-        count_names.append("SLURM_NTASKS")
-    for name in count_names:
-        if _env_int(name) > 1:
-            return name
-    if _env_int("PMIX_RANK") > 0:  # there must also be a rank 0
-        return "PMIX_RANK"
-    return None
-
-
-def _is_sbatch_script() -> bool:
-    is_outside_srun = "SLURM_JOB_ID" in os.environ and "SLURM_STEP_ID" not in os.environ
-    return is_outside_srun and _env_int("SLURM_PROCID") == 0
-
-
 def local_ranks() -> int:
     """Return the number of ranks on this machine. Without a launcher's variables, it is an estimate."""
-    declared = _env_int("LOCAL_WORLD_SIZE") or _env_int("LOCAL_SIZE")  # set by torchrun and DeepSpeed
-    if declared:
+    if declared := launchers.declared_local_ranks():
         return declared
-    torch_group, jax_group = _of_torch(), _of_jax()
-    _, world_size = torch_group or jax_group or _of_torchrun() or (0, 1)
-    # For each launcher, its numbers of tasks (processes) in total and on this machine. They are 0 if it is not in use.
-    launchers = [(_env_int(total_name), _env_int(local_name)) for total_name, local_name in _MPI]
-    launchers.append((_env_int("SLURM_STEP_NUM_TASKS"), _slurm_tasks()))
-    for total_tasks, local_tasks in launchers:
-        if local_tasks:
-            # A task may start several ranks: with 16 ranks and 2 tasks, each task has started 8.
-            ranks_per_task = max(1, world_size // total_tasks) if total_tasks else 1
-            return local_tasks * ranks_per_task
+    torch_group, jax_group = detection.of_torch(), detection.of_jax()
+    _, world_size = torch_group or jax_group or detection.of_torchrun() or (0, 1)
+    if from_tasks := launchers.local_ranks_from_tasks(world_size):
+        return from_tasks
     if torch_group:  # Lightning and mp.spawn start one rank for each GPU
-        return min(world_size, _gpus() or world_size)
+        return min(world_size, detection.gpu_count() or world_size)
     if jax_group:  # with a loopback coordinator, all ranks are local; otherwise, assume one per machine
         address = sys.modules["jax._src.distributed"].global_state.coordinator_address or ""
         return world_size if address.startswith(("localhost:", "127.", "[::1]:")) else 1
     return 1
-
-
-def _gpus() -> int:
-    """Return the number of GPUs, or 0 if counting them would initialize CUDA and so break it in forked children."""
-    torch = sys.modules["torch"]
-    # device_count asks the driver's management library first, and CUDA only if that fails.
-    counter = "_device_count_amdsmi" if torch.version.hip else "_device_count_nvml"
-    count_without_cuda = getattr(torch.cuda, counter, lambda: -1)
-    is_safe = torch.cuda.is_initialized() or count_without_cuda() >= 0
-    return int(torch.cuda.device_count()) if is_safe else 0
 
 
 def ranks_on_my_cores(local: int) -> float:
@@ -225,114 +179,5 @@ def ranks_on_my_cores(local: int) -> float:
     if not is_linux():  # only Linux reports CPU affinity
         return local
     my_cores = len(os.sched_getaffinity(0))
-    all_cores = _slurm_cores(local) or _launcher_cores(local) or my_cores
+    all_cores = launchers.cores_of_local_ranks(local) or my_cores
     return max(1.0, local * min(1.0, my_cores / all_cores))
-
-
-def _slurm_cores(local: int) -> int:
-    """Return the number of cores that srun has given to the local ranks together, or 0."""
-    if _slurm_tasks() != local:  # the ranks were started by a task, not directly by srun
-        return 0
-    return max(local * _env_int("SLURM_CPUS_PER_TASK"), _env_int("SLURM_CPUS_ON_NODE"))
-
-
-def _launcher_cores(local: int) -> int:
-    """Return the number of cores that the launcher of the ranks may use, or 0 if there is no launcher.
-
-    The launcher is the nearest ancestor of this process whose environment lacks the variables that ranks get.
-    """
-    names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", *(local_name for _, local_name in _MPI)]
-    counts = {name: _env_int(name) for name in names}
-    counts["SLURM_STEP_TASKS_PER_NODE"] = _slurm_tasks()
-    # The environment entries that mark a process as one of these ranks, such as b"LOCAL_WORLD_SIZE=8".
-    rank_vars = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}
-    cores, pid = 0, os.getppid()
-    with suppress(OSError):  # the launcher may belong to a different user
-        while rank_vars and pid > 0:
-            cores = len(os.sched_getaffinity(pid))
-            environment = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-            if rank_vars.isdisjoint(environment):  # this ancestor is the launcher
-                break
-            # This ancestor is only a wrapper script for the rank, so continue with its parent.
-            fields_after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-            pid = int(fields_after_name[1])
-    return cores
-
-
-def _of_torch() -> tuple[int, int] | None:
-    distributed = sys.modules.get("torch.distributed")
-    if distributed is None or not distributed.is_available() or not distributed.is_initialized():
-        return None
-    return distributed.get_rank(), distributed.get_world_size()
-
-
-def _of_accelerate() -> tuple[int, int] | None:
-    """Return the data-parallel rank and world size if Accelerate has a device mesh."""
-    state = getattr(getattr(sys.modules.get("accelerate.state"), "AcceleratorState", None), "_shared_state", {})
-    mesh = state.get("ds_device_mesh", state.get("device_mesh"))
-    if mesh is None:
-        return None
-    sizes = dict(zip(mesh.mesh_dim_names or (), mesh.shape))
-    sharing = sizes.get("tp", 1) * sizes.get("cp", 1)  # the number of processes that read the same rows
-    return state["process_index"] // sharing, state["num_processes"] // sharing
-
-
-def _of_fabric() -> tuple[int, int] | None:
-    """Return the data-parallel rank and world size if Lightning Fabric has created a device mesh.
-
-    Fabric never sees the Loader, so the mesh is recognized by the names of its process groups.
-    """
-    if "lightning.fabric" not in sys.modules and "lightning_fabric" not in sys.modules:
-        return None
-    groups = meshes.dimensions()
-    group = groups.get("data_parallel")
-    has_only_fabric_names = groups.keys() <= {"data_parallel", "tensor_parallel"}
-    if group is not None and has_only_fabric_names:
-        return group.rank(), group.size()
-    return None
-
-
-def _of_jax() -> tuple[int, int] | None:
-    # Avoid jax.process_count until JAX's backends have started. It would start them, which claims the GPUs and makes a
-    # later jax.distributed.initialize fail.
-    state: Any = getattr(sys.modules.get("jax._src.distributed"), "global_state", None)
-    started = getattr(sys.modules.get("jax._src.xla_bridge"), "backends_are_initialized", lambda: False)
-    if not started():
-        if getattr(state, "client", None) is None:
-            return None
-        # Only the TPU backend assigns its own process numbers. The others use the numbers in this state.
-        may_be_tpu = getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True)
-        if not may_be_tpu:
-            return (state.process_id, state.num_processes) if state.num_processes > 1 else None
-    # The backends are running, or this may be a TPU, where there is no way to avoid starting them.
-    jax = sys.modules["jax"]
-    return (jax.process_index(), jax.process_count()) if jax.process_count() > 1 else None
-
-
-def _of_torchrun() -> tuple[int, int] | None:
-    rank, size = os.environ.get("RANK"), os.environ.get("WORLD_SIZE")
-    if not rank or not size:
-        return None
-    try:
-        return int(rank), int(size)
-    except ValueError:
-        raise ValueError(
-            f"The environment variables RANK and WORLD_SIZE must be integers or unset, but got {rank!r} and {size!r}."
-        ) from None
-
-
-def _slurm_tasks() -> int:
-    """Return the number of srun's tasks on this node, or 0. Slurm writes 4,4,2 as 4(x2),2."""
-    node_index = _env_int("SLURM_NODEID")
-    nodes_seen = 0
-    for tasks, repeats in re.findall(r"(\d+)(?:\(x(\d+)\))?", os.environ.get("SLURM_STEP_TASKS_PER_NODE", "")):
-        nodes_seen += int(repeats or 1)
-        if node_index < nodes_seen:
-            return int(tasks)
-    return 0
-
-
-def _env_int(name: str) -> int:
-    """Return the number in an environment variable, or 0 if it is unset or not a number."""
-    text = os.environ.get(name, "")
-    return int(text) if text.isdecimal() else 0

@@ -11,12 +11,12 @@ its settings. The spec's start method runs in each new worker, and returns the f
 
 The life of a task
 
-Pool.start creates processes that run process.main, with a socket to each (channel.py). The spec seeds the random
+Pool.start creates processes (group.py) that run process.main, with a socket to each. The spec seeds the random
 number generators. prepare_worker then makes the process look like a PyTorch worker, and calls worker_init_fn.
 
 Pool.submit sends a pickled task to a chosen worker, and returns a ticket, which is the task's sequence number. With
 num_workers="auto", the task goes to a queue that all workers share (queues.py). In that mode, Pool.grow adds workers
-(template.py), and workers that exceed their memory limit are replaced (_pace/budget.py).
+(template.py), and workers that exceed their memory limit are replaced (scaling.py).
 
 A worker handles its tasks in order, and replies to each with the ticket, the result and the time spent. Pool.wait
 receives the replies, and Pool.take returns one. The pool has no thread, so it only makes progress during these calls.

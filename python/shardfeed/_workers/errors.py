@@ -6,6 +6,7 @@ import pickle
 import traceback
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import NamedTuple
 
 
 class Failure(Exception):
@@ -19,12 +20,12 @@ class Failure(Exception):
         self.error, self.where, self.trace = error, where, trace
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Pickle the exception as a whole, and also in pieces, which _rebuild uses if the whole cannot be restored."""
+        """Replace the exception with a _PickledError, which can always be pickled and unpickled."""
         error = self.error
         trace = self.trace or _trace(error)
-        types = [(_name(kind), id(kind)) for kind in type(error).__mro__]
+        classes = [(_name(kind), id(kind)) for kind in type(error).__mro__]
         attributes = {name: _dumps(value) for name, value in vars(error).items()}
-        return _rebuild, (_dumps(error), types, str(error), attributes, self.where, trace)
+        return _rebuild, (_PickledError(_dumps(error), classes, str(error), attributes), self.where, trace)
 
     def note(self) -> str:
         """Return a sentence that says where the error occurred."""
@@ -71,33 +72,50 @@ class _Text(str):
         return str(self)
 
 
-def _rebuild(
-    whole: bytes, types: list[tuple[str, int]], text: str, attributes: dict[str, bytes], where: str, trace: str
-) -> Failure:
-    """Unpickle a Failure.
+class _PickledError(NamedTuple):
+    """An exception as a pickle, and also in pieces.
 
-    whole is the pickled exception. If it can't be restored faithfully, build a substitute from its text and attributes.
-    types lists the name and id of its class and of each base class, and the first that exists here is used.
+    The pieces are needed because pickle fails for local classes, and for most constructors with arguments of their own.
     """
-    with suppress(Exception):
-        error = pickle.loads(whole)
-        if str(error) == text:
-            return Failure(error, where, trace)
-    # Pickle fails for local classes, and for most constructors with arguments of their own.
-    known = list(_subclasses(BaseException))
-    for name, address in types:
-        candidates = [kind for kind in known if _name(kind) == name]
-        # Several classes may have this name. After a fork, the right one also has the same id, so try it first.
-        candidates.sort(key=lambda kind: id(kind) != address)  # noqa: B023
-        for kind in candidates:
+
+    whole: bytes
+    classes: list[tuple[str, int]]  # the name and id of its class, and then of each base class
+    text: str
+    attributes: dict[str, bytes]  # each one pickled separately
+
+    def restore(self) -> BaseException:
+        """Return the exception, or a substitute of the closest class that exists in this process."""
+        with suppress(Exception):
+            error: BaseException = pickle.loads(self.whole)
+            if str(error) == self.text:
+                return error
+        for kind in self._candidate_classes():
             with suppress(Exception):
-                error = kind.__new__(kind)
-                error.args = (_Text(text),)
-                for attribute, value in attributes.items():
-                    with suppress(Exception):
-                        setattr(error, attribute, pickle.loads(value))
-                return Failure(error, where, trace)
-    return Failure(RuntimeError(text), where, trace)
+                return self._substitute(kind)
+        return RuntimeError(self.text)
+
+    def _candidate_classes(self) -> Iterator[type[BaseException]]:
+        """Yield this process's exception classes that have one of the names in self.classes, best match first."""
+        known = list(_subclasses(BaseException))
+        for name, class_id in self.classes:
+            # Several classes may have this name. After a fork, the right one also has the same id.
+            with_name = [kind for kind in known if _name(kind) == name]
+            yield from (kind for kind in with_name if id(kind) == class_id)
+            yield from (kind for kind in with_name if id(kind) != class_id)
+
+    def _substitute(self, kind: type[BaseException]) -> BaseException:
+        """Build an exception from the text and attributes, without calling its constructor."""
+        error = kind.__new__(kind)
+        error.args = (_Text(self.text),)
+        for name, value in self.attributes.items():
+            with suppress(Exception):
+                setattr(error, name, pickle.loads(value))
+        str(error)  # raises if the class's __str__ needs an attribute that couldn't be restored
+        return error
+
+
+def _rebuild(pickled: _PickledError, where: str, trace: str) -> Failure:
+    return Failure(pickled.restore(), where, trace)
 
 
 def _subclasses(kind: type[BaseException]) -> Iterator[type[BaseException]]:

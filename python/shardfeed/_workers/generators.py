@@ -16,7 +16,7 @@ import random
 import sys
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy
 
@@ -33,6 +33,37 @@ WARNING = (
 )
 # How many bytes of an earlier copy's output has_advanced searches for a generator's next output.
 _SEARCH_BYTES = 1 << 22
+_COMPARED_BYTES = 16  # two generators count as equal if this many bytes of their output are
+
+
+class Snapshot(NamedTuple):
+    """A generator, and a copy of it from an earlier moment."""
+
+    generator: RandomGenerator
+    earlier: RandomGenerator
+
+    @staticmethod
+    def of(generator: RandomGenerator) -> Snapshot:
+        return Snapshot(generator, _copy_of(generator))
+
+    def is_unchanged(self) -> bool:
+        """Report whether the generator would still produce the same numbers as the copy."""
+        return _output(self.generator, _COMPARED_BYTES) == _output(self.earlier, _COMPARED_BYTES)
+
+    def has_advanced(self) -> bool:
+        """Report whether a generator that has changed did so because it was used, rather than reseeded."""
+        generator, earlier = self
+        if _is_torch(generator):
+            return bool(generator.initial_seed() == earlier.initial_seed())
+        if isinstance(generator, numpy.random.Generator):  # a PCG generator's increment changes only with its seed
+            increment = generator.bit_generator.state["state"].get("inc")
+            earlier_increment = earlier.bit_generator.state["state"].get("inc")
+            if increment is not None:
+                return bool(increment == earlier_increment)
+        # If the generator has only advanced, its next bytes occur somewhere in the output of the earlier copy.
+        # Try a short search first, which is faster and usually enough.
+        following = _output(generator, _COMPARED_BYTES)
+        return any(following in _output(earlier, size) for size in (_SEARCH_BYTES // 256, _SEARCH_BYTES))
 
 
 class GeneratorWatch:
@@ -44,8 +75,7 @@ class GeneratorWatch:
     def __init__(self, code: list[object], in_loop: bool) -> None:
         self.unseeded = ""  # the type name of an unseeded generator, once one is found
         self._code, self._in_loop = code, in_loop
-        # The generators that may still turn out to be unseeded, each paired with an earlier copy.
-        self._watched: list[tuple[RandomGenerator, RandomGenerator]] = []
+        self._watched: list[Snapshot] = []  # the generators that may still turn out to be unseeded
         # Every generator found so far, by id. This keeps a search from adding back one that was dropped from _watched.
         self._known: dict[int, RandomGenerator] = {}
         self._suspects: set[int] = set()  # the ids of generators that seem to have advanced once
@@ -58,8 +88,8 @@ class GeneratorWatch:
         self._watch_new_generators()
         before_init = list(self._watched)
         yield  # worker_init_fn runs here
-        self._watch_new_generators()  # adds its new generators to _known, so that later searches skip them
-        self._watched = unchanged(before_init)  # drops those new generators, and the ones that it has seeded
+        self._watch_new_generators()  # marks its new generators as known, so that later searches skip them
+        self._watched = [each for each in before_init if each.is_unchanged()]
 
     def begin_batch(self) -> None:
         """Count a batch. If it is one of those that are checked, search for new generators."""
@@ -69,28 +99,26 @@ class GeneratorWatch:
         if not self._is_checking:
             return
         if self._in_loop:  # take new copies, to ignore what the training loop did between batches
-            self._watched = [(each, copy_of(each)) for each, _ in self._watched]
+            self._watched = [Snapshot.of(each.generator) for each in self._watched]
         self._watch_new_generators()
 
     def look(self) -> None:
         """Compare the generators with their earlier copies, and set `unseeded` if one has advanced."""
         if not self._is_checking:
             return
-        still_watched = unchanged(self._watched)  # the unused generators; the loop adds the new suspects
-        for generator, before in self._watched:
-            is_unused = _output(generator, 16) == _output(before, 16)
-            if is_unused:
-                continue
-            if not has_advanced(generator, before):  # the user's code seeds it, so stop watching it
-                continue
+        unused = [each for each in self._watched if each.is_unchanged()]
+        # A generator that has changed without advancing is seeded by the user's code, and needs no further watching.
+        advanced = [each.generator for each in self._watched if not each.is_unchanged() and each.has_advanced()]
+        new_suspects = []
+        for generator in advanced:
             has_no_seed_method = hasattr(generator, "bit_generator")  # true for numpy.random.Generator
             if has_no_seed_method or id(generator) in self._suspects:
                 public_module = type(generator).__module__.split("._")[0]
                 self.unseeded = f"{public_module}.{type(generator).__name__}"
             else:
                 self._suspects.add(id(generator))
-                still_watched.append((generator, copy_of(generator)))
-        self._watched = still_watched
+                new_suspects.append(Snapshot.of(generator))
+        self._watched = unused + new_suspects
 
     def _watch_new_generators(self) -> None:
         """Start watching the reachable generators that no earlier search has found."""
@@ -100,7 +128,7 @@ class GeneratorWatch:
             if is_non_global_generator(each) and id(each) not in self._known
         }
         self._known.update(found)
-        self._watched = self._watched + [(each, copy_of(each)) for each in found.values()]
+        self._watched = self._watched + [Snapshot.of(each) for each in found.values()]
 
 
 def drawn_from(before: States, but: Collection[str]) -> list[str]:
@@ -111,12 +139,7 @@ def drawn_from(before: States, but: Collection[str]) -> list[str]:
         return []
     # Rebuild generators from both sets of states, by name. If one cannot be rebuilt, assume that it has advanced.
     earlier, later = copies(before), copies(now)
-    return [name for name in moved if name not in later or has_advanced(later[name], earlier[name])]
-
-
-def unchanged(watched: list[tuple[RandomGenerator, RandomGenerator]]) -> list[tuple[RandomGenerator, RandomGenerator]]:
-    """Return the (generator, earlier copy) pairs whose two members still have the same state."""
-    return [(each, before) for each, before in watched if _output(each, 16) == _output(before, 16)]
+    return [name for name in moved if name not in later or Snapshot(later[name], earlier[name]).has_advanced()]
 
 
 def is_non_global_generator(value: Any) -> bool:
@@ -135,7 +158,7 @@ def _is_torch(generator: RandomGenerator) -> bool:
     return hasattr(generator, "initial_seed")
 
 
-def copy_of(generator: RandomGenerator) -> RandomGenerator:
+def _copy_of(generator: RandomGenerator) -> RandomGenerator:
     """Return a new generator with the same state."""
     if _is_torch(generator):
         return type(generator)().set_state(generator.get_state())
@@ -146,20 +169,5 @@ def _output(generator: RandomGenerator, size: int) -> bytes:
     """Return a generator's next `size` bytes without advancing it. For a torch generator, return its state instead."""
     if _is_torch(generator):
         return bytes(generator.get_state().numpy())
-    other = copy_of(generator)
+    other = _copy_of(generator)
     return bytes(other.randbytes(size) if isinstance(other, random.Random) else other.bytes(size))
-
-
-def has_advanced(generator: RandomGenerator, before: RandomGenerator) -> bool:
-    """Report whether a generator differs from its earlier copy because it was used, rather than reseeded."""
-    if _is_torch(generator):
-        return bool(generator.initial_seed() == before.initial_seed())
-    if isinstance(generator, numpy.random.Generator):  # a PCG generator's increment changes only with its seed
-        increment = generator.bit_generator.state["state"].get("inc")
-        earlier_increment = before.bit_generator.state["state"].get("inc")
-        if increment is not None:
-            return bool(increment == earlier_increment)
-    # If the generator has only advanced, its next bytes occur somewhere in the output of the earlier copy.
-    # Try a short search first, which is faster and usually enough.
-    following = _output(generator, 16)
-    return any(following in _output(before, size) for size in (_SEARCH_BYTES // 256, _SEARCH_BYTES))

@@ -20,7 +20,7 @@ import numpy
 
 from .._base.hints import RandomGenerator, WorkerInit
 from .._random.states import generator_state, set_generator_state
-from .generators import copy_of, has_advanced, is_non_global_generator, unchanged
+from .generators import Snapshot, is_non_global_generator
 from .reach import reachable
 
 WARNING = (
@@ -54,35 +54,26 @@ class InitGenerators:
     def __init__(self, code: list[object], reseeding: Reseeding) -> None:
         self._code, self._reseeding = code, reseeding
         self._generators: dict[int, RandomGenerator] = {}  # keyed by their index in the result of _reachable_generators
-        # The generators that were reseeded for a resume and haven't been used since, each with a copy for comparison.
-        self._unused: list[tuple[RandomGenerator, RandomGenerator]] = []
+        self._unused: list[Snapshot] = []  # the generators that were reseeded for a resume, until they are first used
         self._batches = 0
 
     @contextmanager
     def finding(self, worker_seed: int) -> Iterator[None]:
-        """Wrap the call of worker_init_fn, and record which generators it creates or seeds.
-
-        Comparing outputs would miss a generator that is given the seed it already had. So each generator first gets a
-        mark: a harmless change to its state that any seeding erases. A generator that has the same output and still has
-        its mark afterwards is "untouched". All others are recorded.
-        """
-        before = [(each, copy_of(each)) for each in self._reachable_generators()]
-        marks = {id(each): _mark(each) for each, _ in before}  # None for a type that cannot be marked
-
+        """Wrap the call of worker_init_fn, and record which generators it creates or seeds."""
+        snapshots = [Snapshot.of(each) for each in self._reachable_generators()]
+        marked = [_MarkedGenerator(snapshot) for snapshot in snapshots]
         yield  # worker_init_fn runs here
-
-        with_same_output = [each for each, _ in unchanged(before)]
-        untouched = {id(each) for each in with_same_output if _marked_part(each) == marks[id(each)]}
-        for generator, original in before:
-            if id(generator) in untouched and marks[id(generator)] is not None:
-                set_generator_state(generator, generator_state(original))  # removes the mark
+        untouched = [each for each in marked if each.is_untouched()]
+        for each in untouched:
+            each.remove_mark()
+        untouched_ids = {id(each.generator) for each in untouched}
         self._generators = {
-            number: each for number, each in enumerate(self._reachable_generators()) if id(each) not in untouched
+            number: each for number, each in enumerate(self._reachable_generators()) if id(each) not in untouched_ids
         }
 
         if not self._reseeding.for_each_batch:  # the reason is a resume, so reseed once, now
             self._seed(f"{worker_seed} {self._reseeding.resumed_at}")
-            self._unused = [(each, copy_of(each)) for each in self._generators.values()]
+            self._unused = [Snapshot.of(each) for each in self._generators.values()]
 
     def begin_batch(self, key: str) -> None:
         """Reseed the generators, if that is done for each batch. key identifies the batch, regardless of the worker."""
@@ -98,12 +89,10 @@ class InitGenerators:
         is_power_of_two = self._batches & (self._batches - 1) == 0
         if not self._unused or not is_power_of_two:
             return False
-        still_unused = unchanged(self._unused)
-        unused_ids = {id(each) for each, _ in still_unused}
-        changed = [(each, before) for each, before in self._unused if id(each) not in unused_ids]
-        self._unused = still_unused
+        changed = [each for each in self._unused if not each.is_unchanged()]
+        self._unused = [each for each in self._unused if each.is_unchanged()]
         # Ignore generators that the user's code has seeded itself, because those may well be reproducible.
-        return any(has_advanced(each, before) for each, before in changed)
+        return any(each.has_advanced() for each in changed)
 
     def _reachable_generators(self) -> list[RandomGenerator]:
         """Return all generators that are reachable from the user's code, except the global ones."""
@@ -129,13 +118,29 @@ def _is_legacy_with_another_algorithm(generator: Any) -> bool:
     return not isinstance(generator._bit_generator, numpy.random.MT19937)
 
 
-def _mark(generator: Any) -> object:
-    """Make a change to a generator's state that doesn't affect its output, and that any seeding undoes.
+class _MarkedGenerator:
+    """Detects whether a generator gets used or seeded, even with the seed that it already had.
 
-    This reveals a worker_init_fn that sets the seed which the generator already had, as seed + worker_id does in
-    worker 0. Return the marked part of the state, or None for a type that can't be marked. A torch.Generator is such a
-    type, so in this situation GeneratorWatch reports it as unseeded.
+    That happens in worker 0 if worker_init_fn sets seed + worker_id, and comparing outputs would miss it. So the
+    generator first gets a mark: a change to its state that doesn't affect its output, and that any seeding erases.
+    A torch.Generator can't be marked, so in this situation GeneratorWatch reports it as unseeded.
     """
+
+    def __init__(self, unmarked: Snapshot) -> None:
+        self.generator = unmarked.generator
+        self._unmarked = unmarked
+        self._mark = _mark(self.generator)
+
+    def is_untouched(self) -> bool:
+        return self._unmarked.is_unchanged() and _marked_part(self.generator) == self._mark
+
+    def remove_mark(self) -> None:
+        if self._mark is not None:
+            set_generator_state(self.generator, generator_state(self._unmarked.earlier))
+
+
+def _mark(generator: Any) -> object:
+    """Mark a generator. Return the marked part of its state, or None for a type that can't be marked."""
     if isinstance(generator, numpy.random.RandomState):
         state: Any = generator.get_state(legacy=False)
         if not state["has_gauss"]:  # the cached Gaussian value is unused, so it can serve as the mark

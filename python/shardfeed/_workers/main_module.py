@@ -17,7 +17,7 @@ from typing import Any
 from .context import WorkerSpec
 
 
-def _file() -> str | None:
+def _main_file() -> str | None:
     """Return the file that a new process runs as its main module. A notebook and python -c have none."""
     main = sys.modules["__main__"]
     name = getattr(getattr(main, "__spec__", None), "name", "")
@@ -28,7 +28,7 @@ def _file() -> str | None:
 
 def obstacle() -> str:
     """Return the unmet requirement for re-importing the main module, as part of an error message, or "" if none."""
-    file = _file()
+    file = _main_file()
     if file is None:
         return ""
     if os.path.basename(file) == "<stdin>":
@@ -60,7 +60,7 @@ def _is_unguarded(file: str) -> bool:
 
 def checked(spec: WorkerSpec) -> Any:
     """Return spec, wrapped if necessary so that pickling fails when it refers to an unimportable main module."""
-    return _WithoutMain(spec) if _file() is None else spec
+    return _WithoutMain(spec) if _main_file() is None else spec
 
 
 class _WithoutMain:
@@ -82,6 +82,7 @@ class _Pickler(ForkingPickler):
     def reducer_override(self, value: object) -> Any:
         if isinstance(value, (type, FunctionType)) and value.__module__ == "__main__":
             raise pickle.PicklingError(
-                f"{value.__qualname__} is defined in a __main__ module that worker processes cannot import"
+                f"{value.__qualname__} is defined in a __main__ module that worker processes cannot import, such as "
+                "a notebook or a package's __main__.py"
             )
         return NotImplemented

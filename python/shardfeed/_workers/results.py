@@ -27,11 +27,11 @@ BOOLEANS_WARNING = (
     "return the row to keep it, or None to drop it. If you do want to store booleans, specify a column name, as in "
     'names=["keep"].'
 )
-_GETS_ROWS = (
+_BATCHED_HINT = (
     "With batched=True, the transform receives a list of rows rather than a dict of columns. "
     'To get a column, use [row["text"] for row in rows].'
 )
-_GETS_ROW = "The transform receives the whole row as a dict."
+_WHOLE_ROW_HINT = "The transform receives the whole row as a dict."
 # These patterns match the errors of transforms that expect the wrong type of argument.
 _LIST_AS_DICT = re.compile(
     "list indices must be integers or slices, not str"
@@ -55,7 +55,7 @@ def call_with_rows(function: Transform, rows: list[Sample]) -> Sample:
         return drained(function(rows))
     except (TypeError, AttributeError) as error:
         if _LIST_AS_DICT.search(str(error)):
-            error.args = (f"{error}. {_GETS_ROWS}",)
+            error.args = (f"{error}. {_BATCHED_HINT}",)
         raise
 
 
@@ -66,9 +66,9 @@ def advise_column(error: BaseException, row: Sample) -> None:
     name = next((name for name, value in row.items() if is_image(value)), None)
     if name is None:
         return
-    if _DICT_AS_IMAGE.search(str(error)) and _GETS_ROW not in str(error):
+    if _DICT_AS_IMAGE.search(str(error)) and _WHOLE_ROW_HINT not in str(error):
         error.args = (
-            f'{error}. {_GETS_ROW} To transform only the image, pass transform={{"{name}": function}}. '
+            f'{error}. {_WHOLE_ROW_HINT} To transform only the image, pass transform={{"{name}": function}}. '
             f'For a Stream, pass transform=lambda row: {{**row, "{name}": function(row["{name}"])}}.',
         )
 
@@ -114,25 +114,27 @@ def without_input(row: Sample) -> Sample:
     return other
 
 
-def inputs_of(rows: list[Sample], given: list[int], *, strict: bool) -> list[int]:
+def inputs_of(rows: list[Sample], input_numbers: list[int], *, strict: bool) -> list[int]:
     """Map each output row of a batched transform to the number of its input row, or to -1 if that is unknown.
 
-    given lists the numbers of the input rows. With given=[4, 6, 7], an output row whose __input__ is 1 maps to 6.
+    With input_numbers=[4, 6, 7], an output row whose __input__ is 1 maps to 6.
     A row without __input__ has an unknown input, unless there is only one input row.
 
     An invalid __input__ raises an error if strict is set. Otherwise, all rows are treated as if they had no __input__.
     """
-    default = given[0] if len(given) == 1 else _UNKNOWN_INPUT
+    default = input_numbers[0] if len(input_numbers) == 1 else _UNKNOWN_INPUT
     if set(map(type, rows)) == {dict}:  # fast path for plain dicts
         if not any(_INPUT_KEY in row for row in rows):
             return [default] * len(rows)
         with suppress(KeyError, IndexError):
             indices = list(map(_get_input, rows))
             if set(map(type, indices)) == {int} and min(indices) >= 0:
-                return [given[index] for index in indices]
+                return [input_numbers[index] for index in indices]
     try:
         return [
-            given[_index(row[_INPUT_KEY], len(given))] if isinstance(row, Mapping) and _INPUT_KEY in row else default
+            input_numbers[_checked_index(row[_INPUT_KEY], len(input_numbers))]
+            if isinstance(row, Mapping) and _INPUT_KEY in row
+            else default
             for row in rows
         ]
     except (TypeError, ValueError):
@@ -141,7 +143,7 @@ def inputs_of(rows: list[Sample], given: list[int], *, strict: bool) -> list[int
         return [default] * len(rows)
 
 
-def _index(value: Sample, count: int) -> int:
+def _checked_index(value: Sample, count: int) -> int:
     """Validate the __input__ value of an output row, for a call with count input rows."""
     advice = f"It must be the index of the source row in the list passed to the transform (0 to {count - 1})."
     if isinstance(value, bool) or not hasattr(value, "__index__"):
@@ -223,11 +225,11 @@ class WriteTransforms:
         self.batched = any(transform.batched for transform in transforms)
         self._only = transforms[0] if len(transforms) == 1 else None  # a single transform takes a faster path
 
-    def __call__(self, given: Sample) -> Sample:
+    def __call__(self, row_or_rows: Sample) -> Sample:
         """If batched, map a list of rows to a list of rows. Otherwise, behave like WriteTransform.of_row."""
         if self._only is not None:  # the caller copies the results
-            return self._only.of_batch(given) if self.batched else self._only.of_row(given)
-        rows = given if self.batched else [given]
+            return self._only.of_batch(row_or_rows) if self.batched else self._only.of_row(row_or_rows)
+        rows = row_or_rows if self.batched else [row_or_rows]
         for transform in self._transforms:
             rows = transform.of_rows(rows)
         if self.batched:
@@ -254,23 +256,34 @@ def call_together(
         call: Runs the transform, given the index of the first row and a list of rows.
         skip: Records a bad row, given its index and error. It raises if skip_bad doesn't cover the error.
     """
-    good = {k: rows[k] for k in part if rows[k] is not None}
+    readable = {index: rows[index] for index in part if rows[index] is not None}
     try:
-        output = call(min(good), list(good.values())) if good else []
+        output = call(min(readable), list(readable.values())) if readable else []
     except BaseException as error:
         if not is_bad_row(as_exception(error)):
             raise
-        output = []
-        has_bad_row = False
-        rows = read()  # the transform may have changed them
-        for k in part:
-            try:
-                if rows[k] is not None:
-                    output += call(k, [rows[k]])
-            except BaseException as row_error:
-                skip(k, row_error)
-                has_bad_row = True
+        # Read the rows again, because the transform may have changed them.
+        output, has_bad_row = _call_row_by_row(part, read(), call, skip)
         if not has_bad_row:  # every row works on its own, so raise the error of the whole call
             raise
     first_entry = output or None
     return [first_entry] + [None] * (len(part) - 1)
+
+
+def _call_row_by_row(
+    part: range,
+    rows: list[Sample],
+    call: Callable[[int, list[Sample]], list[Sample]],
+    skip: Callable[[int, BaseException], object],
+) -> tuple[list[Sample], bool]:
+    """Call a batched transform on each row separately. Return all output rows, and whether any call failed."""
+    output = []
+    has_bad_row = False
+    for index in part:
+        try:
+            if rows[index] is not None:
+                output += call(index, [rows[index]])
+        except BaseException as error:
+            skip(index, error)
+            has_bad_row = True
+    return output, has_bad_row

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any
 from .channel import Channel
 from .context import CURRENT_ROW, CURRENT_TICKET, MUST_EXIT, NO_ROW, Status, Task
 from .shared_memory import Inbox
-from .template import TemplateChild, exists
+from .template_child import TemplateChild, is_running
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
 
 _EXIT_SECONDS = 2  # how long to wait for the exit code of a worker that has closed its socket
 
-IMPORTS_AGAIN = (
+REIMPORT_ADVICE = (
     "See the worker's output above. With the %s start method, each worker re-imports the main module. Define your "
     "classes and functions at the top level of a file, and guard the training loop with "
     '`if __name__ == "__main__":`. Alternatively, use the fork start method or set num_workers=0.'
@@ -44,7 +44,7 @@ class Worker:
         # start, after the stop, and in a fork of the training process, which must leave the worker alone.
         self.process: Any = None
         # The worker's end of the lifeline. Keeping it open lets the lifeline kill the children of a dead worker.
-        self.watched: Connection | None = None
+        self.child_lifeline: Connection | None = None
         self.status: Status | None = None  # shared with the worker; None until its first message arrives
         self._tasks = tasks
 
@@ -63,11 +63,15 @@ class Worker:
         task = self._tasks.get(self.status[CURRENT_TICKET])
         return "between rows" if task is None else f"while processing {task.describe()}"
 
+    def has_started(self) -> bool:
+        """Report whether the process was created. A TemplateChild that failed to start has the pid 0."""
+        return bool(self.process.pid)
+
     def has_ended(self) -> bool:
         code = self.process.exitcode
         if code == 255 and self.method == "forkserver":
             # multiprocessing also reports 255 if only the fork server has exited, for example on SIGTERM.
-            return not exists(self.process.pid)
+            return not is_running(self.process.pid)
         return code is not None
 
     def died(self) -> RuntimeError:
@@ -89,7 +93,7 @@ class Worker:
         may_have_raised = exit_code is None or exit_code > 0
         was_importing = self.status is None and self.method != "fork"
         if may_have_raised and was_importing:
-            return IMPORTS_AGAIN % self.method
+            return REIMPORT_ADVICE % self.method
         return "See the worker's output above, or set num_workers=0 to debug the problem."
 
 
@@ -113,8 +117,8 @@ def stop(workers: list[Worker], timeout: float) -> None:
         if worker.process is not None:
             worker.process.join(max(0, deadline - time.monotonic()))
         worker.lifeline.close()
-        if worker.watched is not None:
-            worker.watched.close()
+        if worker.child_lifeline is not None:
+            worker.child_lifeline.close()
         if worker.process is not None:
             worker.process.kill()
 

@@ -20,7 +20,7 @@ from test_pace import BOTH, Rows
 import shardfeed
 from shardfeed import DataLoader, Loader, Stream
 from shardfeed._running import stats
-from shardfeed._pace import usage
+from shardfeed._pace import procfs, usage
 
 PATIENCE = 60  # seconds
 
@@ -173,9 +173,10 @@ def test_storage_behind_a_stream(tmp_path):
 
 @BOTH
 def test_a_system_that_hides_the_queue_for_cores(kind, monkeypatch):
-    read = usage._text
+    read = procfs.text
     monkeypatch.setattr(usage, "is_linux", lambda: True)
-    monkeypatch.setattr(usage, "_text", lambda path: "" if path.endswith("schedstat") else read(path))  # as gVisor
+    monkeypatch.setattr(procfs, "is_linux", lambda: True)
+    monkeypatch.setattr(procfs, "text", lambda path: "" if path.endswith("schedstat") else read(path))  # as gVisor
     assert_advice(kind(Rows(20, from_storage), num_workers=2, persistent_workers=True), "unknown cause")
 
 

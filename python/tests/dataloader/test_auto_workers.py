@@ -21,11 +21,11 @@ from changing import Changing, Reopening
 from test_pace import BOTH, FORK, Rows, eventually, outgrow, steer, values
 
 from shardfeed import DataLoader, Loader
-from shardfeed._pace import budget, usage
+from shardfeed._pace import budget, procfs
+from shardfeed._pace.memory import MemoryWatch
 from shardfeed._pace.meter import Sums
 from shardfeed._pace.pacer import Pacer, Settings
-from shardfeed._pace.usage import MemoryWatch
-from shardfeed._workers import pool
+from shardfeed._workers import group
 from shardfeed._workers.shared_memory import Outbox
 
 
@@ -115,7 +115,7 @@ def test_a_dead_replacement_is_reported_with_its_signal(kind, monkeypatch):
 def test_the_run_survives_its_template(monkeypatch):
     outgrow(monkeypatch, lambda batches: batches > 9)
     batches = iter(DataLoader(range(99), num_workers="auto"))
-    template = batches._fetcher._pool._templates[0].process
+    template = batches._fetcher._pool._group.templates[0].process
     template.kill()
     template.join()
     with pytest.warns(UserWarning, match="no longer replace workers"):
@@ -179,7 +179,7 @@ def test_a_replaced_worker_loses_nothing_of_a_queue(monkeypatch):
     queue = FORK.Queue()
     steer(monkeypatch, lambda: 2, lambda: 0)
     outgrow(monkeypatch, lambda batches: True)
-    monkeypatch.setattr(pool, "_IDLE_SECONDS", 0.01)
+    monkeypatch.setattr(group, "_IDLE_SECONDS", 0.01)
     with DataLoader(
         Rows(8, lambda row: queue.put((row, bytes(1 << 20))) or row), num_workers="auto", persistent_workers=True
     ) as loader:
@@ -273,7 +273,7 @@ def test_workers_that_have_not_helped_end(kind):
         assert loader.stats()["replacements"] == 0
 
 
-needs_smaps = pytest.mark.skipif(not usage._text("/proc/self/smaps_rollup"), reason="it needs Linux's /proc")
+needs_smaps = pytest.mark.skipif(not procfs.text("/proc/self/smaps_rollup"), reason="it needs Linux's /proc")
 
 
 @needs_smaps

@@ -24,8 +24,8 @@ import torch
 
 from shardfeed import DataLoader, Loader, Stream
 from shardfeed._dataloader.pacing import setup_of
+from shardfeed._pace.memory import MemoryWatch
 from shardfeed._pace.pacer import Pacer, Settings
-from shardfeed._pace.usage import MemoryWatch
 from shardfeed._workers.pool import Pool
 
 FORK = multiprocessing.get_context("fork")

@@ -2,28 +2,18 @@
 
 A worker receives tasks, each of which requests one batch. The object that builds those batches is called the reader.
 
-For each task that has arrived, the Scheduler makes a plan: a list of the calls that it expects. Each expected call is a
-Read, which consists of a Dataset, a decorated method (described by a Mark) and an index.
+For each task that has arrived, the Scheduler makes a Plan of the calls that it expects (plan.py). Each expected call is
+a Read, which consists of a Dataset, a decorated method (described by a Mark) and an index.
 
 A method's first call runs in the reader's own thread. If it succeeds without using random numbers, the method is
 "approved": its other Reads are started in background threads, and so are all that are planned later.
-
-A Read serves a call only if their indices are equal and have the same type, because the type may affect the result.
-There is one exception, for a __getitem__ that calls self.read(int(index)). Suppose the sampler yields numpy.int64:
-
- 1. The plan expects read(numpy.int64(7)), but the first call is read(7).
- 2. That Read has not started, so it accepts the plain int.
- 3. The Scheduler remembers this, and converts the method's other indices to int before it starts their Reads.
 """
 
 from __future__ import annotations
 
 import operator
-from collections import defaultdict, deque
-from collections.abc import Callable, Hashable, Iterable, Sized
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Sized
 from functools import partial
-from numbers import Integral
 from typing import Any
 
 from ..._base.hints import Index, UserDataset
@@ -34,61 +24,11 @@ from ..._random.threads import owns_generators
 from ..context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, row_in_status
 from .datasets import MarkedDatasets
 from .decorator import CallHandler, Mark, this_thread
+from .plan import Method, Plan, Read, is_integer, key_of
 from .report import HIDDEN, USES_RANDOM, ReadAheadReport
 from .threads import Call, ThreadPool
 
 _POLL_SECONDS = 0.05  # how often a waiting worker looks for new tasks, and for the order to exit
-
-_Method = tuple[int, Mark]  # the id of a Dataset, and one of its marked methods
-
-
-@dataclass
-class _Read:
-    """A call of a marked method that a batch is expected to make."""
-
-    dataset: UserDataset
-    mark: Mark
-    index: Index  # the method's argument
-    row: Index  # the sampler's index, for error messages
-    call: Call | None = None  # the background call, or None if the Read has not started
-
-    @property
-    def method(self) -> _Method:
-        return id(self.dataset), self.mark
-
-    def matches(self, index: Index) -> bool:
-        """Report whether this Read accepts the type of index. The caller has already compared the values."""
-        if type(index) is type(self.index):
-            return True
-        has_started = self.call is not None
-        return type(index) is int and not has_started  # the exception for int(index)
-
-
-class _Plan:
-    """The Reads of one batch that __getitem__ hasn't asked for yet."""
-
-    def __init__(self, task: object) -> None:
-        self.task = task  # held, so that its id stays unique
-        self.rows = 0  # the number of rows in the batch
-        # The Reads by method and index. A key has several Reads if the batch repeats a row.
-        self.reads: defaultdict[tuple[_Method, Hashable], deque[_Read]] = defaultdict(deque)
-
-    def take(self, method: _Method, index: Index) -> _Read | None:
-        """Remove and return the Read for a call, or return None if the call wasn't planned."""
-        reads = self.reads.get((method, _key_of(index)))
-        return reads.popleft() if reads and reads[0].matches(index) else None
-
-    def reads_of(self, method: _Method) -> list[_Read]:
-        """Return the remaining Reads of one method."""
-        return [read for (other, _), reads in self.reads.items() if other == method for read in reads]
-
-    def drop(self) -> list[_Read]:
-        """Cancel the remaining Reads, and return them."""
-        remaining = [read for reads in self.reads.values() for read in reads]
-        for read in remaining:
-            if read.call is not None:
-                read.call.cancel()
-        return remaining
 
 
 class Scheduler:
@@ -109,13 +49,13 @@ class Scheduler:
         self._context = context
         self._rows_of = rows_of
         self._holdout = holdout
-        self._plans: dict[int, _Plan] = {}  # by the id of a task, oldest first
+        self._plans: dict[int, Plan] = {}  # by the id of a task, oldest first
         self._task: object = None  # the current batch's task
         self._report: ReadAheadReport | None = None  # the current batch's report, created on first use
         self._outer_scheduler: CallHandler | None = None  # restored after the batch, in case loaders are nested
         self._pools: dict[Mark, ThreadPool] = {}
-        self._approved: set[_Method] = set()  # the methods that may run in background threads
-        self._called_with_int: set[_Method] = set()  # the methods that __getitem__ calls with int(index)
+        self._approved: set[Method] = set()  # the methods that may run in background threads
+        self._called_with_int: set[Method] = set()  # the methods that __getitem__ calls with int(index)
 
     def begin_batch(self, task: object) -> None:
         """Take over this thread's calls of marked methods until end_batch."""
@@ -178,7 +118,7 @@ class Scheduler:
         return self._report
 
     def _update_plans(self) -> None:
-        """Plan the batches that the worker has received, and drop those that the loop has cancelled."""
+        """Plan the batches that the worker has received, and drop those that the training process has cancelled."""
         tasks = {id(task): task for task in (self._task, *self._context.next_tasks())}
         cancelled_ids = self._plans.keys() - tasks.keys()
         for task_id in cancelled_ids:
@@ -187,32 +127,32 @@ class Scheduler:
             if task_id not in self._plans:
                 self._plans[task_id] = self._plan(task)
 
-    def _plan(self, task: object) -> _Plan:
+    def _plan(self, task: object) -> Plan:
         """List the Reads of a task, and start those whose method is approved."""
-        plan = _Plan(task)
+        plan = Plan(task)
         rows = self._rows_of(task)
         if not _is_collection(rows):
             return plan
         for row in rows:
             plan.rows += 1
             for dataset, mark, index in self._datasets.calls_for(row):
-                read = _Read(dataset, mark, index, row)
-                plan.reads[read.method, _key_of(index)].append(read)
+                read = Read(dataset, mark, index, row)
+                plan.reads[read.method, key_of(index)].append(read)
                 if read.method in self._approved:
                     self._start(read)
         return plan
 
-    def _start(self, read: _Read) -> None:
+    def _start(self, read: Read) -> None:
         """Submit a Read to the threads of its method."""
         mark = read.mark
-        if read.method in self._called_with_int and _is_integer(read.index):
+        if read.method in self._called_with_int and is_integer(read.index):
             read.index = operator.index(read.index)
         if mark not in self._pools:
             self._pools[mark] = ThreadPool(mark.threads)
         function = partial(self._holdout.call_in_thread, mark.method, read.dataset, read.index)
         read.call = self._pools[mark].submit(function)
 
-    def _call_first(self, read: _Read, index: Index) -> object:
+    def _call_first(self, read: Read, index: Index) -> object:
         """Run a method's first call in this thread. Then approve the method, and start its other Reads.
 
         If the call raises an exception or uses random numbers, the next call counts as the first.
@@ -225,7 +165,7 @@ class Scheduler:
             self._current_report().warnings.add(USES_RANDOM.format(name=read.mark.name, source=source))
             return value
         self._approved.add(read.method)
-        if type(index) is not type(read.index):  # _Read.matches allows this only for int(index)
+        if type(index) is not type(read.index):  # the sampler yields numpy.int64, say, and __getitem__ converts it
             self._called_with_int.add(read.method)
         for plan in self._plans.values():
             for other in plan.reads_of(read.method):
@@ -270,23 +210,3 @@ def _random_source_used_since(generator_states: States, sample_seed_calls: int) 
 def _is_collection(rows: object) -> bool:
     """Report whether a batch's indices can be iterated twice. A batch sampler may yield anything."""
     return isinstance(rows, Sized) and isinstance(rows, Iterable) and getattr(rows, "ndim", 1) > 0
-
-
-def _is_integer(index: Index) -> bool:
-    """Report whether an index is an integer of Python or numpy, or a tensor or array that holds only one."""
-    if isinstance(index, Integral):
-        return True
-    is_scalar = getattr(index, "ndim", None) == 0 and hasattr(index, "item")
-    return is_scalar and type(index.item()) is int
-
-
-def _key_of(index: Index) -> Hashable:
-    """Return a key that is equal for equal indices. A mutable index, such as a list, gets one that matches nothing."""
-    if _is_integer(index):
-        return operator.index(index)
-    try:
-        hash(index)
-    except TypeError:
-        return object()
-    key: Hashable = index
-    return key

@@ -88,7 +88,7 @@ def on_four_ranks(rank, world):
         pickles = [pickle.dumps(loader)]
     dist.broadcast_object_list(pickles)
     if rank > 0:
-        with pytest.raises(ValueError, match="mesh of rank 0 of 4"):
+        with pytest.raises(ValueError, match=r"device mesh on rank 0 \(world size 4\)"):
             pickle.loads(pickles[0]).state_dict()
 
 

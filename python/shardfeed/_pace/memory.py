@@ -1,0 +1,96 @@
+"""Measure a worker's private memory, and the memory that is still available. Outside Linux, these are estimates."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from time import perf_counter
+
+from . import procfs
+
+_SPACING = 200  # the interval between measurements, as a multiple of the time that one measurement takes
+_MIN_BYTES = 8 << 20  # the memory that any worker copies at startup
+_EXACT_SHARE = 1 / 32  # mapped files are subtracted once a worker uses this fraction of its limit
+# This shared memory is freed when its process ends. The names are Linux's for a worker's batches, for mmap(-1),
+# and for torch's shared tensors.
+_OWN_SHARED_MEMORY = re.compile("/memfd:shardfeed-worker|/dev/zero|/dev/shm/torch_")
+# The files with a cgroup's memory limits, and the fields of memory.stat that count against each. The page cache can be
+# reclaimed, so it does not count.
+_CGROUP_LIMITS = {
+    "memory.max": ("anon", "shmem"),
+    "memory.high": ("anon", "shmem"),
+    "memory.limit_in_bytes": ("total_rss", "total_shmem"),  # cgroup v1
+}
+
+
+class MemoryWatch:
+    """Measures a worker's private memory. If the system does not report it, the growth of the peak RSS is used.
+
+    Measuring is slow, because Linux walks all pages. In between, growth is estimated from the page fault count.
+    """
+
+    def __init__(self, is_fork: bool) -> None:
+        self._inherited = _peak_and_faults()[0] if is_fork else 0
+        self._bytes = self._faults = 0  # the values at the last measurement
+        self._bytes_per_fault = self._next_measurement = 0.0
+
+    def own_bytes(self, limit: int) -> int:
+        """Return the private memory in bytes. Reuse a recent measurement, unless the limit may have been exceeded."""
+        peak, faults = _peak_and_faults()
+        began = perf_counter()
+        estimate = self._bytes + self._bytes_per_fault * (faults - self._faults)
+        may_exceed_limit = 0 < limit < estimate
+        if began < self._next_measurement and not may_exceed_limit:
+            return self._bytes
+        size = 1024 * procfs.field("/proc/self/smaps_rollup", "Private_Dirty")
+        if 0 < _EXACT_SHARE * limit < size:  # the exact value is slower to read, so small workers skip it
+            size = _private_bytes_without_files()
+        size = size or max(_MIN_BYTES, peak - self._inherited)
+        self._bytes_per_fault = max(0, size - self._bytes) / max(1, faults - self._faults)
+        self._bytes = size
+        self._faults = faults
+        self._next_measurement = began + _SPACING * (perf_counter() - began)
+        return size
+
+
+def _private_bytes_without_files() -> int:
+    """Return the memory that would be freed if this process exited, or 0 if the system does not report it.
+
+    Private_Dirty alone is too high: it can include pages of a mapped file that is in /dev/shm or was just written.
+    Those pages outlive the process. For a mapped file, only the copied pages count, which Linux lists as Anonymous.
+    """
+    total_kb = dirty_kb = 0
+    is_own_memory = False
+    for line in procfs.text("/proc/self/smaps").split("\n"):
+        if line.startswith("Private_Dirty:"):
+            dirty_kb = int(line.split()[1])
+        elif line.startswith("Anonymous:"):  # within each mapping, this line comes after Private_Dirty
+            anonymous_kb = int(line.split()[1])
+            total_kb += dirty_kb if is_own_memory else min(dirty_kb, anonymous_kb)
+            is_own_memory = False
+        elif _OWN_SHARED_MEMORY.search(line):  # a mapping's first line has its name
+            is_own_memory = True
+    return 1024 * total_kb
+
+
+def _peak_and_faults() -> tuple[int, int]:
+    """Return this process's peak RSS in bytes, and its number of minor page faults."""
+    import resource
+
+    usage = resource.getrusage(resource.RUSAGE_SELF)
+    return usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024), usage.ru_minflt
+
+
+def free_bytes() -> int:
+    """Return the memory still available to this process, within the limits of its container or job."""
+    free = 1024 * procfs.field("/proc/meminfo", "MemAvailable")
+    if not free:  # assume that half of the machine's memory is available
+        free = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
+    for directory in procfs.cgroups("memory"):
+        for limit_name, usage_names in _CGROUP_LIMITS.items():
+            limit = procfs.text(f"{directory}/{limit_name}")
+            if limit.strip().isdigit():
+                used = sum(procfs.field(f"{directory}/memory.stat", name) for name in usage_names)
+                free = min(free, int(limit) - used)
+    return max(0, free)

@@ -1,0 +1,36 @@
+"""Read the files in which Linux reports resource usage and limits. On other systems, they appear to be empty."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from io import FileIO
+from pathlib import Path
+
+from .._base.system import is_linux
+
+
+def text(path: str) -> str:
+    """Return the contents of a file in /proc or /sys, or "" if it cannot be read."""
+    if not is_linux():
+        return ""
+    try:
+        with FileIO(path) as file:
+            return os.fsdecode(file.readall())
+    except OSError:
+        return ""
+
+
+def field(path: str, name: str) -> int:
+    """Return the number on a line such as "MemAvailable: 1024 kB" in a file, or 0 if there is no such line."""
+    found = re.search(rf"^{name}:?\s+(\d+)", text(path), re.M)
+    return int(found[1]) if found else 0
+
+
+def cgroups(controller: str) -> Iterator[Path]:
+    """Yield the directories of this process's cgroup and its ancestors, for both cgroup v1 and v2."""
+    # A line is like "4:cpu,cpuacct:/job/step" in v1, and "0::/job/step" in v2, which has one tree for all controllers.
+    for controllers, group in re.findall(r"^\d+:(.*?):/(.*)", text("/proc/self/cgroup"), re.M):
+        if not controllers or controller in controllers.split(","):
+            yield from (Path("/sys/fs/cgroup", controllers, name) for name in (Path(group), *Path(group).parents))

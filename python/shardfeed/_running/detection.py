@@ -1,0 +1,84 @@
+"""Ask the frameworks that the program uses for this process's rank, without importing or initializing any of them.
+
+Each of_* function returns (rank, world size), or None if its framework or launcher is not in use.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Any
+
+from . import meshes
+
+
+def of_torch() -> tuple[int, int] | None:
+    distributed = sys.modules.get("torch.distributed")
+    if distributed is None or not distributed.is_available() or not distributed.is_initialized():
+        return None
+    return distributed.get_rank(), distributed.get_world_size()
+
+
+def of_accelerate() -> tuple[int, int] | None:
+    """Return the data-parallel rank and world size if Accelerate has a device mesh."""
+    state = getattr(getattr(sys.modules.get("accelerate.state"), "AcceleratorState", None), "_shared_state", {})
+    mesh = state.get("ds_device_mesh", state.get("device_mesh"))
+    if mesh is None:
+        return None
+    sizes = dict(zip(mesh.mesh_dim_names or (), mesh.shape))
+    sharing = sizes.get("tp", 1) * sizes.get("cp", 1)  # the number of processes that read the same rows
+    return state["process_index"] // sharing, state["num_processes"] // sharing
+
+
+def of_fabric() -> tuple[int, int] | None:
+    """Return the data-parallel rank and world size if Lightning Fabric has created a device mesh.
+
+    Fabric never sees the Loader, so the mesh is recognized by the names of its process groups.
+    """
+    if "lightning.fabric" not in sys.modules and "lightning_fabric" not in sys.modules:
+        return None
+    groups = meshes.dimensions()
+    group = groups.get("data_parallel")
+    has_only_fabric_names = groups.keys() <= {"data_parallel", "tensor_parallel"}
+    if group is not None and has_only_fabric_names:
+        return group.rank(), group.size()
+    return None
+
+
+def of_jax() -> tuple[int, int] | None:
+    # Avoid jax.process_count until JAX's backends have started. It would start them, which claims the GPUs and makes a
+    # later jax.distributed.initialize fail.
+    state: Any = getattr(sys.modules.get("jax._src.distributed"), "global_state", None)
+    started = getattr(sys.modules.get("jax._src.xla_bridge"), "backends_are_initialized", lambda: False)
+    if not started():
+        if getattr(state, "client", None) is None:
+            return None
+        # Only the TPU backend assigns its own process numbers. The others use the numbers in this state.
+        may_be_tpu = getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True)
+        if not may_be_tpu:
+            return (state.process_id, state.num_processes) if state.num_processes > 1 else None
+    # The backends are running, or this may be a TPU, where there is no way to avoid starting them.
+    jax = sys.modules["jax"]
+    return (jax.process_index(), jax.process_count()) if jax.process_count() > 1 else None
+
+
+def of_torchrun() -> tuple[int, int] | None:
+    rank, size = os.environ.get("RANK"), os.environ.get("WORLD_SIZE")
+    if not rank or not size:
+        return None
+    try:
+        return int(rank), int(size)
+    except ValueError:
+        raise ValueError(
+            f"The environment variables RANK and WORLD_SIZE must be integers or unset, but got {rank!r} and {size!r}."
+        ) from None
+
+
+def gpu_count() -> int:
+    """Return the number of GPUs, or 0 if counting them would initialize CUDA and so break it in forked children."""
+    torch = sys.modules["torch"]
+    # device_count asks the driver's management library first, and CUDA only if that fails.
+    counter = "_device_count_amdsmi" if torch.version.hip else "_device_count_nvml"
+    count_without_cuda = getattr(torch.cuda, counter, lambda: -1)
+    is_safe = torch.cuda.is_initialized() or count_without_cuda() >= 0
+    return int(torch.cuda.device_count()) if is_safe else 0

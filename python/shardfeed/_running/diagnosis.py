@@ -1,0 +1,203 @@
+"""Combine a loader's measurements into the stage times and the advice of stats().
+
+There are two sources: the Times that Python has recorded, and the statistics of the reader process (the Go process that
+reads files). They are merged into a Report, from which _pace/advice.py derives a cause and a fix.
+
+Python's steps come as Sums, which have these times in seconds:
+
+  - wait, work: the time spent waiting for batches, and in the body of the training loop.
+  - blocked: the part of `wait` in which the main process was idle.
+  - need: the time to build the batches, divided by the number of workers. `computing` is the part that needed a CPU.
+  - shortfall: how long training would have waited even with the maximum prefetch depth.
+
+sums.share(seconds) is a time as a fraction of wait + work. A Report contains mostly such fractions.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from .._base.hints import Json
+from .._base.system import is_linux
+from .._imaging.report import NO_CALLS
+from .._pace.advice import Report, Setup, diagnose, suggest_fix
+from .._pace.meter import Sums
+from .._pace.usage import tells_demand
+
+if TYPE_CHECKING:
+    from .stats import Times
+
+STAGES = "download", "decode", "gather", "user_code"
+
+_FEW_BATCHES = 3  # the minimum number of batches for diagnosing a cause
+_MEASURED_IN_GO = "workers", "prefetch", "blocked", "shortfall", "fetch", "computing"  # fields of a Report
+# Images are processed natively (in Go) where possible. If the reason for processing them in Python contains one of
+# these phrases from _deferred, then nothing is in the way: native processing just has nothing to gain.
+_NATIVE_WOULD_NOT_HELP = (
+    NO_CALLS,
+    "only some batches call",
+    "too cheap to benefit",
+    "would not be faster",
+    "only pays off after",
+    "to measure whether native",
+)
+
+
+class Diagnosis:
+    """The merged measurements of a loader at one moment.
+
+    stall is the wait that is still in progress, if any. go_stats is None for a DataLoader, which has no reader process.
+    """
+
+    def __init__(self, times: Times, stall: Sums, setup: Setup, go_stats: Json | None) -> None:
+        self._times = times
+        self._setup = setup
+        self._go_stats = go_stats
+        self.report = _python_report(times, stall)
+        if go_stats is None:
+            self.stage_seconds = _stages_of_dataloader(times)
+        else:
+            self.report = self._with_go_stats(self.report, go_stats)
+            self.stage_seconds = _stages_of_loader(times, go_stats)
+        self._fill_blind_spots(stall)
+
+    def _with_go_stats(self, report: Report, go_stats: Json) -> Report:
+        """Return the report, with the reader process's values wherever that process does the work."""
+        times = self._times
+        report = replace(report, start=report.start + go_stats["opening"], batch_rows=go_stats.get("batch_rows", 0))
+        if not times.runs_code:  # Go builds the batches
+            report = replace(report, **{name: go_stats[name] for name in _MEASURED_IN_GO})
+        go_seconds = sum(go_stats[name] for name in STAGES)
+        if self._setup.streams and go_seconds > times.user + times.collated:
+            # Reading the Stream dominates, so the main process is idle while it waits, and Go's CPU use is what counts.
+            report = replace(report, blocked=report.wait, computing=go_stats["computing"])
+        return report
+
+    def _fill_blind_spots(self, stall: Sums) -> None:
+        """Correct the report and the stage times for what the measurements cannot show."""
+        report, stages = self.report, self.stage_seconds
+        if self._setup.streams:  # a Stream does its work before batching, so idle workers do not indicate slow samples
+            report.fetch = 0
+        if not self._times.runs_code:
+            return
+        # Only Linux reports the CPU use of the workers' Go subprocesses. Elsewhere, assume that decoding is CPU-bound.
+        if not is_linux():
+            report.computing = max(report.computing, stages["decode"] / (sum(stages.values()) or 1))
+        if max(stages["download"], stages["decode"], stages["gather"]) < stall.wait:
+            stages["user_code"] += stall.wait  # no other stage has taken long enough to explain the current stall
+
+    def bottleneck_and_advice(self) -> tuple[str, str]:
+        """Return the values of these two keys in stats()."""
+        cause, description = diagnose(self.report)
+        if not cause:
+            return "none", f"{description}."
+        slowest_stage = max(self.stage_seconds, key=self.stage_seconds.__getitem__).replace("_", " ")
+        setup = replace(self._setup, for_images=self._fix_for_images(slowest_stage))
+        fix = suggest_fix(cause, slowest_stage, self.report, setup)
+        return slowest_stage, f"{description}; {fix}. The slowest loading stage is {slowest_stage}."
+
+    def _fix_for_images(self, slowest_stage: str) -> str:
+        """Return an image-specific fix for the slowest stage, or "" if there is none."""
+        if slowest_stage == "decode":
+            return self._fix_for_decoding()
+        if slowest_stage == "user code":
+            return self._fix_for_images_in_python()
+        return ""
+
+    def _fix_for_decoding(self) -> str:
+        go_stats = self._go_stats
+        if go_stats and go_stats["for_images"]:
+            return str(go_stats["for_images"])
+        decodes_in_workers = go_stats is None or self._times.decode > go_stats["decode"]
+        return "store smaller images" if decodes_in_workers else ""
+
+    def _fix_for_images_in_python(self) -> str:
+        tally = self._times.native
+        native = tally.summary()
+        has_images = tally.total is not None and tally.total.has_images
+        if native is None or not has_images:
+            return ""
+        reason = native["reason"]  # why images are processed in Python
+        if any(phrase in reason for phrase in _NATIVE_WOULD_NOT_HELP):
+            return ""
+        if reason:
+            return f"let more of the image processing run natively ({reason})"
+        return "store the images as plain JPEG files, which can be decoded natively" if native["refused"] else ""
+
+
+def _python_report(times: Times, stall: Sums) -> Report:
+    """Summarize Python's own measurements."""
+    pacer, read_ahead = times.pacer, times.read_ahead
+    meter = pacer.meter
+    recent, gaps_share = _recent_steps_and_gaps(times, stall)
+    # If the gaps take 20% of the time, and the sampler runs for half of each gap, it accounts for another 10%.
+    sampling_in_gaps = gaps_share * meter.gaps.sampling / (meter.gaps.wait or 1)
+    has_little_data = times.batches < _FEW_BATCHES and not stall.wait
+    has_lowered_cap = pacer.most_workers < pacer.settings.most_workers()  # the Pacer lowers it to fit the memory
+    return Report(
+        workers=pacer.workers,
+        prefetch=pacer.depth(),
+        start=(meter.start or Sums()).wait,
+        gaps=gaps_share,
+        wait=recent.share(recent.wait),
+        blocked=recent.share(recent.blocked),
+        shortfall=min(1, recent.share(recent.shortfall)),
+        fetch=recent.need_of_step() * pacer.workers,  # the mean time for one worker to build a batch
+        computing=recent.computing / (recent.need or 1),
+        lacks_memory=has_lowered_cap and pacer.workers == pacer.most_workers,
+        sampling=recent.share(recent.sampling) + sampling_in_gaps,
+        ended=round(recent.ended / max(1, recent.steps)),  # the mean number of workers with no data left
+        has_bursts=times.runs_code and recent.has_bursts(pacer.workers),
+        hides_demand=not tells_demand(),  # the system does not report time spent waiting for a CPU
+        is_short=times.runs_code and has_little_data,  # Go measures its own stages, even for few batches
+        read_threads=read_ahead.threads,
+        read_batch_size=read_ahead.batch_rows,
+        prefetch_factor=pacer.settings.factor,
+        read_ahead_is_ineffective=read_ahead.is_ineffective,
+    )
+
+
+def _recent_steps_and_gaps(times: Times, stall: Sums) -> tuple[Sums, float]:
+    """Return the steps to diagnose, and the share of time that training has waited in the gaps between epochs.
+
+    Each finished step is in one of four Sums:
+
+        meter.start   the very first step
+        meter.gaps    the first step of each later iteration
+        meter.others  all other steps, of which meter.recent() returns the recent ones
+        pacer.latest  the newest steps, which the meter has not received yet
+    """
+    pacer, meter = times.pacer, times.pacer.meter
+    recent = meter.recent() + pacer.latest + stall
+    recent.shortfall += meter.shortfall(pacer.latest)  # steps have no shortfall until the meter receives them
+    after_startup = meter.gaps + meter.others + pacer.latest
+    gaps_share = after_startup.share(meter.gaps.wait)
+    if recent.wait:
+        return recent, gaps_share
+
+    # Every iteration had only one batch. Diagnose those first steps, unless their time was mostly worker startup.
+    first_steps = meter.gaps if meter.gaps.steps else (meter.start or Sums())
+    building_seconds = first_steps.need * max(1, pacer.workers)
+    if times.runs_code and building_seconds <= first_steps.wait / 2:
+        return recent, gaps_share
+    recent += first_steps
+    recent.shortfall = recent.blocked = recent.wait  # more prefetching cannot speed up a first batch
+    return recent, 0  # the gaps are now part of `recent`, and must not be counted twice
+
+
+def _stages_of_loader(times: Times, go_stats: Json) -> dict[str, float]:
+    """Add the time that Python has spent in each stage to that of the reader process."""
+    stages = {name: go_stats[name] for name in STAGES}
+    stages["user_code"] += times.user + times.collated
+    stages["decode"] += times.decode
+    return stages
+
+
+def _stages_of_dataloader(times: Times) -> dict[str, float]:
+    """Split a DataLoader's loading time into native transforms, gathering from a TensorDataset, and user code."""
+    native = times.native.total
+    decode = native.seconds if native else 0.0
+    # Fast-path samples that took no time in Go come from a TensorDataset.
+    gather = times.user if native and native.samples and not decode else 0.0
+    return {"user_code": max(0.0, times.user - decode - gather), "download": 0.0, "decode": decode, "gather": gather}

@@ -1,0 +1,108 @@
+"""Read what srun, mpirun, torchrun and DeepSpeed say about the processes and cores on this machine.
+
+srun and mpirun start processes called tasks. A task is either a rank, or a program such as torchrun that starts several
+ranks. The local ranks are those on this machine.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+
+# The environment variables of Open MPI, MVAPICH and Hydra, as (world size, ranks on this machine).
+_MPI = (
+    ("OMPI_COMM_WORLD_SIZE", "OMPI_COMM_WORLD_LOCAL_SIZE"),
+    ("MV2_COMM_WORLD_SIZE", "MV2_COMM_WORLD_LOCAL_SIZE"),
+    ("PMI_SIZE", "MPI_LOCALNRANKS"),
+)
+
+
+def declared_local_ranks() -> int:
+    """Return the number of local ranks that torchrun or DeepSpeed has declared, or 0."""
+    return env_int("LOCAL_WORLD_SIZE") or env_int("LOCAL_SIZE")
+
+
+def local_ranks_from_tasks(world_size: int) -> int:
+    """Derive the number of local ranks from the tasks of mpirun or srun. Return 0 if neither is in use."""
+    task_counts = [(env_int(total_name), env_int(local_name)) for total_name, local_name in _MPI]
+    task_counts.append((env_int("SLURM_STEP_NUM_TASKS"), _slurm_tasks()))
+    for total_tasks, local_tasks in task_counts:
+        if local_tasks:
+            # With 16 ranks and 2 tasks, for example, each task has started 8 ranks.
+            ranks_per_task = max(1, world_size // total_tasks) if total_tasks else 1
+            return local_tasks * ranks_per_task
+    return 0
+
+
+def _slurm_tasks() -> int:
+    """Return the number of srun's tasks on this node, or 0. Slurm writes 4,4,2 as 4(x2),2."""
+    node_index = env_int("SLURM_NODEID")
+    nodes_seen = 0
+    for tasks, repeats in re.findall(r"(\d+)(?:\(x(\d+)\))?", os.environ.get("SLURM_STEP_TASKS_PER_NODE", "")):
+        nodes_seen += int(repeats or 1)
+        if node_index < nodes_seen:
+            return int(tasks)
+    return 0
+
+
+def variable_showing_several_processes() -> str | None:
+    """Return the name of an environment variable that shows that several processes were started, if there is one."""
+    count_names = [total_name for total_name, _ in _MPI]
+    if "SLURM_STEP_NUM_TASKS" in os.environ:
+        count_names.append("SLURM_STEP_NUM_TASKS")
+    elif not _is_sbatch_script():  # such a script is one process, but sees the SLURM_NTASKS of the whole job
+        count_names.append("SLURM_NTASKS")
+    for name in count_names:
+        if env_int(name) > 1:
+            return name
+    if env_int("PMIX_RANK") > 0:  # there must also be a rank 0
+        return "PMIX_RANK"
+    return None
+
+
+def _is_sbatch_script() -> bool:
+    is_outside_srun = "SLURM_JOB_ID" in os.environ and "SLURM_STEP_ID" not in os.environ
+    return is_outside_srun and env_int("SLURM_PROCID") == 0
+
+
+def cores_of_local_ranks(local: int) -> int:
+    """Return the number of cores that the `local` ranks on this machine may use together, or 0 if it is unknown."""
+    return _slurm_cores(local) or _launcher_cores(local)
+
+
+def _slurm_cores(local: int) -> int:
+    """Return the number of cores that srun has given to the local ranks together, or 0."""
+    if _slurm_tasks() != local:  # the ranks were started by a task, not directly by srun
+        return 0
+    return max(local * env_int("SLURM_CPUS_PER_TASK"), env_int("SLURM_CPUS_ON_NODE"))
+
+
+def _launcher_cores(local: int) -> int:
+    """Return the number of cores that the launcher of the ranks may use, or 0 if there is no launcher.
+
+    The launcher is the nearest ancestor of this process whose environment lacks the variables that ranks get.
+    """
+    names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", *(local_name for _, local_name in _MPI)]
+    counts = {name: env_int(name) for name in names}
+    counts["SLURM_STEP_TASKS_PER_NODE"] = _slurm_tasks()
+    # The environment entries that mark a process as one of these ranks, such as b"LOCAL_WORLD_SIZE=8".
+    rank_vars = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}
+    cores, pid = 0, os.getppid()
+    with suppress(OSError):  # the launcher may belong to a different user
+        while rank_vars and pid > 0:
+            cores = len(os.sched_getaffinity(pid))
+            environment = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+            if rank_vars.isdisjoint(environment):  # this ancestor is the launcher
+                break
+            # This ancestor is only a wrapper script for the rank, so continue with its parent.
+            fields_after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+            pid = int(fields_after_name[1])
+    return cores
+
+
+def env_int(name: str) -> int:
+    """Return the number in an environment variable, or 0 if it is unset or not a number."""
+    text = os.environ.get(name, "")
+    return int(text) if text.isdecimal() else 0

@@ -1,0 +1,174 @@
+"""Decide when to start and dismiss the workers of a Pool.
+
+With a fixed number of workers, they are just started once. The rest of this file implements num_workers="auto":
+
+  - The Pacer decides how many workers there should be. Missing workers are started by the template, an idle process
+    that was created together with the first workers.
+  - Each worker has a memory limit, which is an equal share of the total. A worker that exceeds it pauses after its
+    batch, and is normally replaced by a new process with the same number.
+  - Instead of replacing that worker, the Pacer may decide on fewer workers, each with a higher limit. Workers beyond
+    the new count are "surplus", and exit without a replacement.
+  - If a worker fails to start, no further ones are started, and the memory limits are lifted.
+
+The limit and the paused flag are in the worker's status array, which is in shared memory.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from functools import partial
+from typing import Any
+
+from .._base.warning import warn
+from .._pace.budget import WorkerUsage
+from .._pace.pacer import Pacer
+from .context import MEMORY_LIMIT, PAUSED, WorkerSpec
+from .group import Connect, WorkerGroup
+from .process import WorkerConfig
+from .worker import Worker
+
+_NO_LIMIT = 0
+_LIMIT_TO_RETIRE = 1  # a surplus worker gets a limit of one byte, so that it pauses after its next batch
+
+
+class Scaler:
+    """Keeps a WorkerGroup at the size that the Pacer wants. reader_pid is the pid of the reader process, or 0."""
+
+    def __init__(self, group: WorkerGroup, pacer: Pacer, reader_pid: int) -> None:
+        self._group = group
+        self._pacer = pacer
+        self._reader_pid = reader_pid
+        self._is_auto = pacer.settings.auto
+        self._connect: Connect = lambda _: None
+        self._starts: Counter[int] = Counter()  # how many processes have been started for each worker number
+        self._start_has_failed = False
+
+    def start(self, context: Any, spec: WorkerSpec, count: int, connect: Connect) -> None:
+        """Start the first workers. In auto mode, also start the template."""
+        self._group.start_workers(context, spec, count, connect, partial(self._next_config, initial_workers=count))
+        if self._is_auto:
+            self._connect = connect
+            self._group.start_template(context, spec)
+
+    def _next_config(self, worker: Worker, initial_workers: int = 0) -> WorkerConfig:
+        """Count the start of a worker, and return its settings."""
+        settings = self._pacer.settings
+        generation = self._starts[worker.number]
+        self._starts[worker.number] += 1
+        return WorkerConfig(
+            number=worker.number,
+            workers=max(initial_workers, settings.most_workers()),
+            queue=None,
+            prefetch_bytes=self._pacer.prefetch_bytes if settings.grows else 0,
+            prefetch_factor=settings.factor,
+            reader_pid=self._reader_pid,
+            is_fork=worker.method == "fork",
+            generation=generation,
+            memory_limit=self.memory_limit(worker),
+            requested_at=time.time(),
+        )
+
+    def memory_limit(self, worker: Worker) -> int:
+        """Return a worker's memory limit in bytes, or _NO_LIMIT."""
+        if not self._is_auto or self._start_has_failed:
+            return _NO_LIMIT
+        if self._is_surplus(worker):
+            return _LIMIT_TO_RETIRE
+        return self._pacer.memory.bytes // self._pacer.workers
+
+    def _is_surplus(self, worker: Worker) -> bool:
+        return worker.number >= self._pacer.workers
+
+    def _publish_memory_limits(self) -> None:
+        """Write each worker's current limit to its status array, where the worker checks it after each batch."""
+        for worker in self._group.workers:
+            if worker.status is not None:
+                worker.status[MEMORY_LIMIT] = self.memory_limit(worker)
+
+    def resize(self) -> None:
+        """Start or retire workers to reach the number that the Pacer wants, as far as memory allows."""
+        workers, pacer = self._group.workers, self._pacer
+        if len(workers) > pacer.workers:
+            self._publish_memory_limits()  # the surplus workers then leave after their next batch
+        elif len(workers) < pacer.workers and self._group.templates:
+            pacer.fit_workers(len(workers))  # may lower pacer.workers to fit the memory
+            missing_numbers = set(range(pacer.workers)) - {worker.number for worker in workers}
+            for number in sorted(missing_numbers):
+                self._add_worker(number)
+            self._publish_memory_limits()
+
+    def _add_worker(self, number: int) -> None:
+        """Ask the template to start a worker with this number, unless an earlier start has failed."""
+        if self._start_has_failed:
+            return
+        try:
+            self._group.start_from_template(number, self._connect, self._next_config)
+        except OSError as error:
+            self._stop_starting(repr(error))
+
+    def handle_usage(self, worker: Worker, usage: WorkerUsage) -> None:
+        """Handle the memory usage that a worker reports with each batch in auto mode."""
+        if usage.batches == 1:  # the first report shows how much memory a new worker needs
+            self._pacer.memory.of_new_worker = usage.size
+        if usage.is_over:
+            self._dismiss_or_resume(worker, usage)
+
+    def _dismiss_or_resume(self, worker: Worker, usage: WorkerUsage) -> None:
+        """Deal with a worker that has paused because it exceeded its memory limit."""
+        if self._needs_replacement(worker, usage.size):
+            # The Pacer may respond by using fewer workers, which raises this worker's limit or makes it surplus.
+            self._pacer.note_outgrown(usage)
+        if self._needs_replacement(worker, usage.size):
+            self._start_replacement(worker)  # lifts the limits if it fails
+        self._publish_memory_limits()
+        if self._exceeds_limit(worker, usage.size):
+            self._dismiss(worker)
+        elif worker.status is not None:
+            worker.status[PAUSED] = 0
+
+    def _needs_replacement(self, worker: Worker, used_bytes: int) -> bool:
+        return not self._is_surplus(worker) and self._exceeds_limit(worker, used_bytes)
+
+    def _exceeds_limit(self, worker: Worker, used_bytes: int) -> bool:
+        return _NO_LIMIT < self.memory_limit(worker) < used_bytes
+
+    def _start_replacement(self, worker: Worker) -> None:
+        """Start a second worker with the same number, and make sure that some other worker is running."""
+        self._add_worker(worker.number)
+        if self._start_has_failed:
+            return
+        if any(other.has_started() for other in self._group.workers if other is not worker):
+            self._pacer.memory.replacements += 1
+        else:  # the replacement failed to start, so `worker` is the only one left and must be kept
+            replacement = self._group.workers[-1]
+            self._stop_starting(replacement.process.start_error)
+
+    def _dismiss(self, worker: Worker) -> None:
+        """Dismiss a worker. If training mostly waits for data anyway, also wait until the worker's memory is freed."""
+        recent = self._pacer.meter.recent()
+        loading_seconds, training_seconds = recent.need, recent.work
+        self._group.dismiss(worker, wait_for_exit=loading_seconds > 2 * training_seconds)
+
+    def handle_failed_start(self, worker: Worker) -> None:
+        """Continue without a worker that the template could not start."""
+        self._dismiss(worker)
+        self._stop_starting(worker.process.start_error)
+
+    def _stop_starting(self, reason: str) -> None:
+        """Stop starting workers after a failure. Keep the running workers, and lift their memory limits."""
+        workers = self._group.workers
+        if not workers:
+            raise RuntimeError(
+                f"Failed to replace a worker that exceeded the memory limit (SHARDFEED_WORKER_BYTES): {reason}."
+            )
+        self._pacer.stop_at(len(workers))
+        if self._start_has_failed:
+            return
+        self._start_has_failed = True
+        self._publish_memory_limits()
+        running = sum(worker.has_started() for worker in workers)
+        warn(
+            f'Failed to start a new worker: {reason}. num_workers="auto" will continue with {running} workers, '
+            "and will no longer replace workers that exceed the memory limit."
+        )

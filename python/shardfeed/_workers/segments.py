@@ -1,0 +1,154 @@
+"""Allocate reusable blocks of shared memory, called segments.
+
+The memory consists of anonymous files, so it doesn't need /dev/shm, and the kernel frees it when its last user exits.
+A segment is a range of such a file whose size is a power of two. It is in one of three states:
+
+  - In use: some buffer or array refers to it.
+  - Warm: it is free, but still has its physical pages, so it is preferred for reuse.
+  - Cold: it is free, and its pages have been released. A warm segment becomes cold after _WARM_BATCHES batches.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import functools
+import mmap
+import os
+import weakref
+from collections import defaultdict, deque
+from typing import Any
+
+import numpy
+
+from .._base.hints import Array
+from .._base.memory_files import discard, memory_file, reserve
+from .._base.system import is_linux
+from .._feed.leases import Leases, free_pages
+from .._imaging import Location
+
+_WARM_BATCHES = 8
+_MIN_FILE_BYTES = 1 << 26
+
+Segment = tuple[int, int, int]  # index of the file, offset in bytes, size in bytes
+
+
+class MappedFiles:
+    """Mapped files, and buffers in them that report when they are no longer used."""
+
+    def __init__(self) -> None:
+        self._maps: list[mmap.mmap] = []
+        # Tracks this process's buffers, lent or not. A buffer's "lease" ends when the buffer is garbage collected.
+        self._leases = Leases()
+
+    def _buffer(self, segment: Segment, label: object) -> Any:
+        """Return a buffer for a segment. Once it is garbage collected, self._leases.ended() returns the label."""
+        file, offset, size = segment
+        buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
+        self._leases.add(buffer, label)
+        return buffer
+
+
+@functools.cache
+def _buffer_type(size: int) -> Any:
+    return type("Segment", (ctypes.c_char * size,), {})  # plain arrays of ctypes can't have weak references
+
+
+class Allocator(MappedFiles):
+    """Allocates arrays in segments, and reuses each segment after its array has been garbage collected."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._descriptors: list[int] = []  # the descriptor of each file
+        self.new_files: list[int] = []  # the descriptors that haven't been sent to the training process yet
+        self._end = 0  # the offset of the unallocated space in the last file
+        # Outside Linux, the files are on disk. This records how many bytes are reserved there for each segment.
+        self._reserved: dict[Segment, int] | None = None if is_linux() else {}
+
+        self._batches = 0  # the number of finished batches
+        # Free segments by size. Each warm segment is paired with the number of the batch during which it was freed.
+        self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)
+        self._cold: dict[int, list[Segment]] = defaultdict(list)
+
+        # The buffers of the current batch, by address. The subclass Outbox removes those that it lends out.
+        self._unlent: dict[int, tuple[weakref.ref[object], Segment]] = {}
+        self._last_was_cold = True  # whether the most recently allocated segment had no pages
+
+    def allocate(self, size: int) -> Array:
+        """Return an uninitialized array of `size` bytes."""
+        self._collect()
+        # Round up to a power of two, as from 5000 to 8192. Untouched pages cost nothing.
+        segment_size = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()
+        warm, cold = self._warm[segment_size], self._cold[segment_size]
+        self._last_was_cold = not warm
+        if warm:
+            _, segment = warm.pop()
+        elif cold:
+            segment = cold.pop()
+        else:
+            segment = self._grow(segment_size)
+        buffer = self._buffer(segment, label=segment)
+        if self._reserved is not None:  # the file is on disk, so reserve space for the bytes that have none yet
+            reserved_bytes = self._reserved.get(segment, 0)
+            if size > reserved_bytes:
+                file, offset, _ = segment
+                reserve(self._descriptors[file], offset + reserved_bytes, offset + size)
+                self._reserved[segment] = size
+        self._unlent[ctypes.addressof(buffer)] = weakref.ref(buffer), segment
+        return numpy.frombuffer(buffer, numpy.uint8, size)
+
+    def locate(self, array: Array) -> Location:
+        """Return where a Go process can write into an array, which must be the most recently allocated one."""
+        _, segment = self._unlent[array.ctypes.data]
+        file, offset, _ = segment
+        return Location(file, self._descriptors[file], offset, self._last_was_cold)
+
+    def end_batch(self) -> None:
+        """Note that a batch is complete. This does nothing in an Outbox, whose batches end when they are packed."""
+
+    def trim(self) -> None:
+        """Release the pages of all free segments."""
+        self._collect()
+        self._cool(freed_before=self._batches + 1)  # includes the current batch
+
+    def _count_batch_and_cool(self) -> None:
+        self._unlent.clear()
+        self._batches += 1
+        self._cool(freed_before=self._batches - _WARM_BATCHES)
+
+    def _collect(self) -> None:
+        """Add the segments that are no longer referenced to the warm lists."""
+        for segment in self._leases.ended():
+            _, _, size = segment
+            self._warm[size].append((self._batches, segment))
+
+    def _cool(self, freed_before: int) -> None:
+        """Release the pages of the segments that were freed before the given batch."""
+        for size, warm in self._warm.items():
+            while warm:
+                freed_in, segment = warm[0]  # the oldest
+                if freed_in >= freed_before:
+                    break
+                warm.popleft()
+                file, offset, _ = segment
+                discard(self._maps[file], offset, size)
+                self._cold[size].append(segment)
+
+    def _grow(self, size: int) -> Segment:
+        """Create a segment at the end of the last file, or in a new file if it doesn't fit."""
+        last_file_size = len(self._maps[-1]) if self._maps else 0
+        if self._end + size > last_file_size:  # file sizes double, which keeps the number of descriptors low
+            descriptor = memory_file("shardfeed-worker")
+            os.ftruncate(descriptor, max(size, 2 * last_file_size, _MIN_FILE_BYTES))
+            self._maps.append(mmap.mmap(descriptor, 0))
+            self.new_files.append(descriptor)
+            self._descriptors.append(descriptor)
+            self._end = 0
+        offset = self._end
+        self._end += size
+        return len(self._maps) - 1, offset, size
+
+
+def free_unused(maps: list[mmap.mmap], used: list[Segment]) -> None:
+    """Release all pages of the files, except those of the segments in `used`."""
+    for number, memory in enumerate(maps):
+        free_pages(memory, [(offset, size) for file, offset, size in used if file == number])
