@@ -37,12 +37,13 @@ def ahead(
     with thread:
         pending = next(submitted, None)
         while pending is not None:
-            step = pending[0]
+            step, future = pending
             try:
-                result = pending[1].result()
+                result = future.result()
             finally:
                 # A failed future would form a reference cycle with its traceback, which would keep the workers alive.
                 pending = None
+                del future
             try:
                 if not step.last and next_is_ready():
                     pending = next(submitted, None)
@@ -51,7 +52,7 @@ def ahead(
                 raise
             yield step, result
             del step, result  # Release the memory so that the next batch can reuse it.
-            if pending is None:
+            if pending is None:  # The next batch was not submitted early.
                 pending = next(submitted, None)
 
 
@@ -66,24 +67,24 @@ class Lookahead:
     def __init__(self, steps: Iterator[Step] | None, has_batch: Callable[[], bool]) -> None:
         self._steps = steps or iter(())
         self._has_batch = has_batch
-        self._drawn: list[Step] = []
+        self._buffered: list[Step] = []  # At most one step.
         self._error: Exception | None = None
 
     def __iter__(self) -> Lookahead:
         return self
 
     def __next__(self) -> Step:
-        if self._drawn:
-            return self._drawn.pop()
+        if self._buffered:
+            return self._buffered.pop()
         if self._error is not None:
             raise self._error
         return next(self._steps)
 
     def next_is_ready(self) -> bool:
         """Buffer the sampler's next step, and report whether the next batch can be fetched without blocking."""
-        if not self._drawn:
+        if not self._buffered:
             try:
-                self._drawn.extend(itertools.islice(self._steps, 1))
+                self._buffered.extend(itertools.islice(self._steps, 1))
             except Exception as error:
                 self._error = error
         return self._has_batch()

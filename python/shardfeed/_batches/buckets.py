@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from .batch import Batch
-from .collate import Columns, Stack, _is_array, _numbers, bucket
+from .collate import Columns, Stack, _as_numeric_array, _is_array, bucket
 
 GIVEN_LENGTHS = "*"  # The value of Go's Pipeline.Buckets when the user supplies the lengths.
 
@@ -31,5 +31,5 @@ def _is_ragged(values: list[Any]) -> bool:
         return False
     if len({len(value) for value in values}) == 1:
         return False
-    first_items = [_numbers(value[:1]) for value in values if len(value)]
+    first_items = [_as_numeric_array(value[:1]) for value in values if len(value)]
     return all(item is not None and item.shape == first_items[0].shape for item in first_items)

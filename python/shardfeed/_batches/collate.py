@@ -84,7 +84,7 @@ def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
         return type(first)(*fields) if hasattr(first, "_fields") else fields
     if _is_array(first):
         return numpy.asarray(stack(samples))
-    array = _numbers(samples)
+    array = _as_numeric_array(samples)
     if array is None:
         raise TypeError(
             f"Cannot stack values of type {type(first).__name__}. Return arrays or numbers, or pass a collate_fn to "
@@ -104,6 +104,18 @@ class Columns:
     pad_multiple: int | None = None  # The padded length is rounded up to a multiple of this.
 
     def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
+        self._check_rows(rows)
+        batch = Batch()
+        for name in rows[0]:
+            values = [row[name] for row in rows]
+            if name in self.pad:
+                batch.update(self._padded(name, values))
+            else:
+                batch[name] = self._stacked(name, values, stack)
+        return batch
+
+    def _check_rows(self, rows: Sequence[Any]) -> None:
+        """Raise an error unless all rows are dicts with the same columns, including those to pad."""
         for row in rows:
             if not isinstance(row, Mapping):
                 raise TypeError(
@@ -119,14 +131,6 @@ class Columns:
                 raise ValueError(
                     f"Column {name!r} in the pad option was not found. Available columns: {list(rows[0])}."
                 )
-        batch = Batch()
-        for name in rows[0]:
-            values = [row[name] for row in rows]
-            if name in self.pad:
-                batch.update(self._padded(name, values))
-            else:
-                batch[name] = self._stacked(name, values, stack)
-        return batch
 
     def _stacked(self, name: str, values: list[Any], stack: Stack) -> object:
         """Stack the values of an unpadded column, or return a list if they cannot be stacked."""
@@ -140,7 +144,7 @@ class Columns:
         dtype = self.types.get(name) or stored_type(values)
         if self.max_length:
             values = [v[: self.max_length] if isinstance(v, list) and _begins_with_number(v) else v for v in values]
-        array = _numbers(values, dtype) if _begins_with_number(first) else None
+        array = _as_numeric_array(values, dtype) if _begins_with_number(first) else None
         if array is None:
             return [list(value) if type(value) is StoredList else value for value in values]
         return self._convert(array)
@@ -148,7 +152,7 @@ class Columns:
     def _padded(self, name: str, values: list[Any]) -> dict[str, object]:
         """Return the batch entries for a column in self.pad: a padded array, or concatenated values and offsets."""
         dtype = self.types.get(name) or stored_type(values)
-        rows = [_numbers([] if value is None else value, dtype) for value in values]
+        rows = [_as_numeric_array([] if value is None else value, dtype) for value in values]
         if any(row is None or row.ndim == 0 for row in rows):
             raise TypeError(
                 f"Cannot pad column {name!r} because its values are not lists of numbers. Remove it from the pad "
@@ -156,21 +160,24 @@ class Columns:
             )
         lengths = numpy.array([len(row[: self.max_length]) for row in rows])
         items = numpy.concatenate([row[: self.max_length] for row in rows if len(row)] or rows[:1])
-        value = self.pad[name]
-        if value is None:
+        pad_value = self.pad[name]
+        if pad_value is None:
             offsets = numpy.cumsum([0, *lengths], dtype="int32")
             return {name: self._convert(items), name + "_offsets": self._convert(offsets)}
+
         width = lengths.max()
         if self.pad_multiple:  # Round up in the same way as Go's padding.Length.
             width = (max(1, width) + self.pad_multiple - 1) // self.pad_multiple * self.pad_multiple
         with numpy.errstate(invalid="ignore"):
-            has_integers = items.size > 0 and items.dtype.kind in "biu"
-            if has_integers and numpy.array(value).astype(items.dtype).item() != value:
-                raise ValueError(
-                    f"The padding value {value} cannot be represented in column {name!r} of type {items.dtype}."
-                )
-            padded = numpy.full((len(rows), width, *items.shape[1:]), numpy.array(value).astype(items.dtype))
-        padded[numpy.arange(width) < lengths[:, None]] = items
+            padding = numpy.array(pad_value).astype(items.dtype)
+        has_integers = items.size > 0 and items.dtype.kind in "biu"
+        if has_integers and padding.item() != pad_value:
+            raise ValueError(
+                f"The padding value {pad_value} cannot be represented in column {name!r} of type {items.dtype}."
+            )
+        padded = numpy.full((len(rows), width, *items.shape[1:]), padding)
+        is_item = numpy.arange(width) < lengths[:, None]  # For lengths [1, 2]: [[True, False], [True, True]].
+        padded[is_item] = items
         return {name: self._convert(padded)}
 
     def _convert(self, array: Any) -> object:
@@ -183,13 +190,13 @@ class Columns:
 
 
 def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Batch:
-    """Collate the rows of a bucket, padding per-token columns and adding attention_mask. column has the tokens."""
+    """Collate the rows of a bucket, padding per-token columns and adding attention_mask. column names the tokens."""
     if not all(isinstance(row, Mapping) and column in row for row in rows):
         return join(rows, stack)
     rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
     default_pad = {}
     for name, value in rows[0].items():
-        if numpy.ndim(_numbers(value)) == 0:  # Scalars and non-numeric values are not padded.
+        if numpy.ndim(_as_numeric_array(value)) == 0:  # Scalars and non-numeric values are not padded.
             continue
         if isinstance(value, list) or len(value) == len(rows[0][column]):
             default_pad[name] = -100 if name == "labels" else 0
@@ -213,15 +220,12 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
     has_own_positions = "position_ids" in kept
     starts = _document_starts(batch, has_own_positions)
     if starts is not None:
-        ends = numpy.append(numpy.flatnonzero(starts), starts.size).astype("int32")
-        batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(ends)
-        batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(ends).max())
+        # The offsets of the documents across all rows. Documents of 3, 5 and 8 tokens give [0, 3, 8, 16].
+        boundaries = numpy.append(numpy.flatnonzero(starts), starts.size).astype("int32")
+        batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(boundaries)
+        batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(boundaries).max())
 
-    # Multi-dimensional positions were stacked as [batch, axes, length], but transformers expects [axes, batch, length].
-    positions: Any = batch.get("position_ids") if has_own_positions else None
-    axes_first = None
-    if _is_array(positions) and numpy.ndim(positions) == 3:
-        axes_first = numpy.asarray(positions).swapaxes(0, 1).copy()
+    axes_first = _positions_by_axis(batch) if has_own_positions else None
     if flatten:
         _flatten(join, batch, starts)
     if axes_first is not None:
@@ -246,20 +250,28 @@ def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.boo
     such rows also have seq_idx, the document index of each token. A document then starts wherever seq_idx changes. This
     function removes seq_idx from the batch in that case.
     """
-    marks: Any = batch.pop("seq_idx", None) if has_own_positions else batch.get("position_ids")
+    column = "seq_idx" if has_own_positions else "position_ids"
+    marks: Any = batch.pop(column, None) if has_own_positions else batch.get(column)
     if not _is_array(marks):
         return None
     if numpy.ndim(marks) != 2:
         raise ValueError(
-            "Cannot find document boundaries in the packed batch: expected "
-            f"{'seq_idx' if has_own_positions else 'position_ids'} to have 2 dimensions after the transform, but got "
-            f"{numpy.ndim(marks)}. To use multi-dimensional positions, create them before packing and call pack(..., "
-            'keep=["position_ids"]).'
+            f"Cannot find document boundaries in the packed batch: expected {column} to have 2 dimensions after the "
+            f"transform, but got {numpy.ndim(marks)}. To use multi-dimensional positions, create them before packing "
+            'and call pack(..., keep=["position_ids"]).'
         )
     step_within_document = 0 if has_own_positions else 1
     starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != step_within_document
     starts[:, 0] = True
     return starts
+
+
+def _positions_by_axis(batch: Batch) -> NDArray[Any] | None:
+    """Return multi-dimensional position_ids as [axes, batch, length], as transformers expects, or None for others."""
+    positions: Any = batch.get("position_ids")
+    if not _is_array(positions) or numpy.ndim(positions) != 3:
+        return None
+    return numpy.asarray(positions).swapaxes(0, 1).copy()  # They were stacked as [batch, axes, length].
 
 
 def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -> None:
@@ -270,11 +282,12 @@ def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -
             'differ in length. Return it unchanged from the transform. With pack(keep=["position_ids"]), this '
             "applies to the seq_idx column instead."
         )
-    shape = starts.shape[:2]
+    row_count, length = starts.shape
     for name, value in batch.items():
-        if _is_array(value) and tuple(value.shape[:2]) == shape:
-            batch[name] = value.reshape(1, shape[0] * shape[1], *value.shape[2:])
-    batch["seq_idx"] = join._convert(starts.cumsum(dtype="int32")[None] - 1)
+        if _is_array(value) and tuple(value.shape[:2]) == (row_count, length):
+            batch[name] = value.reshape(1, row_count * length, *value.shape[2:])
+    document_indices = starts.cumsum(dtype="int32") - 1  # cumsum also flattens.
+    batch["seq_idx"] = join._convert(document_indices[None])
 
 
 def _concatenated(values: Sequence[Any], tensors: bool) -> object:
@@ -307,7 +320,7 @@ def _begins_with_number(value: object) -> bool:
     return isinstance(value, _NUMBERS)
 
 
-def _numbers(values: Any, dtype: str | None = None) -> Any:
+def _as_numeric_array(values: Any, dtype: str | None = None) -> Any:
     """Return numbers, or equally long lists of them, as one array. Return None for anything else."""
     try:
         array = numpy.asarray(values)

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 OFF = "Row origins are not recorded by default. Create the Loader with origins=True."
 
 _CALL = -1  # A special file index that marks an entry as referring to one call of a batched transform.
+_ENTRY = struct.Struct("=2q")
 
 
 class Origin(NamedTuple):
@@ -79,20 +80,20 @@ def _decode(encoded: bytes, kind: type[Origin] = Origin) -> list[list[Origin]]:
 
     row_count = read_int()
     call_count = read_int()
-    entries_by_row = [struct.iter_unpack("=2q", reader.read(16 * read_int())) for _ in range(row_count)]
-    candidates = [_decode(reader.read(read_int()), Candidate)[0] for _ in range(call_count)]
+    entries_by_row = [_ENTRY.iter_unpack(reader.read(_ENTRY.size * read_int())) for _ in range(row_count)]
+    candidates_by_call = [_decode(reader.read(read_int()), Candidate)[0] for _ in range(call_count)]
     files = [(source, os.fsdecode(b64decode(name))) for source, name in json.load(reader) or ()]
 
     decoded = []
     for entries in entries_by_row:
         origins: list[Origin] = []
-        listed = set()  # The calls whose candidates were already added to this row.
-        for file, index in entries:
-            if file != _CALL:
-                source, name = files[file]
-                origins.append(kind(source, name, index))
-            elif index not in listed:
-                listed.add(index)
-                origins += candidates[index]
+        added_calls = set()
+        for file_index, row_or_call in entries:
+            if file_index != _CALL:
+                source, name = files[file_index]
+                origins.append(kind(source, name, row_or_call))
+            elif row_or_call not in added_calls:
+                added_calls.add(row_or_call)
+                origins += candidates_by_call[row_or_call]
         decoded.append(origins)
     return decoded

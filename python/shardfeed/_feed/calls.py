@@ -27,6 +27,8 @@ from .._base.frames import MOST_BYTES, has_hung_up, receive_exactly
 from .._base.hints import Array
 from .._base.warning import warn
 
+_HEADER = struct.Struct("=2q")  # The kind and size of a response.
+
 # The kinds of responses.
 _RESULT = 0
 _FAILURE = 1
@@ -64,34 +66,8 @@ class WorkerEnded(RuntimeError):
 
 
 _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError, "closed": Ended, "worker": WorkerEnded}
-# The user's timeout applies to requests with one of these fields.
-_TIMED = ("Rows", "Origins", "Resolve", "Waiting", "Describe", "Bookmarks")
-
-
-class _EncodedRequest:
-    """A request, encoded as JSON.
-
-    NumPy arrays can be large, so the JSON contains only each array's index and length. The reader process then asks
-    for the values, and send_array sends them in binary. The Go counterpart is feed.Array.
-    """
-
-    def __init__(self, request: RequestFields) -> None:
-        self._arrays: list[Array] = []
-        self.text = json.dumps(request, default=self._refer).encode()
-
-    def _refer(self, value: object) -> dict[str, int]:
-        """Keep an array for send_array, and return the object that stands for it in the JSON."""
-        if not isinstance(value, numpy.ndarray):
-            raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
-        self._arrays.append(value)
-        return {"Number": len(self._arrays) - 1, "Len": len(value)}
-
-    def send_array(self, to: socket.socket, number: int) -> None:
-        """Send the values of an array as int64 or float64."""
-        array = self._arrays[number]
-        dtype = "float64" if array.dtype.kind == "f" else "int64"
-        for at in range(0, len(array), _ARRAY_PIECE):
-            to.sendall(numpy.ascontiguousarray(array[at : at + _ARRAY_PIECE], dtype).data)
+# A request with one of these fields may have to wait for data, so the user's timeout applies to it.
+_DATA_FIELDS = ("Rows", "Origins", "Resolve", "Waiting", "Describe", "Bookmarks")
 
 
 class Caller(ABC):
@@ -172,8 +148,8 @@ class Calls(Caller):
         self._pid = os.getpid()
         self._lock = threading.Lock()
         self._timeout = 0.0
-        self._limits_all = False
-        self._timed_out: Callable[[str], Exception] = TimeoutError
+        self._all_calls_wait = False
+        self._timeout_error: Callable[[str], Exception] = TimeoutError
         # An optional callback that does other work until the socket is readable: see Feed.meanwhile. If it returns
         # True, the timeout restarts.
         self.meanwhile: Callable[[socket.socket], bool] | None = None
@@ -186,22 +162,22 @@ class Calls(Caller):
         return self._pid == os.getpid() and self.socket.fileno() >= 0
 
     def limit(self, timeout: float, timed_out: Callable[[str], Exception], all_calls: bool = False) -> None:
-        """Set a timeout, in seconds, for the calls in _TIMED. With all_calls, it applies to every call.
+        """Set a timeout, in seconds, for the calls that wait for data. With all_calls, it applies to every call.
 
         Other calls time out only if the reader process reports that opening the dataset is stuck. timed_out creates
         the exception to raise. It receives the cause that the reader process reported, or "".
         """
-        self._timeout, self._timed_out = timeout, timed_out
-        self._limits_all = all_calls
+        self._timeout, self._timeout_error = timeout, timed_out
+        self._all_calls_wait = all_calls
 
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
-        may_wait = self._limits_all or not request.keys().isdisjoint(_TIMED)
-        return self._exchange(_EncodedRequest(request), warn, may_wait)
+        waits_for_data = self._all_calls_wait or not request.keys().isdisjoint(_DATA_FIELDS)
+        return self._exchange(_EncodedRequest(request), warn, waits_for_data)
 
-    def _exchange(self, message: _EncodedRequest, warn: Warn | None, may_wait: bool) -> bytearray:
-        """Make one call. may_wait marks a call that can block on data, and enables the timeout and self.meanwhile."""
+    def _exchange(self, message: _EncodedRequest, warn: Warn | None, waits_for_data: bool) -> bytearray:
+        """Make one call. waits_for_data enables the timeout and self.meanwhile."""
         with self._lock, self._closing_on_error():
-            kind, data = self._round_trip(message, warn or partial(warn_once, warned=self.warned), may_wait)
+            kind, data = self._round_trip(message, warn or partial(warn_once, warned=self.warned), waits_for_data)
         if kind == _FAILURE:
             raise error_of(json.loads(data))
         return data
@@ -213,22 +189,23 @@ class Calls(Caller):
         """
         message = _EncodedRequest({"Put": len(block)})
         message.text += block.data
-        return int(self._exchange(message, warnings.append, False))
+        return int(self._exchange(message, warnings.append, waits_for_data=False))
 
     def send(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Send several buffers in order, without joining them first. jobs.py sends its results this way."""
         with self._closing_on_error():
-            sent = self.socket.sendmsg(pieces[:_MAX_BUFFERS]) if sum(map(len, pieces)) <= MOST_BYTES else 0
-            # Send whatever sendmsg left over, skipping the first `sent` bytes.
+            # One system call usually sends everything. The loop skips those bytes, and sends whatever is left.
+            fits_one_call = sum(map(len, pieces)) <= MOST_BYTES
+            to_skip = self.socket.sendmsg(pieces[:_MAX_BUFFERS]) if fits_one_call else 0
             for piece in pieces:
-                for start in range(sent, len(piece), MOST_BYTES):
+                for start in range(to_skip, len(piece), MOST_BYTES):
                     self.socket.sendall(memoryview(piece)[start : start + MOST_BYTES])
-                sent = max(0, sent - len(piece))
+                to_skip = max(0, to_skip - len(piece))
 
     def receive(self) -> bytearray:
         """Return the body of the next response. jobs.py receives its jobs this way."""
         with self._closing_on_error():
-            _, size = struct.unpack("=2q", receive_exactly(self.socket, 16))
+            _, size = _HEADER.unpack(receive_exactly(self.socket, _HEADER.size))
             return receive_exactly(self.socket, size)
 
     @contextmanager
@@ -242,18 +219,18 @@ class Calls(Caller):
                 raise Ended("The reader process exited unexpectedly. The machine may be out of memory.") from None
             raise
 
-    def _round_trip(self, message: _EncodedRequest, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
+    def _round_trip(self, message: _EncodedRequest, warn: Warn, waits_for_data: bool) -> tuple[int, bytearray]:
         """Send a request, handle any intermediate responses, and return the kind and body of the final one."""
-        timeout = self._timeout if may_wait else 0
+        timeout = self._timeout if waits_for_data else 0
         deadline = time.monotonic() + timeout
         try:
             self._set_socket_timeout(timeout or None)
             self.socket.sendall(message.text)
             while True:
-                work_while_waiting = self.meanwhile if may_wait else None
+                work_while_waiting = self.meanwhile if waits_for_data else None
                 if work_while_waiting is not None and work_while_waiting(self.socket):
                     deadline = time.monotonic() + timeout
-                kind, size = struct.unpack("=2q", receive_exactly(self.socket, 16))
+                kind, size = _HEADER.unpack(receive_exactly(self.socket, _HEADER.size))
                 data = receive_exactly(self.socket, size)
                 if kind in (_RESULT, _FAILURE):
                     return kind, data
@@ -262,18 +239,44 @@ class Calls(Caller):
                 elif kind == _WARNING:
                     warn(data.decode(errors="replace"))
                 elif kind == _STUCK:
-                    raise self._timed_out(data.decode(errors="replace"))
+                    raise self._timeout_error(data.decode(errors="replace"))
                 if timeout:
                     self._set_socket_timeout(max(deadline - time.monotonic(), 0.001))
         except socket.timeout:
             if not timeout:  # No timeout was set, so this came from one of the user's signal handlers.
                 raise
-            raise self._timed_out("") from None
+            raise self._timeout_error("") from None
 
     def _set_socket_timeout(self, seconds: float | None) -> None:
         """Set the socket's timeout, or disable it with None."""
         if seconds != self.socket.gettimeout():  # a change costs a system call
             self.socket.settimeout(seconds)
+
+
+class _EncodedRequest:
+    """A request, encoded as JSON.
+
+    NumPy arrays can be large, so the JSON contains only each array's index and length. The reader process then asks
+    for the values, and send_array sends them in binary. The Go counterpart is feed.Array.
+    """
+
+    def __init__(self, request: RequestFields) -> None:
+        self._arrays: list[Array] = []
+        self.text = json.dumps(request, default=self._refer).encode()
+
+    def _refer(self, value: object) -> dict[str, int]:
+        """Keep an array for send_array, and return the object that stands for it in the JSON."""
+        if not isinstance(value, numpy.ndarray):
+            raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
+        self._arrays.append(value)
+        return {"Number": len(self._arrays) - 1, "Len": len(value)}
+
+    def send_array(self, to: socket.socket, number: int) -> None:
+        """Send the values of an array as int64 or float64."""
+        array = self._arrays[number]
+        dtype = "float64" if array.dtype.kind == "f" else "int64"
+        for at in range(0, len(array), _ARRAY_PIECE):
+            to.sendall(numpy.ascontiguousarray(array[at : at + _ARRAY_PIECE], dtype).data)
 
 
 def timeout_fields(timeout: float) -> dict[str, int]:

@@ -29,10 +29,11 @@ _ALIASES = {RAW_EXIF: "exif", XMP_TEXT: "xmp"}
 _BINARY = ("exif", "xmp", "icc_profile", "comment", "photoshop")  # The metadata keys whose values may be binary.
 # Valid EXIF data without any tags.
 _NO_TAGS = EXIF_PREFIX + b"MM\0*\0\0\0\x08" + bytes(6)
+_INTEROP_DIRECTORY = 0xA005  # the tag that points to a directory nested in the camera's tags
 _DIRECTORIES = (0x8769, 0x8825)  # the EXIF tags that point to the camera's tags and to the GPS tags
 _XMP_ORIENTATION = re.compile(rb'tiff:Orientation="[0-9]"|<tiff:Orientation>[0-9]</tiff:Orientation>')
 # Pillow's modes for each color space that an ICC profile can name in its header.
-_SPACES = {
+_MODES_BY_COLOR_SPACE = {
     b"RGB ": ("RGB", "RGBA", "P", "PA"),
     b"GRAY": ("1", "L", "LA", "I", "I;16", "I;16B", "F"),
     b"CMYK": ("CMYK",),
@@ -82,8 +83,8 @@ def metadata(info: Info) -> Info:
 
 def changes(before: Info, after: Info) -> Info:
     """Return the metadata that differs between two infos, with its new values. A removed entry has the value None."""
-    then, now = _entries(before), _entries(after)
-    changed = {key: now.get(key) for key in {**then, **now} if then.get(key) != now.get(key)}
+    old, new = _entries(before), _entries(after)
+    changed = {key: new.get(key) for key in {**old, **new} if old.get(key) != new.get(key)}
     if after.get("exif") == b"" and "exif" not in before:  # This is how with_edits marks deleted TIFF tags.
         changed["exif"] = None
     return _canonical(changed)
@@ -124,10 +125,11 @@ def plain_orientation(info: Info) -> int:
         return 1
     # EXIF uses the TIFF layout: the header points to a directory, which is a count followed by 12-byte entries.
     with suppress(struct.error):
-        (first,) = struct.unpack_from(order + "I", tiff, 4)
-        (count,) = struct.unpack_from(order + "H", tiff, first)
-        for entry in range(count):
-            tag, value = struct.unpack_from(order + "H6xH2x", tiff, first + 2 + 12 * entry)
+        (directory_offset,) = struct.unpack_from(order + "I", tiff, 4)
+        (count,) = struct.unpack_from(order + "H", tiff, directory_offset)
+        for index in range(count):
+            entry_offset = directory_offset + 2 + 12 * index
+            tag, value = struct.unpack_from(order + "H6xH2x", tiff, entry_offset)  # 6x skips the type and count.
             if tag == ORIENTATION:
                 return int(value) if 1 <= value <= 8 else 1
     return 1
@@ -188,7 +190,7 @@ def as_given(image: Image, orientation: int, mode: str) -> Info:
     The color profile is dropped if it does not match that mode, as after a conversion from CMYK to RGB.
     """
     info = dict(upright(image.info, orientation))
-    keeps_color_space = mode == image.mode or image.mode in _SPACES[b"RGB "]
+    keeps_color_space = mode == image.mode or image.mode in _MODES_BY_COLOR_SPACE[b"RGB "]
     if not profile_fits(info.get("icc_profile"), mode, if_unknown=keeps_color_space):
         del info["icc_profile"]
     return info
@@ -197,11 +199,12 @@ def as_given(image: Image, orientation: int, mode: str) -> Info:
 def profile_fits(profile: bytes | None, mode: str, if_unknown: bool = True) -> bool:
     """Report whether an ICC profile, if there is one, describes the colors of a mode.
 
-    if_unknown is the result for a profile whose color space isn't in _SPACES.
+    if_unknown is the result for a profile whose color space isn't in _MODES_BY_COLOR_SPACE.
     """
     if not profile:
         return True
-    modes = _SPACES.get(bytes(profile[16:20]))
+    color_space = bytes(profile[16:20])  # a field of the profile's header
+    modes = _MODES_BY_COLOR_SPACE.get(color_space)
     return if_unknown if modes is None else mode in modes
 
 
@@ -245,7 +248,7 @@ def _tags(exif: Any, before: Exif) -> dict[int, Any]:
             tags[tag] = {}
             with suppress(Exception):  # A corrupt directory stays empty.
                 tags[tag] = dict(exif.get_ifd(tag))
-                tags[tag].pop(0xA005, None)  # This offset of a nested directory would be invalid in a new file.
+                tags[tag].pop(_INTEROP_DIRECTORY, None)  # This offset would be invalid in a new file.
     return {tag: value for tag, value in tags.items() if value != {}}
 
 
@@ -265,9 +268,9 @@ def png_chunks(file: bytes) -> Iterator[tuple[bytes, int, int]]:
 
 def has_late_metadata(png: bytes) -> bool:
     """Report whether a PNG file has metadata after its pixels, which Pillow finds only when it decodes those."""
-    is_late = False
+    is_after_pixels = False
     for kind, _, _ in png_chunks(png):
-        is_late = is_late or kind == b"IDAT"
-        if is_late and kind in (b"eXIf", b"iCCP", b"tEXt", b"zTXt", b"iTXt"):
+        is_after_pixels = is_after_pixels or kind == b"IDAT"
+        if is_after_pixels and kind in (b"eXIf", b"iCCP", b"tEXt", b"zTXt", b"iTXt"):
             return True
     return False

@@ -44,17 +44,17 @@ class Leases:
 
     def __init__(self) -> None:
         self._leases: dict[int, _Lease] = {}  # keyed by id(lease)
-        self._dead: deque[_Lease] = deque()  # the leases whose buffers this process has dropped
+        self._dropped: deque[_Lease] = deque()  # the leases whose buffers this process has dropped
         self._forks: list[_Fork] = []
         self._ending = threading.Lock()
-        _all.add(self)
+        _instances.add(self)
 
     def add(self, buffer: object, label: Any) -> int:
         """Begin a lease, which lasts while anything refers to the buffer. Return the number of active leases."""
-        lease = _Lease(buffer, self._dead.append)
+        lease = _Lease(buffer, self._dropped.append)
         lease.label = label
         self._leases[id(lease)] = lease
-        return len(self._leases) - len(self._dead)
+        return len(self._leases) - len(self._dropped)
 
     def labels(self) -> list[Any]:
         """Return the labels of all leases that ended() has not returned yet."""
@@ -67,33 +67,33 @@ class Leases:
             return []
         with self._ending:
             if self._forks:
-                self._forget_ended_forks()
+                self._forget_exited_forks()
             labels = []
-            while self._dead:
-                lease = self._dead.popleft()
+            while self._dropped:
+                lease = self._dropped.popleft()
                 for fork in self._forks:
                     if id(lease) in fork.inherited:
                         fork.waiting.append(lease)
                         break
-                else:
+                else:  # No running child has inherited the buffer.
                     labels.append(self._leases.pop(id(lease)).label)
             return labels
 
-    def _forget_ended_forks(self) -> None:
-        """Remove the forks that have ended, and queue their waiting leases to be checked again."""
+    def _forget_exited_forks(self) -> None:
+        """Remove the forks that have exited, and queue their waiting leases to be checked again."""
         forks = {fork.pipe.fileno(): fork for fork in self._forks if fork.pipe is not None}
         poll = select.poll()
         for descriptor in forks:
             poll.register(descriptor, select.POLLIN)
         for descriptor, _ in poll.poll(0):
             self._forks.remove(forks[descriptor])
-            self._dead.extend(forks[descriptor].waiting)
+            self._dropped.extend(forks[descriptor].waiting)
 
     def _add_fork(self) -> _Fork | None:
         """Extend the leases whose buffers a child is about to inherit, if there are any."""
         if not self._ending.locked():
             with self._ending:
-                self._forget_ended_forks()  # Close old pipes here too, in case ended() is never called.
+                self._forget_exited_forks()  # Close old pipes here too, in case ended() is never called.
         # These strong references keep the buffers alive until the fork is in the list.
         buffers = {key: lease() for key, lease in list(self._leases.items())}
         fork = _Fork({key for key, buffer in buffers.items() if buffer is not None})
@@ -112,30 +112,30 @@ def free_pages(memory: mmap.mmap, used: Iterable[tuple[int, int]]) -> None:
         gap_start = used_start + used_size
 
 
-_all: weakref.WeakSet[Leases] = weakref.WeakSet()  # Every Leases object in this process.
-_fork = threading.local()  # Passes the lifeline from _before_fork to the hooks that run after the fork.
+_instances: weakref.WeakSet[Leases] = weakref.WeakSet()  # Every Leases object in this process.
+_forking = threading.local()  # Passes the lifeline from _before_fork to the hooks that run after the fork.
 _lifelines: list[Connection | None] = []  # Keeps this process's lifelines open until it exits or calls exec.
 
 
 def _before_fork() -> None:
     # Extend the leases before creating the pipe. If there are no file descriptors left for the pipe, the leases then
     # never end, which is safe.
-    forks = [fork for leases in list(_all) if (fork := leases._add_fork())]
+    forks = [fork for leases in list(_instances) if (fork := leases._add_fork())]
     if forks:
-        watched, _fork.lifeline = multiprocessing.Pipe(duplex=False)
+        read_end, _forking.lifeline = multiprocessing.Pipe(duplex=False)
         for fork in forks:
-            fork.pipe = watched
+            fork.pipe = read_end
 
 
 def _in_parent() -> None:
     """Drop the parent's write end of the pipe, the lifeline, so that the pipe closes when the child ends."""
-    _fork.lifeline = None
+    _forking.lifeline = None
 
 
 def _in_child() -> None:
     """Keep the write end of the pipe open while this child lives, so that the parent doesn't reuse the buffers."""
-    _lifelines.append(getattr(_fork, "lifeline", None))
-    _all.clear()  # only the parent may free the inherited buffers
+    _lifelines.append(getattr(_forking, "lifeline", None))
+    _instances.clear()  # only the parent may free the inherited buffers
 
 
 if hasattr(os, "register_at_fork"):  # Windows has no fork.

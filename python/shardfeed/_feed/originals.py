@@ -21,21 +21,24 @@ The parameter `where` is always a description of the file for error messages.
 from __future__ import annotations
 
 import functools
-import io
 import sys
 from collections.abc import Callable
-from contextlib import suppress
-from enum import Enum
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._base import lazy_pixels
 from . import image_info
+from .bare_info import ALL_METADATA, BareInfo
+from .image_decoding import Header, converted, loaded, opened_with_metadata, read_header
+from .image_decoding import Turning as Turning
+from .image_decoding import are_equal as are_equal
+from .image_decoding import opened as opened
+from .image_decoding import read_again as read_again
+from .image_decoding import reads_back as reads_back
 from .image_info import Info
 from .lazy_images import pillow
 
 if TYPE_CHECKING:
     from PIL.Image import Image
-    from PIL.ImageFile import ImageFile
 
 KEY = "shardfeed"  # the key of our _Entry in an image's info
 # write can also reuse the file of an image that user code opened, if it has one of these formats.
@@ -44,80 +47,28 @@ OPENED_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")
 _LINK = "_shardfeed_file"  # the name of the image attribute that stores the _Link
 # For an image without a known file, this attribute stores the info that it had when write first copied it.
 _INHERITED = "_shardfeed_info"
-_ALL = "*"  # in a set of removed metadata, this stands for all of it
-_GO_PIXELS = 1 << 20  # Go leaves larger JPEG and PNG images to Pillow: see maxPixels in the Go package rows
-_JPEG = ("JPEG", "MPO")
-_TRANSPOSITIONS = {
-    2: "FLIP_LEFT_RIGHT",
-    3: "ROTATE_180",
-    4: "FLIP_TOP_BOTTOM",
-    5: "TRANSPOSE",
-    6: "ROTATE_270",
-    7: "TRANSVERSE",
-    8: "ROTATE_90",
-}
-_SIDEWAYS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
 
 
-class Turning(Enum):
-    """The rule for rotating an image upright according to its metadata."""
+class _Link(NamedTuple):
+    """The private attribute that ties an image to its file."""
 
-    NEVER = 0  # Do not rotate, like Image.open.
-    AS_PILLOW = 1  # Use EXIF or XMP, like ImageOps.exif_transpose.
-    AS_ROWS = 2  # Match a Dataset's rows: use only binary EXIF for images that Go decodes, and AS_PILLOW otherwise.
-
-
-class Header(NamedTuple):
-    """The facts about an image that are known without decoding it.
-
-    mode, size and info describe the image that user code receives, after rotation and mode conversion.
-    """
-
-    format: str | None
-    mode: str
-    size: tuple[int, int]
-    orientation: int  # the EXIF orientation that is applied; 1 changes nothing
-    info: Info
-    is_as_opened: bool  # whether the result of Image.open can be given to user code as it is
+    original: Original
+    is_bare: bool = False  # whether Go has decoded the image, so that its info lacks the file's metadata
+    removed: frozenset[str] = frozenset()  # for a bare image, the metadata keys to strip: see BareInfo
 
 
-def decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
-    """Decode an image file and rotate it upright. If rgb is true, also convert it to RGB."""
-    image = _loaded(opened(file, where), where)
-    orientation = image_info.orientation_of(image)
-    info = image_info.upright(image.info, orientation)
-    return _converted(image, orientation, "RGB" if rgb else image.mode, info)
+class _Entry(image_info.OwnText):
+    """The entry in Image.info that refers to the Original. It is a str, so the info can be printed or serialized."""
+
+    original: Original
 
 
-def opened(file: bytes | memoryview, where: str) -> ImageFile:
-    """Open an image file, reading only its header."""
-    pil = pillow()
-    try:
-        image: ImageFile = pil.Image.open(io.BytesIO(file))
-        if image.format == "EPS":  # Pillow would run it with Ghostscript
-            raise pil.UnidentifiedImageError
-    except pil.UnidentifiedImageError:
-        raise OSError(f"{where}: The file is corrupt or is not in a supported image format.") from None
-    except Exception as error:
-        raise OSError(f"{where}: {error}") from error
-    return image
+class ReleasedEntry(image_info.OwnText):
+    """Replaces _Entry when an unfinished write of v0.2.0 or v0.3.0 is resumed: see _writing/released/images.py."""
 
-
-def _loaded(image: Image, where: str) -> Image:
-    """Decode an opened image and return it. Any failure is raised as an OSError."""
-    try:
-        image.load()
-    except Exception as error:  # Pillow's decoders raise many types
-        raise OSError(f"{where}: {error}") from error
-    return image
-
-
-def _converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
-    """Return an image turned upright, with this info and mode. This may change the given image."""
-    if orientation != 1:
-        image = image.transpose(pillow().Image.Transpose[_TRANSPOSITIONS[orientation]])
-    image.info = info
-    return image if image.mode == mode else image.convert(mode)
+    def untouched(self, image: Image) -> Any:
+        """Implement the module-level function untouched() as those releases did."""
+        raise NotImplementedError
 
 
 class Original:
@@ -156,44 +107,17 @@ class Original:
         return image
 
     def header(self) -> Header:
-        """Return the file's Header. This decodes the whole file only if metadata may follow the pixels."""
-        if self._header is not None:
-            return self._header
-        image = opened(self.file, self._where)
-        if not self._has_whole_header(image):
-            _loaded(image, self._where)
-        # Go and Pillow read the orientation differently, so work out which of them a Dataset would use.
-        within_go_limit = image.width * image.height <= _GO_PIXELS or image.format not in (*_JPEG, "PNG")
-        is_from_go = self.turning is Turning.AS_ROWS and self._rgb and within_go_limit
-        orientation = 1
-        if is_from_go:
-            orientation = image_info.plain_orientation(image.info)
-        elif self.turning is not Turning.NEVER:
-            orientation = image_info.orientation_of(image)
-        mode = "RGB" if self._rgb else image.mode
-        info = dict(image.info) if self.turning is Turning.NEVER else image_info.as_given(image, orientation, mode)
-        if mode != image.mode:
-            info.pop("transparency", None)
-        size = (image.height, image.width) if orientation in _SIDEWAYS else image.size
-        needs_conversion = orientation != 1 or mode != image.mode
-        is_as_opened = not needs_conversion and not is_from_go
-        self._header = Header(image.format, mode, size, orientation, info, is_as_opened)
+        """Return the file's Header, which is read on first use."""
+        if self._header is None:
+            self._header = read_header(self.file, self._where, self._rgb, self.turning)
         return self._header
-
-    def _has_whole_header(self, image: Image) -> bool:
-        """Report whether Image.open is known to have found all metadata without decoding the pixels."""
-        if image.format == "PNG":
-            return not image_info.has_late_metadata(self.file)
-        return image.format in (*_JPEG, "WEBP")
 
     def opened(self) -> Image:
         """Return a new ordinary image, which is undecoded if possible."""
         header = self.header()
         image: Any
         if header.is_as_opened:
-            image = opened(self.file, self._where)
-            if not self._has_whole_header(image):
-                _loaded(image, self._where)
+            image = opened_with_metadata(self.file, self._where)
             # Clear Pillow's EXIF cache, so that it is rebuilt from the info that is set below. TIFF files keep the
             # cache, because their tags are not in the info.
             if header.format != "TIFF":
@@ -218,8 +142,8 @@ class Original:
         """Return the cached decoded image. The caller must not modify it."""
         if self._decoded is None:
             header = self.header()
-            image = _loaded(opened(self.file, self._where), self._where)
-            self._decoded = _converted(image, header.orientation, header.mode, dict(header.info))
+            image = loaded(opened(self.file, self._where), self._where)
+            self._decoded = converted(image, header.orientation, header.mode, dict(header.info))
         return self._decoded
 
     def get(self) -> object:
@@ -250,55 +174,7 @@ class Original:
         return image_info.changes(self.header().info, info_of(image))
 
 
-class _Link(NamedTuple):
-    """Ties an image to its file."""
-
-    original: Original
-    is_bare: bool = False  # whether Go has decoded the image, so that its info lacks the file's metadata
-    removed: frozenset[str] = frozenset()  # for a bare image, the metadata keys to strip: see _BareInfo
-
-
-class _BareInfo(dict[Any, Any]):
-    """The info of a bare image: one that Go has decoded, and that therefore shows none of its file's metadata.
-
-    A program may call info.pop("exif", None), or see that there is no "exif", and conclude that the image is clean.
-    This dict records such calls, so that write strips that metadata when it stores the original file.
-    """
-
-    removed: frozenset[str] = frozenset()
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return dict, (dict(self),)
-
-    def __contains__(self, key: object) -> bool:
-        if key == "exif":
-            self.removed |= {"exif"}
-        return super().__contains__(key)
-
-    def get(self, key: Any, default: Any = None) -> Any:
-        return self[key] if key in self else default
-
-    def pop(self, key: Any, *default: Any) -> Any:
-        self.removed |= {key}
-        return super().pop(key, *default)
-
-    def clear(self) -> None:
-        self.removed |= {_ALL}
-        super().clear()
-
-
-class _Entry(image_info.OwnText):
-    """The entry in Image.info that refers to the Original. It is a str, so the info can be printed or serialized."""
-
-    original: Original
-
-
-class ReleasedEntry(image_info.OwnText):
-    """Replaces _Entry when an unfinished write of v0.2.0 or v0.3.0 is resumed: see _writing/released/images.py."""
-
-    def untouched(self, image: Image) -> Any:
-        """Implement the module-level function untouched() as those releases did."""
-        raise NotImplementedError
+# Unopened images.
 
 
 class _Unopened:
@@ -347,6 +223,9 @@ def _open(value: object) -> object:
     return value
 
 
+# Creating images that are linked to their files.
+
+
 def image_of(file: bytes | memoryview | Callable[[], bytes], where: str, rgb: bool, is_checked: bool = False) -> Image:
     """Return an unopened image for write. With is_checked, a corrupt file raises OSError immediately."""
     original = Original(file if callable(file) else bytes(file), where, rgb)
@@ -371,7 +250,7 @@ def remembering(file: memoryview, rgb: bool, image: Image) -> Image:
     """Link a decoded image from a Dataset row to its file, and return the image."""
     vars(image)[_LINK] = _Link(Original(bytes(file), "the image's file", rgb), is_bare=not image.info)
     if not image.info:
-        image.info = _BareInfo()
+        image.info = BareInfo()
     return image
 
 
@@ -381,6 +260,9 @@ def linked(image: Image, original: Original) -> Image:
     entry = image.info[KEY] = _Entry("original")
     entry.original = original
     return image
+
+
+# Preserving the links and the user's metadata edits when images are copied.
 
 
 def prepare(value: object) -> None:
@@ -439,7 +321,7 @@ def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> 
         image.info = info
     vars(image).update(attributes)
     if _LINK in attributes and attributes[_LINK].is_bare:
-        image.info = _BareInfo(image.info)
+        image.info = BareInfo(image.info)
     return image
 
 
@@ -450,11 +332,11 @@ def inherited_by(image: Image) -> Info:
 
 
 def _removed(image: Image, link: _Link) -> frozenset[str]:
-    """Return the metadata keys that user code removed from a bare image or saw to be absent: see _BareInfo."""
+    """Return the metadata keys that user code removed from a bare image or saw to be absent: see BareInfo."""
     if not link.is_bare:
         return frozenset()
     # If user code replaced the whole info dict, all metadata counts as removed.
-    removed = link.removed | (image.info.removed if type(image.info) is _BareInfo else {_ALL})
+    removed = link.removed | (image.info.removed if type(image.info) is BareInfo else {ALL_METADATA})
     called_getexif = getattr(image, "_exif", None) is not None
     return removed | {"exif"} if called_getexif else removed
 
@@ -466,10 +348,13 @@ def info_of(image: Image) -> Info:
     if link is None or not link.is_bare:
         return info
     removed = _removed(image, link)
-    unseen = {} if _ALL in removed else dict(link.original.header().info)
+    unseen = {} if ALL_METADATA in removed else dict(link.original.header().info)
     for name in removed:
         unseen = image_info.without(unseen, name)
     return {**unseen, **info}
+
+
+# Finding an image's file, and checking whether the image still matches it.
 
 
 def is_image(value: object) -> bool:
@@ -540,43 +425,3 @@ def unchanged(value: Any) -> Original | None:
     if original.turning is Turning.AS_PILLOW and not reads_back(original.file, header):
         return None  # Reading the stored file would give a different mode or orientation than the transform saw.
     return original
-
-
-def _as_in_rows(file: bytes) -> Header:
-    """Return the Header that a file would have when read by a Dataset, which converts only JPEG files to RGB."""
-    is_jpeg = file.startswith(b"\xff\xd8")
-    return Original(file, "the image's file", rgb=is_jpeg).header()
-
-
-def reads_back(file: bytes, header: Header) -> bool:
-    """Report whether reading the file through a Dataset gives the mode, size and orientation in header."""
-    try:
-        stored = _as_in_rows(file)
-    except OSError:
-        return False
-    return (stored.mode, stored.size, stored.orientation) == (header.mode, header.size, header.orientation)
-
-
-def read_again(image: Any) -> bytes | None:
-    """Return the file that the image was opened from, if it is still there."""
-    stream = getattr(image, "fp", None)
-    with suppress(OSError, ValueError):  # The file may have been closed or moved.
-        if stream is not None:
-            offset = stream.tell()
-            stream.seek(0)
-            data: bytes = stream.read()
-            stream.seek(offset)
-            return data
-        if getattr(image, "filename", ""):
-            with open(image.filename, "rb") as file:
-                return file.read()
-    return None
-
-
-def are_equal(image: Image, other: Image) -> bool:
-    """Report whether two images look the same."""
-    if (image.mode, image.size) != (other.mode, other.size) or image.tobytes() != other.tobytes():
-        return False
-    if image.mode in ("P", "PA") and image.getpalette("RGBA") != other.getpalette("RGBA"):
-        return False
-    return bool(image.info.get("transparency") == other.info.get("transparency"))

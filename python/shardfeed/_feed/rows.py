@@ -3,7 +3,7 @@
 A payload is one response with the rows of a batch. It contains attachments, such as image files, then one pickle per
 row, and finally the offsets of the pickles and the row count. The pickles contain only plain values. Anything else,
 such as an image or a date, is stored as a pickle persistent ID of the form (kind, *arguments). For most kinds, _OBJECTS
-has the function that builds the object. A bad row is one that raises an error while it is unpickled.
+has the function that builds the object (see row_values.py). A bad row is one whose unpickling raises an error.
 
 Four kinds stand for images that are still encoded. The first two go to the caller's make_image callback:
 
@@ -17,24 +17,20 @@ from __future__ import annotations
 
 import io
 import pickle
-import sys
 from array import array
 from collections.abc import Callable, Iterator, Sequence
-from datetime import datetime, timedelta, timezone
 from decimal import Decimal
-from itertools import repeat, zip_longest
+from itertools import repeat
 from typing import Any, NamedTuple, NoReturn, Union
-from zoneinfo import ZoneInfo
 
-import numpy
-
-from .._base.warning import warn
 from .._batches.stored import StoredList
 from .._options import images as image_options
-from . import lazy_images, originals, stored_times
-from .calls import error_of
+from . import lazy_images, originals, row_values, stored_times
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+# For these kinds of objects, the first argument is the byte range of an attachment, and is replaced with those bytes.
+_WITH_ATTACHMENT = frozenset(
+    {"photo", "pixels", "jpeg", "file", "original", "released", "remembered", "undecoded", "array"}
+)
 
 _Payload = Union[bytes, bytearray, memoryview]
 
@@ -112,7 +108,7 @@ def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, An
 
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
     """Return each row's Undecoded in a column, or None if it has none. No image is decoded, and no row raises."""
-    values = [row and row[column] for row in _Rows(payload, _Skimmer)]
+    values = [row and row[column] for row in _Rows(payload, _EncodedImageUnpickler)]
     return [value if isinstance(value, Undecoded) else None for value in values]
 
 
@@ -123,7 +119,7 @@ def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str
     def note(span: tuple[int, int], mode: str, size: tuple[int, int]) -> None:
         files[span] = memoryview(payload)[span[0] : span[1]], mode, size
 
-    list(_Rows(payload, _Skimmer, note))  # Unpickling the rows calls note for each such image.
+    list(_Rows(payload, _EncodedImageUnpickler, note))  # Unpickling the rows calls note for each such image.
     return files
 
 
@@ -201,12 +197,15 @@ class _StreamRows(_Rows):
     """
 
     def __getitem__(self, index: int | slice) -> Any:
-        if isinstance(index, slice) or not self._payload[self._rows[index]]:
+        if isinstance(index, slice):
             return super().__getitem__(index)
         k = self._rows[index]
-        row = _StreamUnpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
-        row.make_image = self._make_image
-        return row.load()
+        is_from_transform = self._payload[k]
+        if not is_from_transform:
+            return super().__getitem__(index)
+        reader = _StreamUnpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
+        reader.make_image = self._make_image
+        return reader.load()
 
 
 class _StreamUnpickler(pickle.Unpickler):
@@ -226,23 +225,24 @@ class _Unpickler(pickle.Unpickler):
     make_image: lazy_images.MakeImage
 
     def find_class(self, module: str, name: str) -> NoReturn:
-        raise pickle.UnpicklingError(f"Unpickling {module}.{name} is not allowed in a dataset row.")
+        raise pickle.UnpicklingError(
+            f"Internal error: a row from the reader process refers to {module}.{name}, but rows may contain only plain "
+            "values."
+        )
 
     def persistent_load(self, pid: Any) -> Any:
-        # For kinds that have an attachment, the first argument is the attachment's byte range in the payload.
-        kind, first, *others = pid
-        if kind == "photo":
-            return self.make_image(self.payload[first[0] : first[1]], *others)
-        if kind == "unchecked":
-            return self.make_image(first, *others)
-        if kind in ("pixels", "jpeg", "file", "original", "released", "remembered", "undecoded", "array"):
-            first = self.payload[first[0] : first[1]]
+        kind, argument, *others = pid
+        if kind in _WITH_ATTACHMENT:
+            start, end = argument
+            argument = self.payload[start:end]
+        if kind in ("photo", "unchecked"):
+            return self.make_image(argument, *others)
         try:
-            return _OBJECTS[kind](first, *others)
+            return _OBJECTS[kind](argument, *others)
         except OverflowError:
             raise OSError(
-                f"The {kind} value {first} is out of range for Python's datetime types. Use the columns option to omit "
-                "this column."
+                f"The {kind} value {argument} is out of range for Python's datetime types. Use the columns option to "
+                "omit this column."
             ) from None
 
 
@@ -252,126 +252,20 @@ class _HeldUnpickler(_Unpickler):
     held_image: Callable[..., Any]
 
     def persistent_load(self, pid: Any) -> Any:
-        if pid[0] == "held":
+        kind = pid[0]
+        if kind == "held":
             return self.held_image(*pid[1:])
         value = super().persistent_load(pid)
-        if pid[0] in ("timestamp", "time", "duration"):
-            stored_times.note(value, pid[1], pid[2])
+        if kind in ("timestamp", "time", "duration"):
+            stored_times.note(value, count=pid[1], unit=pid[2])
         return value
 
 
-class _Skimmer(_Unpickler):
+class _EncodedImageUnpickler(_Unpickler):
     """Extracts only "undecoded" and "unchecked" images. All other persistent IDs become None."""
 
     def persistent_load(self, pid: Any) -> Any:
         return super().persistent_load(pid) if pid[0] in ("undecoded", "unchecked") else None
-
-
-def _error(message: str, lacks_library: bool = False) -> NoReturn:
-    """Raise the error that the reader process sent in place of a value."""
-    if lacks_library:
-        # A missing library is not the row's fault. error_of marks the error so that skip_bad does not skip it.
-        raise error_of({"kind": "data", "error": message})
-    raise OSError(message)
-
-
-def _tensor(dtype: str, data: bytes, *shape: int) -> Any:
-    """Return an array. numpy lacks bfloat16, so that type comes as a tensor if the program uses torch."""
-    if dtype == "bfloat16":
-        return image_options.bfloat16(_tensor("int16", data, *shape), "torch" in sys.modules)
-    return numpy.frombuffer(data, dtype).reshape(shape).copy()
-
-
-def _duration(count: int, nanoseconds: int) -> timedelta:
-    """Return a duration of count units of `nanoseconds` each. For example, _duration(5, 10**9) is five seconds."""
-    if count * nanoseconds % 1000:
-        warn(
-            "Nanoseconds are truncated to microseconds when times are converted to Python objects. To keep full "
-            "precision, read batches without a transform."
-        )
-    return timedelta(microseconds=count * nanoseconds // 1000)
-
-
-def _timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
-    """Return the datetime that is count units after the Unix epoch.
-
-    zone is a time zone name, an offset such as "+01:00", or "" for a naive datetime.
-    """
-    moment = _EPOCH + _duration(count, nanoseconds)
-    if not zone:
-        return moment.replace(tzinfo=None)
-    if zone == "UTC":  # needs no time zone database
-        return moment
-    return moment.astimezone(datetime.strptime(zone, "%z").tzinfo if zone[0] in "+-" else ZoneInfo(zone))
-
-
-def _struct(*fields: tuple[Any, ...]) -> Any:
-    """Build a nested value from flat columns.
-
-    Each field is a path followed by a value, and "" in a path stands for a list. For example, the field ("turns", "",
-    "role", ["user", "bot"]) gives {"turns": [{"role": "user"}, {"role": "bot"}]}.
-    """
-    whole = None
-    for *path, value in fields:
-        whole = _insert(whole, path, value)
-    return whole
-
-
-def _insert(whole: Any, path: list[str], value: Any) -> Any:
-    """Insert value at path in the nested value whole, and return the result. If whole is None, it is created."""
-    if not path:
-        return value.item() if isinstance(value, numpy.generic) else value
-    key, rest = path[0], path[1:]
-    if key:
-        whole = whole or {}
-        whole[key] = _insert(whole.get(key), rest, value)
-        return whole
-    if value is None:
-        return whole
-    # An empty key stands for a list: insert each item of value into the corresponding element.
-    return [_insert(element, rest, item) for element, item in zip_longest(whole or (), value)]
-
-
-def _file(
-    data: memoryview,
-    where: str,
-    rgb: bool,
-    flip: bool,
-    frame: tuple[int, int],
-    box: tuple[int, int, int, int],
-    size: tuple[int, int],
-    shorter: int,
-    interpolation: str,
-) -> object:
-    """Decode an image file with Pillow, and then crop, resize and flip it.
-
-    Args:
-        data: The bytes of the file.
-        where: A description of the file for error messages.
-        rgb: Whether to convert the image to RGB.
-        flip: Whether to mirror the result horizontally.
-        frame: The image size that box refers to. If the actual size differs, box is scaled to match.
-        box: The region to crop.
-        size: The output size, or (0, 0) to skip cropping and resizing.
-        shorter: If nonzero, ignore box, resize the shorter side to this length, and take a center crop.
-        interpolation: The name of a Pillow filter, or "" for the default.
-    """
-    pil = lazy_images.pillow()
-    image = originals.decoded(data, where, rgb)
-    if size != (0, 0):
-        # An image with one channel may be a mask, in which interpolation would invent class numbers.
-        resample = pil.Image.NEAREST if len(image.getbands()) == 1 or image.mode == "PA" else pil.Image.BILINEAR
-        resample = getattr(pil.Image, interpolation.upper()) if interpolation else resample
-        if shorter:
-            scaled = [side * shorter // min(frame) for side in frame]
-            left, top = (round((whole - part) / 2) for whole, part in zip(scaled, size))
-            image = image.resize(scaled, resample).crop((left, top, left + size[0], top + size[1]))
-        elif image.size == frame:
-            image = image.crop(box).resize(size, resample)
-        else:
-            x0, y0, x1, y1 = (at * image.size[i % 2] / frame[i % 2] for i, at in enumerate(box))
-            image = image.resize(size, resample, (x0, y0, x1, y1))
-    return pil.ImageOps.mirror(image) if flip else image
 
 
 def add_object(kind: str, make: Callable[..., Any]) -> None:
@@ -380,21 +274,21 @@ def add_object(kind: str, make: Callable[..., Any]) -> None:
 
 
 _OBJECTS: dict[str, Callable[..., Any]] = {
-    "error": _error,
+    "error": row_values.raise_error,
     "pixels": lazy_images.ordinary,
     "array": image_options.array,
-    "file": _file,
+    "file": row_values.image_from_file,
     "jpeg": originals.in_place_of_go,
     "original": originals.image_of,
     "remembered": originals.remembering,
     "undecoded": Undecoded,
-    "tensor": _tensor,
+    "tensor": row_values.tensor,
     "list": lambda stored, values: StoredList(values, stored),
-    "struct": _struct,
+    "struct": row_values.nested,
     "decimal": Decimal,
     "integer": int,
-    "timestamp": _timestamp,
-    "date": lambda count, unit: _timestamp(count, unit).date(),
-    "time": lambda count, unit: _timestamp(count, unit).time(),
-    "duration": _duration,
+    "timestamp": row_values.timestamp,
+    "date": lambda count, unit: row_values.timestamp(count, unit).date(),
+    "time": lambda count, unit: row_values.timestamp(count, unit).time(),
+    "duration": row_values.duration,
 }

@@ -24,8 +24,8 @@ _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # The control messages that add a socket, open
 class _SharedProcess:
     """A Go process that serves the tables of several Datasets. It is killed when the last table closes."""
 
-    def __init__(self, folder: str, setting: tuple[object, ...]) -> None:
-        self._setting = setting  # This process's key in _shared_processes.
+    def __init__(self, folder: str, key: tuple[object, ...]) -> None:
+        self._key = key  # in _shared_processes
         self.pid = os.getpid()
         self.tables: set[int] = set()
         self.idle: deque[Calls] = deque()  # sockets that no thread uses now
@@ -33,16 +33,19 @@ class _SharedProcess:
 
     def borrow(self) -> Calls:
         """Return an idle socket, or a new one. The caller appends it to idle after its call."""
-        with suppress(IndexError):  # pop raises this when no idle socket is left.
-            while not (calls := self.idle.pop()).usable():
-                calls.socket.close()  # it was interrupted, or belongs to the parent process
-            return calls
-        return connect(self.socket, set(), _SOCKET)
+        while True:
+            try:
+                calls = self.idle.pop()  # Checking the length first would race with other threads.
+            except IndexError:
+                return connect(self.socket, set(), _SOCKET)
+            if calls.usable():
+                return calls
+            calls.socket.close()  # Its last call was interrupted, or it belongs to the parent process.
 
     def retire(self) -> None:
         """Stop assigning new Datasets to this process."""
-        if _shared_processes.get(self._setting) is self:
-            _shared_processes.pop(self._setting, None)
+        if _shared_processes.get(self._key) is self:
+            _shared_processes.pop(self._key, None)
 
     def remove(self, number: int) -> None:
         """Close a table. A finalizer may call this at any time, so it takes no lock."""
@@ -74,10 +77,7 @@ class Table(Caller):
             self._shared, is_new = _join(folder, self._number)
             self.process = self._shared.process
             try:
-                calls = connect(self._shared.socket, warned, _OPEN, self._number)
-                calls.limit(timeout, self._timed_out)
-                with calls.socket:
-                    self.table = calls.call({**request, **timeout_fields(timeout)})
+                self._open(request)
                 return
             except Ended:
                 self._shared.retire()
@@ -89,6 +89,13 @@ class Table(Caller):
             except BaseException:
                 self.close()
                 raise
+
+    def _open(self, request: RequestFields) -> None:
+        """Have the shared process open the data, and store its description in self.table."""
+        calls = connect(self._shared.socket, self._warned, _OPEN, self._number)
+        calls.limit(self._timeout, self._timed_out)
+        with calls.socket:
+            self.table = calls.call({**request, **timeout_fields(self._timeout)})
 
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
         calls = self._shared.borrow()
@@ -102,7 +109,7 @@ class Table(Caller):
         if not cause:
             calls = connect(self._shared.socket, self._warned, _SOCKET)
             cause = awaited(calls, self.process.pid, Table=self._number)
-        return timeout_error("Dataset", self._timeout, bool(self.table), cause)
+        return timeout_error("Dataset", self._timeout, is_open=bool(self.table), cause=cause)
 
     def close(self) -> None:
         """Close the table. In a forked child this does nothing, because the parent owns the table."""
@@ -127,12 +134,12 @@ def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
         # The inode and device distinguish the directory from a deleted one with the same name.
         status = os.stat(usable_folder(folder) or ".")
         directory = status.st_ino, status.st_dev
-    setting = program(), folder, directory, frozenset(os.environ.items())
+    key = program(), folder, directory, frozenset(os.environ.items())
     with _joining:
-        shared = _shared_processes.get(setting)
+        shared = _shared_processes.get(key)
         is_new = shared is None
         if shared is None:
-            shared = _shared_processes[setting] = _SharedProcess(folder, setting)
+            shared = _shared_processes[key] = _SharedProcess(folder, key)
         shared.tables.add(number)
     return shared, is_new
 

@@ -14,7 +14,7 @@ import (
 )
 
 // maxPixels is the size above which an image that isn't resized travels as a file. The pixels of
-// a step of large photos would take gigabytes. Python's originals.py has the same number.
+// a step of large photos would take gigabytes. Python's image_decoding.py has the same number.
 const maxPixels = 1 << 20
 
 func isJPEG(file []byte) bool { return bytes.HasPrefix(file, []byte("\xff\xd8")) }

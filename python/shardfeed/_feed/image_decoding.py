@@ -1,0 +1,166 @@
+"""Open and decode image files with Pillow, in the way that a Dataset's rows show them.
+
+Images are usually rotated upright according to their orientation, an EXIF value from 1 to 8, and may be converted to
+RGB. "Info" means Image.info, Pillow's metadata dict. The parameter `where` describes the file for error messages.
+"""
+
+from __future__ import annotations
+
+import io
+from contextlib import suppress
+from enum import Enum
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from . import image_info
+from .image_info import Info
+from .lazy_images import pillow
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
+    from PIL.ImageFile import ImageFile
+
+_GO_PIXELS = 1 << 20  # Go leaves larger JPEG and PNG images to Pillow: see maxPixels in the Go package rows
+_JPEG = ("JPEG", "MPO")
+_TRANSPOSITIONS = {
+    2: "FLIP_LEFT_RIGHT",
+    3: "ROTATE_180",
+    4: "FLIP_TOP_BOTTOM",
+    5: "TRANSPOSE",
+    6: "ROTATE_270",
+    7: "TRANSVERSE",
+    8: "ROTATE_90",
+}
+_SIDEWAYS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
+
+
+class Turning(Enum):
+    """The rule for rotating an image upright according to its metadata."""
+
+    NEVER = 0  # Do not rotate, like Image.open.
+    AS_PILLOW = 1  # Use EXIF or XMP, like ImageOps.exif_transpose.
+    AS_ROWS = 2  # Match a Dataset's rows: use only binary EXIF for images that Go decodes, and AS_PILLOW otherwise.
+
+
+class Header(NamedTuple):
+    """The facts about an image that are known without decoding it.
+
+    mode, size and info describe the image that user code receives, after rotation and mode conversion.
+    """
+
+    format: str | None
+    mode: str
+    size: tuple[int, int]
+    orientation: int  # the EXIF orientation that is applied; 1 changes nothing
+    info: Info
+    is_as_opened: bool  # whether the result of Image.open can be given to user code as it is
+
+
+def decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
+    """Decode an image file and rotate it upright. If rgb is true, also convert it to RGB."""
+    image = loaded(opened(file, where), where)
+    orientation = image_info.orientation_of(image)
+    info = image_info.upright(image.info, orientation)
+    return converted(image, orientation, "RGB" if rgb else image.mode, info)
+
+
+def opened(file: bytes | memoryview, where: str) -> ImageFile:
+    """Open an image file, reading only its header."""
+    pil = pillow()
+    try:
+        image: ImageFile = pil.Image.open(io.BytesIO(file))
+        if image.format == "EPS":  # Pillow would run it with Ghostscript
+            raise pil.UnidentifiedImageError
+    except pil.UnidentifiedImageError:
+        raise OSError(f"{where}: The file is corrupt or is not in a supported image format.") from None
+    except Exception as error:
+        raise OSError(f"{where}: {error}") from error
+    return image
+
+
+def loaded(image: Image, where: str) -> Image:
+    """Decode an opened image and return it. Any failure is raised as an OSError."""
+    try:
+        image.load()
+    except Exception as error:  # Pillow's decoders raise many types
+        raise OSError(f"{where}: {error}") from error
+    return image
+
+
+def converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
+    """Return an image turned upright, with this info and mode. This may change the given image."""
+    if orientation != 1:
+        image = image.transpose(pillow().Image.Transpose[_TRANSPOSITIONS[orientation]])
+    image.info = info
+    return image if image.mode == mode else image.convert(mode)
+
+
+def opened_with_metadata(file: bytes, where: str) -> ImageFile:
+    """Open an image file with all its metadata. This decodes the whole file if metadata may follow the pixels."""
+    image = opened(file, where)
+    if image.format == "PNG":
+        has_all_metadata = not image_info.has_late_metadata(file)
+    else:
+        has_all_metadata = image.format in (*_JPEG, "WEBP")
+    if not has_all_metadata:
+        loaded(image, where)
+    return image
+
+
+def read_header(file: bytes, where: str, rgb: bool, turning: Turning) -> Header:
+    """Return the Header of a file that will be rotated according to turning, and converted to RGB if rgb is true."""
+    image = opened_with_metadata(file, where)
+    mode = "RGB" if rgb else image.mode
+    # Go and Pillow read the orientation differently, so work out which of them a Dataset would use.
+    within_go_limit = image.width * image.height <= _GO_PIXELS or image.format not in (*_JPEG, "PNG")
+    is_from_go = turning is Turning.AS_ROWS and rgb and within_go_limit
+    if turning is Turning.NEVER:
+        orientation = 1
+        info = dict(image.info)
+    else:
+        orientation = image_info.plain_orientation(image.info) if is_from_go else image_info.orientation_of(image)
+        info = image_info.as_given(image, orientation, mode)
+    if mode != image.mode:
+        info.pop("transparency", None)
+    size = (image.height, image.width) if orientation in _SIDEWAYS else image.size
+    needs_conversion = orientation != 1 or mode != image.mode
+    return Header(image.format, mode, size, orientation, info, is_as_opened=not needs_conversion and not is_from_go)
+
+
+def _as_in_rows(file: bytes) -> Header:
+    """Return the Header that a file would have when read by a Dataset, which converts only JPEG files to RGB."""
+    is_jpeg = file.startswith(b"\xff\xd8")
+    return read_header(file, "the image's file", rgb=is_jpeg, turning=Turning.AS_ROWS)
+
+
+def reads_back(file: bytes, header: Header) -> bool:
+    """Report whether reading the file through a Dataset gives the mode, size and orientation in header."""
+    try:
+        stored = _as_in_rows(file)
+    except OSError:
+        return False
+    return (stored.mode, stored.size, stored.orientation) == (header.mode, header.size, header.orientation)
+
+
+def read_again(image: Any) -> bytes | None:
+    """Return the file that the image was opened from, if it is still there."""
+    stream = getattr(image, "fp", None)
+    with suppress(OSError, ValueError):  # The file may have been closed or moved.
+        if stream is not None:
+            offset = stream.tell()
+            stream.seek(0)
+            data: bytes = stream.read()
+            stream.seek(offset)
+            return data
+        if getattr(image, "filename", ""):
+            with open(image.filename, "rb") as file:
+                return file.read()
+    return None
+
+
+def are_equal(image: Image, other: Image) -> bool:
+    """Report whether two images look the same."""
+    if (image.mode, image.size) != (other.mode, other.size) or image.tobytes() != other.tobytes():
+        return False
+    if image.mode in ("P", "PA") and image.getpalette("RGBA") != other.getpalette("RGBA"):
+        return False
+    return bool(image.info.get("transparency") == other.info.get("transparency"))

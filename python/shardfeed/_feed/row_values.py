@@ -1,0 +1,141 @@
+"""Build the values in a row that are not plain Python values: tensors, times, nested structures and images.
+
+The reader process (the Go child process) sends the arguments for these functions, and rows.py calls them while it
+unpickles a row.
+"""
+
+from __future__ import annotations
+
+import sys
+from datetime import datetime, timedelta, timezone
+from itertools import zip_longest
+from typing import Any, NoReturn
+from zoneinfo import ZoneInfo
+
+import numpy
+
+from .._base.warning import warn
+from .._options import images as image_options
+from . import image_decoding, lazy_images
+from .calls import error_of
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+def raise_error(message: str, lacks_library: bool = False) -> NoReturn:
+    """Raise the error that the reader process sent in place of a value."""
+    if lacks_library:
+        # A missing library is not the row's fault. error_of marks the error so that skip_bad does not skip it.
+        raise error_of({"kind": "data", "error": message})
+    raise OSError(message)
+
+
+def tensor(dtype: str, data: bytes, *shape: int) -> Any:
+    """Return an array. numpy lacks bfloat16, so that type comes as a tensor if the program uses torch."""
+    if dtype == "bfloat16":
+        return image_options.bfloat16(tensor("int16", data, *shape), "torch" in sys.modules)
+    return numpy.frombuffer(data, dtype).reshape(shape).copy()
+
+
+def duration(count: int, nanoseconds: int) -> timedelta:
+    """Return a duration of count units of `nanoseconds` each. For example, duration(5, 10**9) is five seconds."""
+    if count * nanoseconds % 1000:
+        warn(
+            "Nanoseconds are truncated to microseconds when times are converted to Python objects. To keep full "
+            "precision, read batches without a transform."
+        )
+    return timedelta(microseconds=count * nanoseconds // 1000)
+
+
+def timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
+    """Return the datetime that is count units after the Unix epoch.
+
+    zone is a time zone name, an offset such as "+01:00", or "" for a naive datetime.
+    """
+    moment = _EPOCH + duration(count, nanoseconds)
+    if not zone:
+        return moment.replace(tzinfo=None)
+    if zone == "UTC":  # needs no time zone database
+        return moment
+    return moment.astimezone(datetime.strptime(zone, "%z").tzinfo if zone[0] in "+-" else ZoneInfo(zone))
+
+
+def nested(*fields: tuple[Any, ...]) -> Any:
+    """Build a nested value from flat columns.
+
+    Each field is a path followed by a value, and "" in a path stands for a list. For example, the field ("turns", "",
+    "role", ["user", "bot"]) gives {"turns": [{"role": "user"}, {"role": "bot"}]}.
+    """
+    whole = None
+    for *path, value in fields:
+        whole = _insert(whole, path, value)
+    return whole
+
+
+def _insert(whole: Any, path: list[str], value: Any) -> Any:
+    """Insert value at path in the nested value whole, and return the result. If whole is None, it is created."""
+    if not path:
+        return value.item() if isinstance(value, numpy.generic) else value
+    key, rest = path[0], path[1:]
+    if key:
+        whole = whole or {}
+        whole[key] = _insert(whole.get(key), rest, value)
+        return whole
+    if value is None:
+        return whole
+    # An empty key stands for a list: insert each item of value into the corresponding element.
+    return [_insert(element, rest, item) for element, item in zip_longest(whole or (), value)]
+
+
+def image_from_file(
+    data: memoryview,
+    where: str,
+    rgb: bool,
+    flip: bool,
+    frame: tuple[int, int],
+    box: tuple[int, int, int, int],
+    size: tuple[int, int],
+    shorter: int,
+    interpolation: str,
+) -> object:
+    """Decode an image file with Pillow, and then crop, resize and flip it.
+
+    Args:
+        data: The bytes of the file.
+        where: A description of the file for error messages.
+        rgb: Whether to convert the image to RGB.
+        flip: Whether to mirror the result horizontally.
+        frame: The image size that box refers to. If the actual size differs, box is scaled to match.
+        box: The region to crop.
+        size: The output size, or (0, 0) to skip cropping and resizing.
+        shorter: If nonzero, ignore box, resize the shorter side to this length, and take a center crop.
+        interpolation: The name of a Pillow filter, or "" for the default.
+    """
+    pil = lazy_images.pillow()
+    image = image_decoding.decoded(data, where, rgb)
+    if size != (0, 0):
+        if interpolation:
+            resample = getattr(pil.Image, interpolation.upper())
+        else:
+            may_be_mask = len(image.getbands()) == 1 or image.mode == "PA"  # interpolation would invent class numbers
+            resample = pil.Image.NEAREST if may_be_mask else pil.Image.BILINEAR
+
+        frame_width, frame_height = frame
+        if shorter:
+            width, height = frame_width * shorter // min(frame), frame_height * shorter // min(frame)
+            crop_width, crop_height = size
+            left, top = round((width - crop_width) / 2), round((height - crop_height) / 2)
+            image = image.resize([width, height], resample).crop((left, top, left + crop_width, top + crop_height))
+        elif image.size == frame:
+            image = image.crop(box).resize(size, resample)
+        else:
+            width, height = image.size
+            left, top, right, bottom = box
+            scaled_box = (
+                left * width / frame_width,
+                top * height / frame_height,
+                right * width / frame_width,
+                bottom * height / frame_height,
+            )
+            image = image.resize(size, resample, scaled_box)
+    return pil.ImageOps.mirror(image) if flip else image
