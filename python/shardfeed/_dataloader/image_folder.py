@@ -108,8 +108,7 @@ class ImageFolderReader:
             if not plan.admits(path):
                 self._planner.refuse(
                     path,
-                    "a Python transform may read the image's metadata (Image.info), which earlier transforms keep or "
-                    "drop at random",
+                    "your code may read the image's metadata (Image.info), which the transforms keep or drop at random",
                 )
                 continue
             jobs[offset] = SampleJob(plan, path, seed_of(offset))
