@@ -10,6 +10,10 @@ Starting an iteration creates these objects:
 The Position belongs to the loader, and outlives its iterators. position.pending is the state passed to load_state_dict,
 until an iteration consumes it. position.loaded is the same object, once it is a Record rather than a torchdata state.
 
+`saved` is the Record from a checkpoint. `samplers` is the loader's SamplerStack: its nested samplers, with their epoch
+and random number generators, of which it can take a Snapshot. To resume is to replay, that is, to run the sampler or
+IterableDataset again up to the saved position.
+
 Attributes that this file does not define, such as _base_seed, come from PyTorch's base class.
 """
 
@@ -74,10 +78,10 @@ class BaseIterator(_BaseDataLoaderIter):
         position.leave(samplers, self)  # completes the previous iteration's record
         if self._began_from is not None:
             # torchdata continues an unfinished iteration even if it has no batches left.
-            may_be_empty = torchdata_state is not None and not torchdata_state.left
-            self._begin_at(loader, samplers, self._began_from, may_be_empty)
+            may_be_empty = torchdata_state is not None and not torchdata_state.left  # `left` means finished
+            self._begin_from_saved(loader, samplers, self._began_from, may_be_empty)
         elif self._has_workers():  # persistent workers are still running from the previous iteration
-            self._begin_epoch(loader, samplers, self._iteration.record.passes + 1)
+            self._begin_epoch(loader, samplers, passes=self._iteration.record.passes + 1)
         else:
             self._begin_epoch(loader, samplers, passes=0)
 
@@ -115,27 +119,31 @@ class BaseIterator(_BaseDataLoaderIter):
     def _draw_as_torch(
         self, loader: TorchLoader, samplers: SamplerStack, passes: int
     ) -> tuple[Snapshot, SamplerStates | None]:
-        """Consume random numbers as PyTorch does: call iter(sampler), draw the base seed, and call iter(sampler) again.
+        """Consume random numbers as PyTorch does, in up to three steps.
 
-        Without workers, the last step is omitted. Reused persistent workers keep their base seed, so only the last step
-        remains. Return the snapshot and the samplers' states from before the last iter(sampler).
+         1. Call iter(sampler).
+         2. Draw the base seed, from which the workers' seeds are derived.
+         3. Call iter(sampler) again.
+
+        A loader without workers omits step 3, and one that reuses persistent workers omits steps 1 and 2. Return the
+        snapshot and the samplers' state_dicts from before the last iter(sampler).
         """
         history = self._position.history
         snapshot, states = samplers.snapshot(), history.states(samplers)
         if loader.num_workers == 0:
-            super().__init__(loader)  # the first two steps
+            super().__init__(loader)  # steps 1 and 2
             return snapshot, states
         has_new_workers = passes == 0
         if has_new_workers:
-            super().__init__(loader)
+            super().__init__(loader)  # steps 1 and 2
             snapshot, states = samplers.snapshot(), history.states(samplers)
         shared_seed = self._shared_seed
-        super()._reset(loader, has_new_workers)  # the last step; PyTorch also passes first_iter by position
+        super()._reset(loader, has_new_workers)  # step 3; PyTorch also passes first_iter by position
         if has_new_workers:  # for a DataPipe, __init__ and _reset both draw a shared seed; new workers get the first
             self._shared_seed = shared_seed
         return snapshot, states
 
-    def _begin_at(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, may_be_empty: bool) -> None:
+    def _begin_from_saved(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, may_be_empty: bool) -> None:
         """Resume a saved iteration, or start the next epoch if it has no batches left.
 
         With `may_be_empty`, the saved iteration is resumed even if it has no batches left, as in torchdata.
@@ -144,7 +152,7 @@ class BaseIterator(_BaseDataLoaderIter):
         self._shutdown_workers()  # running workers were not started with the saved base seed
         self._initialize_with_saved_seeds(loader, samplers, saved)
         record = self._new_record(loader, samplers, saved.passes, saved.start)
-        # Accelerate's skip_first_batches expects the rest of the saved epoch, even if that is empty.
+        # Accelerate's skip_first_batches, which sets samplers.skip, expects the rest of the epoch even if it is empty.
         skips_delivered_batches = samplers.skip > 0 and samplers.skip >= saved.given
         may_be_empty |= skips_delivered_batches
         if may_be_empty or self._position.history.needs_replay(saved, record, samplers):
@@ -154,14 +162,17 @@ class BaseIterator(_BaseDataLoaderIter):
         else:
             # Other ranks may run their sampler through the saved epoch, so match their calls to iter(sampler).
             pad_whole_replay(samplers, self._position, saved, record)
+        self._begin_epoch_after(loader, samplers, saved, record)
 
-        # The saved iteration does not continue, so start the next epoch.
+    def _begin_epoch_after(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> None:
+        """Start the epoch after a saved iteration that does not continue. `record` describes this run's settings."""
         has_generators = self._position.seeds.has_generators_of(saved, samplers)
         resume_warnings.warn_of_next_epoch(saved, record, samplers, has_generators)
+        # Persistent workers keep their base seed between epochs, so the new workers stand in for the saved ones.
         continues_workers = saved.persistent and record.persistent
         if continues_workers and saved.iterable:
             continues_workers = can_restore_workers(saved, record)
-        self._begin_epoch(loader, samplers, saved.passes + 1 if continues_workers else 0)
+        self._begin_epoch(loader, samplers, passes=saved.passes + 1 if continues_workers else 0)
 
     def _initialize_with_saved_seeds(self, loader: TorchLoader, samplers: SamplerStack, saved: Record) -> None:
         """Initialize PyTorch's base class without consuming random numbers, and give it the saved seeds."""
@@ -220,6 +231,7 @@ class BaseIterator(_BaseDataLoaderIter):
         )
 
     def _has_workers(self) -> bool:
+        """Report whether workers are running. `close` is a weakref.finalize, which is alive until it is called."""
         return isinstance(self._fetcher, WorkerFetcher) and self._fetcher.close.alive
 
     def _start_fetcher(self, loader: TorchLoader, record: Record) -> Fetcher:

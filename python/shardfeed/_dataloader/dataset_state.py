@@ -1,6 +1,12 @@
 """Save and restore an IterableDataset and its iterator through their state_dict and load_state_dict methods.
 
-States are serialized to strings with typed_json. The opening state is the Dataset's state before iter(dataset).
+States are serialized to strings with typed_json. The opening state is the Dataset's state before iter(dataset). There
+are three ways to save a state, and each returns None if it fails:
+
+  - take saves it during an iteration, and keeps the reason for a failure.
+  - take_before_iter saves the opening state, and ignores errors, since some Datasets have no state yet.
+  - take_opening does the same, but only for a Dataset that can be rewound by loading that state.
+
 Restoring takes three steps:
 
     dataset_state.load(state)                                    # restores the Dataset
@@ -77,7 +83,7 @@ class DatasetState:
             return None
 
     def take_before_iter(self) -> str | None:
-        """Return the opening state, or None on error, since some Datasets have no state before iter(dataset)."""
+        """Return the opening state, or None on error. This forgets the previous iterator."""
         self._iterator = None
         with suppress(Exception):
             return self._serialize()
@@ -96,7 +102,7 @@ class DatasetState:
     def _serialize(self) -> str:
         """Serialize the Dataset's state alone if there is no iterator state, and a WithIterator otherwise."""
         dataset_states = [self._dataset.state_dict()] if self._is_stateful else []
-        if dataset_states and self._iterator is None:
+        if self._is_stateful and self._iterator is None:
             return typed_json.dumps(dataset_states[0])
         iterator_states = [] if self._iterator is None else [self._iterator.state_dict()]
         return typed_json.dumps(WithIterator(dataset_states, iterator_states), [WithIterator])
@@ -120,22 +126,30 @@ class DatasetState:
         With `reloads_dataset`, the state is loaded into the Dataset a second time. This is for a Dataset that is its
         own iterator, and resets its position in __iter__.
         """
-        self._iterator = iterator if iterator is not self._dataset and has_state(iterator) else None
+        is_own_iterator = iterator is self._dataset
+        self._iterator = iterator if not is_own_iterator and has_state(iterator) else None
         load_error, self._load_error = self._load_error, None
         if state is None:
             return
-        if load_error is not None and iterator is not self._dataset:  # retry only if the Dataset is its own iterator
+        if load_error is not None and not is_own_iterator:  # a retry helps only a Dataset that is its own iterator
             raise load_error
         parts = _parts(state)
-        # __iter__ may have changed the restored Dataset, for example by incrementing an epoch counter. Checking the
-        # next batch would not reveal this, because the iterator's state determines that batch.
-        changed_by_iter = False
-        if parts.iterator and parts.dataset:
-            changed_by_iter = typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(parts.dataset)
-        if reloads_dataset or changed_by_iter or load_error is not None:
+        changed_by_iter = self._was_changed_by_iter(parts)
+        must_retry_load = load_error is not None
+        if reloads_dataset or changed_by_iter or must_retry_load:
             self._dataset.load_state_dict(*parts.dataset)
         for part in parts.iterator:  # there is at most one
             iterator.load_state_dict(part)
+
+    def _was_changed_by_iter(self, loaded: WithIterator) -> bool:
+        """Report whether __iter__ has changed the restored Dataset, for example by incrementing an epoch counter.
+
+        This is checked only if the iterator has a state too. That state determines the next batch, so verifying the
+        batch would not reveal the change.
+        """
+        if not loaded.iterator or not loaded.dataset:
+            return False
+        return typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(loaded.dataset)
 
     def rewind(self, opening: str) -> None:
         """Load a state returned by take_opening. Errors are ignored, so the caller must verify the next batch."""

@@ -16,6 +16,8 @@ A bookmark has these fields for the states of the RNGs and of the Dataset:
     before the iteration's first batch     first_reading
     before the batch after the bookmark    reading          state
     after the last row                     ending           end_state
+
+While the bookmark is still the opening and rows remain, end_state has the Dataset's state after the first batch.
 """
 
 from __future__ import annotations
@@ -103,27 +105,29 @@ class Cursor:
 
     def prepare_next_bookmark(self, has_failed: bool) -> None:
         """Save the Dataset's state after a batch, for use as the next bookmark."""
-        last = self.bookmark
-        assert last is not None
+        current = self.bookmark
+        assert current is not None
         if not self.state.is_usable:
             return
         if self._fetcher.ended:  # the Dataset may already have reset its state for the next iteration
             return
-        state_size = len(mid_iteration_state(last) or "")
-        batches_since_bookmark = self.reads - last.reads
+        state_size = len(mid_iteration_state(current) or "")
+        batches_since_bookmark = self.reads - current.reads
         if state_size > _STATE_BYTES * batches_since_bookmark:  # a large state is taken less often
             return
+
         state = self.state.take()
         if state is None:
             return
-        new = last._replace(reads=self.reads, checksum=self.checksum, state=state, end_state=None)
+        after_batch = current._replace(reads=self.reads, checksum=self.checksum, state=state, end_state=None)
         if has_failed and not self.used_rng:  # the error may not recur in a replay, so bookmark the point after it
-            self.bookmark = new._replace(reading=_global_rngs())
+            self.bookmark = after_batch._replace(reading=_global_rngs())
             return
-        self._next_bookmark = new
-        if mid_iteration_state(last) is None:
+        self._next_bookmark = after_batch
+        is_opening = mid_iteration_state(current) is None
+        if is_opening:
             # Restoring the next iteration may require a state, even if this iteration stops after one batch.
-            self.bookmark = last._replace(end_state=state)
+            self.bookmark = current._replace(end_state=state)
 
     def note_exhausted(self) -> None:
         """Note that the Dataset is exhausted, and bookmark the state that it carries into its next iteration."""
@@ -144,7 +148,8 @@ class Cursor:
         self._replay_once(mark, task, reloads_dataset=False)
         if self.is_at(mark) or mid_iteration_state(mark.bookmark) is None:
             return
-        if self._fetcher.dataset_iter is not self._spec.dataset:
+        is_own_iterator = self._fetcher.dataset_iter is self._spec.dataset
+        if not is_own_iterator:
             return
         # A Dataset that is its own iterator may reset itself in __iter__, so try loading the state again after that
         # call. If this does not help, return to the result of the first attempt.
@@ -165,7 +170,7 @@ class Cursor:
         else:  # the Dataset's generators are part of its state
             self.state.load(state)
             set_states(bookmark.opening.states)
-        if bookmark.at_end:
+        if bookmark.at_end:  # note_exhausted made this bookmark, so there is nothing to read
             self.ended = True
             return
         self._create_iterator(state, reloads_dataset)
@@ -181,7 +186,7 @@ class Cursor:
         """Read past the last batch, since the Dataset may prepare its next iteration there."""
         assert self.bookmark is not None
         bookmark = self.bookmark
-        reached = self.reads, self.checksum
+        reached = self.reads, self.checksum  # the extra read must not count as a batch
         with suppress(StopIteration):
             self.read(task)
             if bookmark.end_state is not None:  # the Dataset didn't stop, so load the state saved at its end

@@ -74,26 +74,34 @@ class IterableIteration:
         if has_new_workers:  # their copies are fresh, and start without a BeginTask
             fetcher.begin(self)
             return
-        preceding = saved or last
-        marks_to_restore: Sequence[Mark | None] = self._no_marks
-        if preceding is not None and self._has_same_copies(preceding):
-            # Keep the marks that contain a Dataset's state, in case this iteration is saved and resumed.
-            record.previous = tuple(mark if holds_state(mark) else None for mark in preceding.progress.marks)
-            if saved is not None:
-                marks_to_restore = [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
-        tasks = [BeginTask(self._read_task, record.shared_seed, mark) for mark in marks_to_restore]
+        marks_to_restore = self._inherit_marks(last, saved)
+        tasks = [BeginTask(self._read_task, record.shared_seed, previous=mark) for mark in marks_to_restore]
         # Raise errors immediately if a copy is being restored, or if there are no workers.
         # Otherwise, as in PyTorch, an error from iter(dataset) is raised later, in place of the worker's first batch.
         self._run_on_each_copy(fetcher, tasks, raises=any(marks_to_restore) or not record.workers)
         fetcher.begin(self)
+
+    def _inherit_marks(self, last: Record | None, saved: Record | None) -> Sequence[Mark | None]:
+        """Fill in record.previous. For each copy, return the mark to which it must first be restored, or None."""
+        preceding = saved or last
+        if preceding is None or not self._has_same_copies(preceding):
+            return self._no_marks
+        # Keep the marks that contain a Dataset's state, in case this iteration is saved and resumed.
+        self.record.previous = tuple(mark if holds_state(mark) else None for mark in preceding.progress.marks)
+        if saved is None:  # the copies ran the preceding iteration themselves
+            return self._no_marks
+        return [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
 
     def _has_same_copies(self, other: Record) -> bool:
         """Report whether another iteration ran on the same rank, with the same number of copies of the Dataset."""
         return other.rank == self.record.rank and len(other.progress.marks) == len(self._no_marks)
 
     def resume(self, fetcher: Fetcher, saved: Record) -> None:
-        """Restore each copy to its saved mark. Raise ValueError if its batches do not match the saved run."""
-        assert saved.now is not None
+        """Restore each copy to its saved mark. Raise ValueError if its batches do not match the saved run.
+
+        A copy may report a ResumeProblem. WRONG means that loading its state_dict led to the wrong batch, so it gets a
+        second attempt. The other problems mean that its position could not be verified, and cause only a warning.
+        """
         record = self.record
         if saved.rank != record.rank:  # another rank's marks do not apply
             self._skip_batches(fetcher, saved.given)
@@ -102,12 +110,7 @@ class IterableIteration:
         record.previous = saved.previous
         record.drawn = saved.drawn
 
-        # Send each copy its final mark from the preceding iteration, and the mark to resume from.
-        begin = BeginTask(self._read_task, record.shared_seed)
-        if not saved.workers:  # the reader also requires the saved RNG states and the number of prefetched batches
-            begin = begin._replace(now=saved.now.states, ahead=saved.drawn - saved.given)
-        marks = zip(saved.previous, saved.progress.marks)
-        tasks = [begin._replace(previous=previous, mark=mark) for previous, mark in marks]
+        tasks = self._resume_tasks(saved)
         problems = self._run_on_each_copy(fetcher, tasks, raises=True)
 
         # If loading the Dataset's state led to the wrong batch, try again without that state.
@@ -128,6 +131,15 @@ class IterableIteration:
         if ResumeProblem.UNKNOWN_START in problems:
             warn(_UNKNOWN_START)
         fetcher.begin(self)
+
+    def _resume_tasks(self, saved: Record) -> list[BeginTask]:
+        """Return a task for each copy, with its final mark from the preceding iteration and the mark to resume from."""
+        assert saved.now is not None
+        begin = BeginTask(self._read_task, self.record.shared_seed)
+        if not saved.workers:  # the reader also requires the saved RNG states and the number of prefetched batches
+            begin = begin._replace(now=saved.now.states, ahead=saved.drawn - saved.given)
+        marks = zip(saved.previous, saved.progress.marks)
+        return [begin._replace(previous=previous, mark=mark) for previous, mark in marks]
 
     def _skip_batches(self, fetcher: Fetcher, count: int) -> None:
         """Start all copies at their first row, and discard `count` batches."""

@@ -5,6 +5,8 @@ a saved position, to which a Resumer moves the cursor by reading batches again (
 
 Each Result has a Mark, which is the position that the main process saves. It contains a Bookmark, an earlier point from
 which reading can restart. Batches are not seeded, since the rows may depend on the random number generators (RNGs).
+
+The Result of a BeginTask has no batch. Its `batch` field carries the ResumeProblem instead, or None if there was none.
 """
 
 from __future__ import annotations
@@ -43,16 +45,12 @@ class IterableReader:
         self._resumer = Resumer(spec, context, self._cursor)
         self._failure: Failure | None = None  # the error raised while starting the iteration, as by iter(dataset)
         self._has_noted_read = False  # whether the Dataset has been marked as read by the training loop
-        self._sent_bookmark: Bookmark | None = None  # the last bookmark sent to the main process
+        self._sent_bookmark: Bookmark | None = None  # the last bookmark sent; an unchanged one is not sent again
         self._pending: deque[Result] = deque()  # batches that a replay has read beyond the mark
 
     def __call__(self, task: BeginTask | ReadTask) -> Result:
         if isinstance(task, BeginTask):
-            drew = any(mark is not None and mark.drew for mark in (task.previous, task.mark))
-            # Outside the main thread, a replay must borrow the global RNGs before it can set them.
-            must_borrow = drew and not owns_generators()
-            with borrowing_generators("IterableDataset") if must_borrow else nullcontext():
-                return self._begin(task)
+            return self._begin_from_any_thread(task)
         has_begun = self._cursor.bookmark is not None or self._failure is not None
         if not has_begun:  # a new worker is sent no BeginTask
             self._begin(BeginTask(task, shared_seed=None))
@@ -82,43 +80,57 @@ class IterableReader:
         seconds = perf_counter() - began
         return Result(batch, failure, seconds, "", self._mark_to_send(), self._recorder.report(), read_ahead=read_ahead)
 
+    def _begin_from_any_thread(self, task: BeginTask) -> Result:
+        """Call _begin. Normally only the main thread may set the global RNGs, so another thread must borrow them."""
+        dataset_uses_rng = any(mark is not None and mark.drew for mark in (task.previous, task.mark))
+        must_borrow = dataset_uses_rng and not owns_generators()
+        with borrowing_generators("IterableDataset") if must_borrow else nullcontext():
+            return self._begin(task)
+
     def _begin(self, task: BeginTask) -> Result:
         """Start or resume an iteration. If that fails, keep the error, and return it for every later ReadTask too."""
         self._failure = self._sent_bookmark = None
         self.runner.begin_iteration()
-        initial_state = None if self._context.workers else self._cursor.state.initial_state()
-        if task.previous is not None or self._cursor.samplers.epoch_sampler is not None:
-            initial_state = None  # this iteration may not have started from the Dataset's initial state
+        initial_state = self._known_initial_state(task)
         try:
             if task.mark is None:  # start at the first row
                 self._resumer.prepare_dataset(task)
                 self._cursor.start_at_first_row()
-            elif task.now is None:  # resume in a worker
+            elif task.now is None:  # resume in a worker; `now` has the saved RNG states of the main process
                 problem = self._resumer.resume(task, initial_state)
-                return Result(problem, mark=self._mark_to_send())
+                return Result(batch=problem, mark=self._mark_to_send())
             else:  # resume in the main process
-                return self._resume_in_loop(task, initial_state)
+                return self._resume_without_workers(task, initial_state)
         except Exception as error:
             self._failure = Failure(error, task.describe())
             return Result(failure=self._failure)
         return Result(mark=self._mark_to_send())
 
-    def _resume_in_loop(self, task: BeginTask, initial_state: str | None) -> Result:
+    def _known_initial_state(self, task: BeginTask) -> str | None:
+        """Return the state_dict that the Dataset had at its first use, if the task's iteration started from it."""
+        if self._context.workers:
+            return None
+        initial_state = self._cursor.state.initial_state()  # the first call stores the state, so always make it
+        has_set_epoch = self._cursor.samplers.epoch_sampler is not None
+        follows_other_iteration = task.previous is not None
+        return None if follows_other_iteration or has_set_epoch else initial_state
+
+    def _resume_without_workers(self, task: BeginTask, initial_state: str | None) -> Result:
         """Resume without workers, where the Dataset and the training loop share the global RNGs.
 
-        Batches that had been read beyond the mark are read again too, so that the RNGs can be compared with their saved
-        states.
+        The saved run had read task.ahead batches beyond the mark. These are read again too, so that the RNGs can be
+        compared with their saved states, which are in task.now.
         """
         assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
         program_states = get_states()
-        opening_states = task.mark.bookmark.opening.states
+        states_before_iter = task.mark.bookmark.opening.states
         try:
             problem = self._resumer.resume(task, initial_state)
-            result = Result(problem, mark=self._mark_to_send())
-            if problem is ResumeProblem.WRONG:
+            result = Result(batch=problem, mark=self._mark_to_send())
+            if problem is ResumeProblem.WRONG:  # the main process will send another BeginTask
                 return result
             self._pending.extend(self._run_task(task.read) for _ in range(task.ahead))
-            program_states = _states_after_replay(program_states, get_states(), task.now, opening_states)
+            program_states = _states_after_replay(program_states, get_states(), task.now, states_before_iter)
         finally:
             set_states(program_states)
         return result
@@ -131,14 +143,14 @@ class IterableReader:
         return Mark(cursor.reads, cursor.checksum, new_bookmark, cursor.ended, cursor.used_rng, cursor.state.problem)
 
 
-def _states_after_replay(program_states: States, after_replay: States, at_save: States, at_opening: States) -> States:
+def _states_after_replay(program_states: States, after_replay: States, at_save: States, before_iter: States) -> States:
     """Return the states in which a replay without workers leaves the global generators.
 
     If the replay alone has brought a generator to its saved state, only the Dataset draws from it, and it keeps that
     state. Each other generator goes back to the state that the training loop had.
     """
     states = []
-    for own, replayed, saved, initial in zip(program_states, after_replay, at_save, at_opening):
-        only_dataset_drew = replayed == saved and saved != initial
-        states.append(replayed if only_dataset_drew else own)
+    for of_program, replayed, saved, initial in zip(program_states, after_replay, at_save, before_iter):
+        is_used_only_by_dataset = replayed == saved and saved != initial
+        states.append(replayed if is_used_only_by_dataset else of_program)
     return States._make(states)

@@ -8,6 +8,7 @@ A replay that loads the Dataset's state_dict may miss the mark. The Resumer then
 
   - WRONG, normally. The main process then sends a task with from_start, to read from the first row to the mark.
   - UNCHECKED, if the position appears to be right, but the batches differ each time and so cannot be verified.
+  - UNKNOWN_START, if the mark is before the first batch, and the Dataset cannot be reliably rewound to it.
 
 A result of None means that there is nothing to retry or warn about. It does not mean that the mark was reached: the
 main process checks that, and raises an error on a mismatch.
@@ -59,15 +60,35 @@ class Resumer:
         if mid_iteration_state(mark.bookmark) is None:
             self.prepare_dataset(task)
             return self._resume_from_opening(mark, task.read, opening_state=mark.bookmark.state or initial_state)
-        # The usual case for a Dataset with a state_dict: load the bookmark's state, and verify the batches after it.
+        return self._resume_from_state(mark, task.read, initial_state)
+
+    def _resume_from_state(self, mark: Mark, task: ReadTask, initial_state: str | None) -> ResumeProblem | None:
+        """Load the state_dict in the mark's bookmark, and verify the batches after it. This is the usual case."""
         self._state_before_load = initial_state or self._state.take_before_iter()
-        if self._try_replay(mark, task.read):
+        if self._try_replay(mark, task):
             return None
         if self._state_before_load is None:  # the load cannot be undone, so a retry is impossible
             return None
         self._failed_outcome = self._outcome()
-        # The replay missed the mark. Unless random numbers may be the cause, check whether the batches always vary.
-        return ResumeProblem.WRONG if mark.drew else self._diagnose_mismatch(mark, task.read)
+        if mark.drew:  # random numbers may have caused the mismatch
+            return ResumeProblem.WRONG
+        return self._diagnose_mismatch(mark, task)
+
+    def _diagnose_mismatch(self, mark: Mark, task: ReadTask) -> ResumeProblem | None:
+        """Replay again, to distinguish a wrong state from nondeterministic batches, such as ones with timestamps."""
+        first_checksum = self._cursor.checksum
+        first_state = self._state.take()
+        if self._try_replay(mark, task):
+            return None
+        is_deterministic = self._cursor.checksum == first_checksum
+        if is_deterministic:
+            return ResumeProblem.WRONG
+        has_same_position = self._cursor.reads == mark.reads and self._state.take() == first_state
+        if not has_same_position:
+            return ResumeProblem.WRONG
+        # Only the batch's values vary. Adopt the saved checksum, so that the main process accepts the position.
+        self._cursor.checksum = mark.checksum
+        return ResumeProblem.UNCHECKED
 
     def _resume_from_opening(self, mark: Mark, task: ReadTask, opening_state: str | None) -> ResumeProblem | None:
         """Move to a mark whose bookmark is the opening. `opening_state` is the Dataset's state at that point.
@@ -78,14 +99,10 @@ class Resumer:
         """
         if opening_state is not None and self._has_advanced_from(opening_state):
             if mark.reads == 0:
-                problem = self._rewind(mark, task, opening_state)
+                problem = self._rewind_and_verify(mark, task, opening_state)
                 self._cursor.replay(mark, task)
                 return problem
-            # Try without rewinding first. A Dataset that restarts by itself might keep a loaded state for too long.
-            if self._try_replay(mark, task):
-                return None
-            self._state.rewind(opening_state)
-            if self._try_replay(mark, task):
+            if self._try_replay_or_rewind(mark, task, opening_state):
                 return None
         # The usual case, and also the last attempt if rewinding did not help.
         if self._try_replay(mark, task):
@@ -100,45 +117,39 @@ class Resumer:
         """Report whether this process has already read from the Dataset, and changed its state by doing so."""
         return self._state.was_read() and opening_state != self._state.take_opening()
 
-    def _rewind(self, mark: Mark, task: ReadTask, opening_state: str) -> ResumeProblem | None:
-        """Bring the Dataset to a mark before the first batch.
+    def _try_replay_or_rewind(self, mark: Mark, task: ReadTask, opening_state: str) -> bool:
+        """Replay, and if that misses the mark, rewind the Dataset and replay again. Report whether either reached it.
+
+        Rewinding comes second, because a Dataset that restarts by itself might keep a loaded state for too long.
+        """
+        if self._try_replay(mark, task):
+            return True
+        self._state.rewind(opening_state)
+        return self._try_replay(mark, task)
+
+    def _rewind_and_verify(self, mark: Mark, task: ReadTask, opening_state: str) -> ResumeProblem | None:
+        """Rewind the Dataset to a mark before the first batch. Return UNKNOWN_START if that is unreliable.
 
         Such a mark has no checksum to verify. Instead, read the first batch several times, with and without loading the
         opening state, and check that the result is reproducible.
         """
 
-        def first_batch() -> _Outcome | None:
+        def read_first_batch() -> _Outcome | None:
             """Start the iteration again, and return the outcome of its first batch, or None if it is empty."""
             self._cursor.replay(mark._replace(reads=1, ended=False), task)
             return self._outcome() if self._cursor.reads else None
 
-        without_rewind = first_batch()
-        restarts_by_itself = without_rewind is not None and first_batch() == without_rewind
+        without_rewind = read_first_batch()
+        restarts_by_itself = without_rewind is not None and read_first_batch() == without_rewind
         self._state.rewind(opening_state)
-        after_rewind = first_batch()
+        after_rewind = read_first_batch()
         if restarts_by_itself:
             return None if after_rewind == without_rewind else ResumeProblem.UNKNOWN_START
         # The Dataset depends on the rewind. Check that a second one has the same effect, and then leave it rewound.
         self._state.rewind(opening_state)
-        is_repeated = after_rewind is not None and first_batch() == after_rewind
+        is_repeated = after_rewind is not None and read_first_batch() == after_rewind
         self._state.rewind(opening_state)
         return None if is_repeated else ResumeProblem.UNKNOWN_START
-
-    def _diagnose_mismatch(self, mark: Mark, task: ReadTask) -> ResumeProblem | None:
-        """Replay again, to distinguish a wrong state from nondeterministic batches, such as ones with timestamps."""
-        checksum = self._cursor.checksum
-        state = self._state.take()
-        if self._try_replay(mark, task):
-            return None
-        is_deterministic = self._cursor.checksum == checksum
-        if is_deterministic:
-            return ResumeProblem.WRONG
-        has_same_position = self._cursor.reads == mark.reads and self._state.take() == state
-        if not has_same_position:
-            return ResumeProblem.WRONG
-        # Only the batch's values vary. Adopt the saved checksum, so that the main process accepts the position.
-        self._cursor.checksum = mark.checksum
-        return ResumeProblem.UNCHECKED
 
     def _read_from_start(self, mark: Mark, task: BeginTask) -> ResumeProblem | None:
         """Undo a failed replay, and read from the first row to the mark without loading the saved state.
@@ -150,10 +161,11 @@ class Resumer:
         if self._cursor.is_at(mark) or self._state_before_load is None:
             return None
         self._state.load(self._state_before_load)
-        self._state.huggingface.reset_all()
+        self._state.huggingface.reset_all()  # a Hugging Face dataset would keep starting from a loaded state
         self.prepare_dataset(task)
-        start = mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading)
-        if self._try_replay(mark._replace(bookmark=start), task.read):
+        # Rebuild the opening: no batches read, no state to load, and the RNGs as they were before the first batch.
+        opening = mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading)
+        if self._try_replay(mark._replace(bookmark=opening), task.read):
             return None
         ends_like_failed_replay = self._cursor.reads == mark.reads and self._outcome() == self._failed_outcome
         if not ends_like_failed_replay:
@@ -179,22 +191,24 @@ class Resumer:
     def _restore_previous(self, mark: Mark, task: ReadTask) -> None:
         """Bring the Dataset, and a worker's generators, to where an earlier iteration left them."""
         assert mark.bookmark is not None
-        samplers = self._cursor.samplers
-        epoch = samplers.epoch()
+        samplers = self._cursor.samplers  # gives access to the Dataset's epoch
+        program_epoch = samplers.epoch()  # None if the Dataset has no `epoch` attribute
+        earlier_epoch = mark.bookmark.opening.epoch
         # Loading a state may undo the program's set_epoch. We can repeat that call only if the epoch is readable.
-        can_keep_epoch = samplers.epoch_sampler is None or epoch is not None
+        has_set_epoch = samplers.epoch_sampler is not None
+        can_keep_epoch = not has_set_epoch or program_epoch is not None
         if self._context.workers:  # the program's set_epoch calls and RNGs are in a different process
-            self._repeat_end(mark, task)
+            self._reread_last_batch(mark, task)
         elif can_keep_epoch:
             # In the main process, replay with the earlier epoch, and then restore the program's RNGs and epoch.
             with keeping_seeds():
-                samplers.set_epoch(mark.bookmark.opening.epoch)
-                self._repeat_end(mark, task)
-            if epoch != mark.bookmark.opening.epoch:
-                samplers.epoch_sampler.set_epoch(epoch)
+                samplers.set_epoch(earlier_epoch)
+                self._reread_last_batch(mark, task)
+            if program_epoch != earlier_epoch:
+                samplers.epoch_sampler.set_epoch(program_epoch)
         self._state.huggingface.reset_all()
 
-    def _repeat_end(self, mark: Mark, task: ReadTask) -> None:
+    def _reread_last_batch(self, mark: Mark, task: ReadTask) -> None:
         """Read the last batch of an earlier iteration again. Warn if it differs and that iteration stopped early."""
         self._cursor.replay(bookmarked_after_first_batch(mark) if has_state_after_first_batch(mark) else mark, task)
         should_match = not mark.ended and not mark.drew

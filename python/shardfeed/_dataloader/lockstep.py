@@ -54,7 +54,7 @@ class Lockstep:
         # The state_dicts that a padding call loads. A rank may load only the ones that it saved itself.
         self._start_states = states.start if states is not None and record.is_own(saved) else []
         self._calls_left: dict[Stage, int] = {}  # the number of calls still to make in each stage
-        self._stage = Stage.ORDER
+        self._stage = Stage.ORDER  # the first stage
         if not self.is_active:
             return
         self._calls_left = calls_of_each_stage(
@@ -91,10 +91,8 @@ class Lockstep:
     def finish(self, indices: Iterator[Index], starts_now: bool) -> Iterator[Index]:
         """Make all remaining padding calls, and return an iterator over `indices`, this rank's remaining batches.
 
-        The last stage, CONTINUE, has at most one call. Other ranks may make it for real, to get the iterator for the
-        rest of the epoch. If __iter__ is a generator function, their collective call happens only at the first next().
-        To match them, this rank calls iter(sampler) now, but delays next() until its own first batch is requested.
-        With `starts_now`, it makes both calls now.
+        The last stage, CONTINUE, has at most one call. Its first next() waits until the result is first advanced,
+        unless `starts_now` is set.
         """
         self.enter(Stage.CONTINUE)
         needs_padding = self._calls_left.pop(Stage.CONTINUE, 0) > 0
@@ -103,6 +101,14 @@ class Lockstep:
         if starts_now:
             self._pad(is_replay=False)
             return indices
+        return self._pad_lazily(indices)
+
+    def _pad_lazily(self, indices: Iterator[Index]) -> Iterator[Index]:
+        """Call iter(sampler) now. Return an iterator that makes the first next() call, and then yields `indices`.
+
+        This matches a rank that makes the call for real, to continue the epoch. If __iter__ is a generator function,
+        that rank's collective call happens only when its first batch is requested.
+        """
         with self.temporarily_reset():
             padding = self._begin_padding()
             # Keep the samplers' state from just after iter(sampler), for the delayed next().

@@ -9,6 +9,10 @@ as the saved run had. No samples are read. map_resume.py decides which replays t
   - progress: which of those batches were delivered to the training loop.
   - start, first: snapshots of the epoch and the RNGs before iter(sampler), and before the first next().
   - sampler_states: the samplers' state_dicts, called "states", at those same two moments.
+  - key: the three numbers from which the batches' seeds are derived: the run's seed, the epoch and a repeat count.
+
+From MapIteration come _next_indices, which calls next() on the sampler's iterator, and _add_task, which turns the
+result into a task and adds it to record.drawn and record.checksum.
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ class ReplayedMapIteration(MapIteration):
         Outside the main thread, the first attempt sets only a thread-private torch RNG. If the indices do not match,
         the sampler may use Python's or numpy's global RNG, so a second attempt borrows those too.
         """
-        if owns_generators():
+        if owns_generators():  # normally, this means the main thread
             return self._replay_once(saved, states)
         record = self.record
         program_states = get_states()
@@ -62,13 +66,14 @@ class ReplayedMapIteration(MapIteration):
         If `states` is passed, it is loaded into the samplers first.
         """
         samplers, record = self._samplers, self.record
-        self._indices = iter(())  # an earlier replay's generator may change its sampler when it is closed
+        self._indices = iter(())  # close an earlier replay's iterator first, since that may change its sampler
         self._pending.clear()
         record.drawn = record.checksum = 0
         record.first_checksum = None
-        record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
-        root = self._position.seeds.root(samplers)  # read the seed before the replay sets another rank's RNG states
-        with settable_torch_generator(), keeping_seeds():
+        delivered = max(saved.given, samplers.skip)  # batches that Accelerate skips count as delivered
+        record.progress = saved.progress._replace(given=delivered)
+        run_seed = self._position.seeds.root(samplers)  # read it before the replay sets another rank's RNG states
+        with settable_torch_generator(), keeping_seeds():  # restores the program's global RNGs afterwards
             # Repeat the call to iter(sampler).
             samplers.restore(saved.start)
             states_before_first_next = self._load_start_states(saved, states)
@@ -83,7 +88,7 @@ class ReplayedMapIteration(MapIteration):
                     sampler_states.load(samplers, states_before_first_next)
                 first = self._snapshot_before_first_batch()
                 self._last_epoch = saved.epoch
-                self._draw_again(saved, root)
+                self._draw_again(saved, run_seed)
                 used_rng = used_rng or samplers.snapshot().has_drawn_since(first)
         record.length = samplers.length(saved.start)
         record.data = dataset_checksum(samplers.dataset)
@@ -103,17 +108,16 @@ class ReplayedMapIteration(MapIteration):
         record.sampler_states = self._position.history.states(samplers)
         return None if states is None else states.first
 
-    def _draw_again(self, saved: Record, root: int) -> None:
+    def _draw_again(self, saved: Record, run_seed: int) -> None:
         """Draw the saved iteration's batches again, and queue those that had not been delivered.
 
-        `root` is this rank's seed for the run. If a different rank saved the state and the sampler has set_epoch, it
-        replaces that rank's seed in record.key, from which the batches' seeds are derived.
+        If a different rank saved the state and the sampler has set_epoch, record.key gets this rank's `run_seed`.
         """
         record = self.record
         keeps_saved_key = saved.rank == record.rank or self._samplers.epoch_sampler is None
         next_calls = saved.drawn + 1 if saved.exhausted else saved.drawn  # the extra call raised StopIteration
         for number in range(next_calls):
-            self._samplers.set_epoch(saved.epochs.get(number))
+            self._samplers.set_epoch(saved.epochs.get(number))  # only if the saved run set an epoch before this batch
             indices = self._next_indices()
             if indices is END:
                 return
@@ -122,18 +126,19 @@ class ReplayedMapIteration(MapIteration):
                     record.key = saved.key
                 else:
                     _, _, repeat = saved.key
-                    record.key = root, self._epoch_for_seeds(indices), repeat
+                    record.key = run_seed, self._epoch_for_seeds(indices), repeat
             task = self._add_task(indices)
-            if number >= record.progress.given and number not in record.progress.early:
+            was_delivered = number < record.progress.given or number in record.progress.early
+            if not was_delivered:
                 # Copy the indices, since the sampler may reuse its list.
                 self._pending.append(task._replace(indices=copy_row(indices)))
 
-    def _take_saved_draws(self, saved: Record, wanted: list[int]) -> None:
-        """Replace the replayed batches with the saved ones. `wanted` lists the numbers of the undelivered batches."""
+    def _take_saved_draws(self, saved: Record, undelivered: list[int]) -> None:
+        """Replace the replayed batches with the saved ones. `undelivered` has the numbers of the batches to queue."""
         record = self.record
         record.key = saved.key
         self._pending.clear()
-        for number in wanted:
+        for number in undelivered:
             record.drawn = number  # _add_task takes the batch's number from here
             self._pending.append(self._add_task(saved.recent[number]))
         record.drawn = saved.drawn

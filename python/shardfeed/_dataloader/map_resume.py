@@ -1,20 +1,30 @@
 """Resume an iteration over a map-style Dataset from a saved Record.
 
 A sampler's iterator cannot be saved, so we replay it: run it again with the saved random number generators (RNGs), up
-to the saved position (map_replay.py). If the indices do not match, further attempts also load the samplers'
-state_dicts, called "states". A Lockstep makes all ranks call iter(sampler) equally often, even if they need different
-numbers of attempts.
+to the saved position (map_replay.py). The samplers' state_dicts, called "states", allow up to three attempts:
+
+ 1. Replay the samplers as the program created them.
+ 2. If the indices do not match, load the states from the start of the saved iteration, and replay again.
+ 3. If the training loop had modified the samplers, which no replay can repeat, load their states from the checkpoint.
+
+A sampler may communicate with other ranks in __iter__. A Lockstep therefore makes all ranks call iter(sampler) equally
+often, even if they need different numbers of attempts. lockstep.enter announces each stage to it.
 
 `saved` is the record from the checkpoint, and `record` is the one that a replay rebuilds. `problem` is the error
 message for a replay that does not match, or "". These fields of a record are used most:
 
   - drawn, given: the numbers of batches taken from the sampler, and delivered to the training loop.
+  - checksum, first_checksum, data: checksums of all drawn indices, of the first batch, and of the Dataset's structure.
+  - recent: the indices of the most recently drawn batches, by batch number.
   - now: a snapshot of the epoch and the RNGs at the checkpoint. now.own has the RNGs of the loader and its samplers.
   - latest_states: the samplers' states at the checkpoint.
   - exhausted: the sampler's iterator has ended.
   - left: the training loop broke out early.
   - over: no batches remain to be delivered, for whatever reason.
   - record.is_own(saved): the checkpoint is from this rank, with the same world size.
+
+samplers.epoch_sampler is the sampler that has set_epoch, or None. From the base classes come _replay, which rebuilds
+the record, _indices, which is the sampler's iterator, and _pending, the tasks to submit first.
 """
 
 from __future__ import annotations
@@ -49,7 +59,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         """
         assert saved.now is not None
         samplers = self._samplers
-        program_state = samplers.snapshot()
+        program_state = samplers.snapshot()  # the epoch and the RNGs as the program has set them
         # Whether the saved RNG states apply to this rank, because it saved them or shares them with the rank that did.
         has_generators = self._position.seeds.has_generators_of(saved, samplers)
         try:
@@ -68,18 +78,22 @@ class ResumedMapIteration(ReplayedMapIteration):
         except BaseException:
             samplers.restore(program_state)
             raise
-        # The next epoch begins. An epoch or generator that the program has set since load_state_dict applies to it.
-        if program_state.epoch != saved.now.epoch:
-            samplers.set_epoch(program_state.epoch)
-        if program_state.own != saved.now.own:
-            samplers.set_own_states(program_state.own)
+        self._reapply_program_changes(program_state, at_save=saved.now)
         return False
+
+    def _reapply_program_changes(self, program_state: Snapshot, at_save: Snapshot) -> None:
+        """Give the next epoch any epoch number or RNG state that the program has set since load_state_dict."""
+        if program_state.epoch != at_save.epoch:
+            self._samplers.set_epoch(program_state.epoch)
+        if program_state.own != at_save.own:
+            self._samplers.set_own_states(program_state.own)
 
     def _move_to(self, saved: Record, old_share: Share | None, has_generators: bool, program_state: Snapshot) -> str:
         """Bring the samplers and their iterator to the saved position. Return the problem, if any."""
         assert saved.now is not None
         skips_rest = saved.left or resume_checks.is_later_epoch(saved, program_state.epoch)  # of the saved epoch
         self._lockstep = Lockstep(self._samplers, self._position, saved, self.record)
+        # `openings` has checksums of the first batches of earlier epochs, which apply only to the rank that saved them.
         self.record.openings = saved.openings if saved.rank == self.record.rank else ()
         if old_share is None:
             problem = self._replay_and_check(saved, has_generators, skips_rest)
@@ -119,8 +133,8 @@ class ResumedMapIteration(ReplayedMapIteration):
         samplers, record, lockstep = self._samplers, self.record, self._lockstep
         self._attributes = sampler_states.Attributes(samplers)
         may_load_states = saved.has_sampler_states and record.is_own(saved)
-        # A sampler that communicates may receive data from a rank whose state is not loaded yet, and still yield the
-        # right first batches. For such samplers, always undo attempt 1 and make attempt 2.
+        # The Lockstep is active if the sampler may communicate. It could then receive data from a rank whose state is
+        # not loaded yet, and still yield the right first batches. So always undo attempt 1, and make attempt 2.
         must_replay_from_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
 
         # Attempt 1: replay the samplers as the program created them.
@@ -172,7 +186,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         """
         if not saved.latest_states:
             return False
-        if not problem:
+        if not problem:  # the indices match, so only the states can reveal a modification
             return sampler_states.differ(self._samplers, saved)
         if saved.share != self.record.share:  # different sharding or batching explains the mismatch
             return False
@@ -185,7 +199,7 @@ class ResumedMapIteration(ReplayedMapIteration):
 
     def _replay_from_states(self, saved: Record, stage: Stage) -> None:
         """Replay with the samplers' states from before the saved iteration."""
-        self._indices = iter(())
+        self._indices = iter(())  # close the earlier attempt's iterator
         self._lockstep.enter(stage)
         if saved.latest_states:  # undo earlier replays' changes to counters that state_dict does not cover
             self._attributes.restore()
@@ -204,18 +218,15 @@ class ResumedMapIteration(ReplayedMapIteration):
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
         same_first_batch = saved.first_checksum == record.first_checksum
-        if samplers.epoch_sampler is None:  # without set_epoch, later epochs depend on the samplers' states
-            if same_first_batch:  # the states restore the order, so turn off the warning about repeated epochs
-                self._position.repeated_epochs.allow_repeats()
-            elif saved.over:  # they do not, so later epochs may repeat earlier ones
-                resume_warnings.warn_of_sampler(saved, record)
+        if samplers.epoch_sampler is None:
+            self._check_later_epochs(saved, same_first_batch)
         if not is_exact:
-            # The replay produced different indices, so the prefetched batches must come from the saved record.
-            prefetched = [number for number in range(record.given, saved.drawn) if number not in record.progress.early]
-            has_saved_indices = all(number in saved.recent for number in prefetched)
             # If even the first batch differs, nothing confirms the order of the remaining ones.
             is_unchecked = not same_first_batch and not saved.over
             is_position_unknown = is_unchecked and not trial.findings.has_position
+            # The replay produced different indices, so the prefetched batches must come from the saved record.
+            prefetched = self._undelivered_batches(saved)
+            has_saved_indices = all(number in saved.recent for number in prefetched)
             if not has_saved_indices or is_position_unknown:
                 return problem or resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
             if is_unchecked:
@@ -224,6 +235,18 @@ class ResumedMapIteration(ReplayedMapIteration):
         self._indices = trial.choose_iterator(self._indices, is_exact, skips_rest)
         record.length = saved.length
         return ""
+
+    def _check_later_epochs(self, saved: Record, same_first_batch: bool) -> None:
+        """Decide whether to warn of repeated epochs. Without set_epoch, only the samplers' states distinguish them."""
+        if same_first_batch:  # the states restore the order
+            self._position.repeated_epochs.allow_repeats()
+        elif saved.over:
+            resume_warnings.warn_of_sampler(saved, self.record)
+
+    def _undelivered_batches(self, saved: Record) -> list[int]:
+        """Return the numbers of the batches that the saved run had drawn, but not delivered."""
+        delivered_early = self.record.progress.early  # with in_order=False
+        return [number for number in range(self.record.given, saved.drawn) if number not in delivered_early]
 
 
 def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position: Position) -> None:

@@ -9,6 +9,9 @@ A Position sees these calls, in this order:
  2. leave and then begin, when an iteration starts.
  3. use_loaded, before the iteration's first batch.
  4. count, for each next(). It logs the earlier progress, so that state_dict(back=...) can return to it.
+
+`samplers` is the loader's SamplerStack, which reads and sets its samplers' epoch and random number generators.
+record.now is a snapshot of those from when the record was saved, and record.over means that no batches were left.
 """
 
 from __future__ import annotations
@@ -44,11 +47,11 @@ _SHUFFLE_ADVICE = " If this is too slow, shuffle the data before you store it, a
 
 
 class _PreviousIteration(NamedTuple):
-    """The values that Position's attributes of the same names had before the newest iteration began."""
+    """The iteration that was current before the newest one began."""
 
-    iterator: Callable[[], object]
-    current: Record
-    ahead: int
+    iterator: Callable[[], object]  # a weak reference
+    record: Record
+    ahead: int  # its value of Position.ahead
 
 
 class Position:
@@ -64,8 +67,8 @@ class Position:
         self.current: Record | None = None  # the record of the most recently active iteration
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
         self._rewind_log = RewindLog()
-        self._before_peek: _PreviousIteration | None = None  # restored if the newest iteration is only a peek
-        self._resumed: tuple[Record, int] | None = None  # an iteration that resumed mid-epoch, and its first batch
+        self._previous: _PreviousIteration | None = None  # becomes current again if the newest iteration is only a peek
+        self._resumed: tuple[Record, int] | None = None  # a record that resumed mid-epoch, and its `given` at that time
         self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
 
         # These are set from outside: by the hooks in _frameworks, and by torch_iterator.py.
@@ -105,13 +108,14 @@ class Position:
         """Make a new iteration the current one."""
         self._rewind_log.begin_iteration(record)
         if self.current is None:
-            self._before_peek = None
+            self._previous = None
         else:
-            self._before_peek = _PreviousIteration(self.iterator, self.current, self.ahead)
+            self._previous = _PreviousIteration(self.iterator, self.current, self.ahead)
         self.current = record
         self.iterator = weakref.ref(iterator)
         self.ahead = 0
-        resumes.note_start(self.times, record.epoch, record.given if self.loaded is not None else 0)
+        resumed_at = record.given if self.loaded is not None else 0
+        resumes.note_start(self.times, record.epoch, resumed_at)  # informs the framework hooks
 
     def leave(self, samplers: SamplerStack, iterator: object) -> None:
         """Save the generator and sampler states in the current record, before `iterator` starts the next iteration."""
@@ -166,8 +170,15 @@ class Position:
         if self.current is None:  # no iteration has begun
             return to_state(None)
         record, progress = self._rewind_log.rewound(self.current, back, prefetched=self.ahead)
+        return to_state(self._record_to_save(record, progress, samplers))
+
+    def _record_to_save(self, record: Record, progress: Progress, samplers: SamplerStack) -> Record:
+        """Return a copy of a record at `progress`, with the fields that are filled in only for saving.
+
+        If state_dict has rewound across the start of an iteration, `record` is an earlier one than self.current. It
+        then already has its snapshot and its samplers' state_dicts, which leave stored.
+        """
         _measure(record, samplers)
-        # Store the samplers' state_dicts. An earlier iteration's record already got them in leave.
         sampler_problem = sampler_states.note_now(samplers, record) if record is self.current else ""
         self._warn_of_unsaved_states(record, progress, sampler_problem)
         # Save the indices of prefetched batches. Any that cannot be serialized are omitted, and resuming raises an
@@ -178,7 +189,7 @@ class Position:
             if number >= progress.given and typed_json.can_store(indices)
         }
         now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
-        return to_state(replace(record, progress=progress, now=now, recent=prefetched, origins=self.shuffling.origins))
+        return replace(record, progress=progress, now=now, recent=prefetched, origins=self.shuffling.origins)
 
     def _warn_of_unsaved_states(self, record: Record, progress: Progress, problem: str) -> None:
         """Warn if a state_dict cannot be saved: a sampler's, because of `problem`, or an IterableDataset's."""
@@ -207,9 +218,9 @@ class Position:
         resumes.positioned.add(self.times)  # tells the framework hooks that this loader has been given a state
         if isinstance(self.pending, TorchdataState):
             self.pending.advance_epoch(samplers)
-        if state.get("_iterator_finished"):
+        if state.get("_iterator_finished"):  # as in torchdata, a program may add this key to start the next epoch
             self.end_loaded()
-        saved = self.loaded
+        saved = self.loaded  # None for a state from torchdata, or from before the first iteration
         if saved is None and self._reuses_advanced_dataset(samplers):
             warn(
                 "The state was saved before the loader's first iteration and does not record a position, so the "
@@ -257,18 +268,18 @@ class Position:
 
     def _forget_peek(self) -> None:
         """If the newest iteration was a peek inside another running iteration, make the outer one current again."""
-        if self._before_peek is None or self.current is None:
+        if self._previous is None or self.current is None:
             return
         if self.iterator() is not None:  # the newest iterator still exists, so it may read more batches
             return
-        outer = self._before_peek
+        outer = self._previous
         was_peek = self.current.given <= 1 and not self.current.over
         # Until its second batch, the outer iteration may be a peek too, as in `it = iter(loader); next(it)`.
-        outer_is_running = outer.iterator() is not None and outer.current.given > 1
+        outer_is_running = outer.iterator() is not None and outer.record.given > 1
         if was_peek and outer_is_running:
             self._rewind_log.drop_last_call_of(self.current)
-            self.iterator, self.current, self.ahead = outer.iterator, outer.current, outer.ahead
-            self._before_peek = None
+            self.iterator, self.current, self.ahead = outer.iterator, outer.record, outer.ahead
+            self._previous = None
 
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:
         """Return the epoch and the generator states that the samplers would use now, including shuffling's copies."""
@@ -299,6 +310,6 @@ def _epoch_after(saved: Record, epoch: int | None) -> int | None:
         return epoch
     if saved.key is None:
         return saved.now.epoch
-    _, _, repeat = saved.key
-    sets_each_epoch = repeat == 0 and saved.epoch == saved.now.epoch
+    _, _, earlier_iterations_of_epoch = saved.key
+    sets_each_epoch = earlier_iterations_of_epoch == 0 and saved.epoch == saved.now.epoch
     return saved.now.epoch + 1 if sets_each_epoch else saved.now.epoch

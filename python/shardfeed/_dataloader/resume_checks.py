@@ -9,6 +9,8 @@ The record fields that are compared:
   - given, drawn: the numbers of batches delivered to the training loop, and taken from the sampler.
   - checksum, data: checksums of the drawn indices, and of the Dataset's structure.
   - length: the number of batches per epoch.
+  - epoch: the sampler's `epoch` attribute, or None if it has none.
+  - share: how the sampler divides the rows among `ranks` ranks. global_batch is the rows per step, over all of them.
   - over: whether the iteration has no batches left.
   - progress.marks: for an IterableDataset, how far each worker has read. mark.drew means that it used random numbers.
 """
@@ -34,7 +36,7 @@ _DATASET_CHANGED = (
 
 def check_kind(saved: Record, iterable: bool) -> None:
     """Raise ValueError if the state is for a map-style Dataset and the loader's is iterable, or the reverse."""
-    kinds = "a map-style Dataset", "an IterableDataset"
+    kinds = {False: "a map-style Dataset", True: "an IterableDataset"}
     if saved.iterable != iterable:
         raise ValueError(
             f"The state was saved for {kinds[saved.iterable]}, but this loader reads {kinds[iterable]}. Load the "
@@ -127,15 +129,16 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     """Compare this rank's sampler states with those that another rank saved.
 
     The other rank can load its sampler states and this rank cannot, so a successful replay there proves nothing here.
+    `start` has the states before the iteration, and `origin` is a checksum of those at the start of the run.
     """
-    old, new = saved.sampler_states, replayed.sampler_states
-    if old is None or new is None:
+    theirs, ours = saved.sampler_states, replayed.sampler_states
+    if theirs is None or ours is None:
         return ""
-    if old.start == new.start or saved.checksum == replayed.checksum:  # the same starting states, or the same indices
+    if theirs.start == ours.start or saved.checksum == replayed.checksum:  # the same states, or the same indices
         return ""
     if saved.over and saved.epoch is not None:  # no rows are left, and the program sets the next epoch
         return ""
-    is_fresh_sampler = checksum(new.start) == old.origin  # its state is the one with which the saved run began
+    is_fresh_sampler = checksum(ours.start) == theirs.origin  # its state is the one with which the saved run began
     if is_fresh_sampler and counts_epochs_internally(saved):  # this rank would restart from its first epoch
         return (
             f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than the sampler on "
@@ -176,7 +179,8 @@ def resharding_mismatch(
         )
     in_order = replayed.in_order if old_is_guessed else saved.in_order
     has_out_of_order_batches = bool(saved.progress.early)
-    if has_out_of_order_batches or (not in_order and old.ranks > 1):
+    other_ranks_may_be_out_of_order = not in_order and old.ranks > 1
+    if has_out_of_order_batches or other_ranks_may_be_out_of_order:
         return (
             f"{cannot_resume}: with in_order=False, the ranks may have consumed batches from different steps. Resume "
             "with the same world size, or from the end of an epoch."
@@ -226,18 +230,24 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
         )
     if saved.rank == record.rank:
         return
-    # Another rank's state is usable only if this rank can reproduce its own batches from scratch. Newly started workers
-    # allow that, because they have freshly seeded generators and fresh copies of the Dataset.
+    if _needs_own_state(saved, record, dataset):
+        raise ValueError(
+            f"The state was saved by rank {saved.rank}, and cannot restore the position of the IterableDataset on "
+            f"rank {record.rank}. {_OWN_STATE}"
+        )
+
+
+def _needs_own_state(saved: Record, record: Record, dataset: UserDataset) -> bool:
+    """Report whether this rank cannot reproduce its own batches from scratch, as using another rank's state requires.
+
+    Newly started workers can reproduce them, because they have freshly seeded generators and fresh Dataset copies.
+    """
     has_new_workers = saved.workers > 0 and saved.passes == 0  # `passes` counts the workers' earlier iterations
     uses_rng = any(mark is not None and mark.drew for mark in saved.progress.marks)
     can_reproduce_rng = has_new_workers and saved.seeds == record.seeds
     needs_own_rng_state = uses_rng and not can_reproduce_rng
     needs_own_dataset_state = not has_new_workers and carries_state(dataset)
-    if needs_own_rng_state or needs_own_dataset_state:
-        raise ValueError(
-            f"The state was saved by rank {saved.rank}, and cannot restore the position of the IterableDataset on "
-            f"rank {record.rank}. {_OWN_STATE}"
-        )
+    return needs_own_rng_state or needs_own_dataset_state
 
 
 def iterable_mismatch(saved: Record, replayed: Record) -> str:

@@ -24,11 +24,11 @@ _repeats: ByIdentity[tuple[int, int]] = ByIdentity()
 
 
 def count_repeat(samplers: SamplerStack, epoch: int) -> int:
-    """Record an iteration with this epoch, and return REPEAT: how many iterations just before it had the same epoch."""
-    last, repeats = _repeats.get(samplers.epoch_sampler) or (None, 0)
-    repeats = repeats + 1 if last == epoch else 0
-    _repeats.set(samplers.epoch_sampler, (epoch, repeats))
-    return repeats
+    """Record an iteration with this epoch, and return its REPEAT. For epochs 0, 0, 0, 1, the results are 0, 1, 2, 0."""
+    last_epoch, last_repeat = _repeats.get(samplers.epoch_sampler) or (None, 0)
+    repeat = last_repeat + 1 if last_epoch == epoch else 0
+    _repeats.set(samplers.epoch_sampler, (epoch, repeat))
+    return repeat
 
 
 def restore_repeats(saved: Record, samplers: SamplerStack) -> None:
@@ -43,7 +43,8 @@ class RunSeeds:
 
     def __init__(self) -> None:
         self._roots: dict[int, int] = {}  # maps this process's seed to the saved run's seed
-        # A checksum of the first observed state of each sampler generator, by index. It is used in place of a seed.
+        # Only torch's generators remember their seeds. For the others, a checksum of the first state that we saw takes
+        # the seed's place. The key is the generator's index in samplers.generators().
         self._first_states: dict[int, int] = {}
 
     def root(self, samplers: SamplerStack) -> int:
@@ -75,8 +76,8 @@ class RunSeeds:
 
     def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
         """Report whether the saved generator states apply to this rank, because it saved them or shares them."""
-        return (
-            saved.seeds == self.identify(samplers)
-            or saved.rank == ranks.rank_and_world_size()[0]
-            or samplers.is_synchronized()
-        )
+        is_seeded_alike = saved.seeds == self.identify(samplers)
+        if is_seeded_alike:
+            return True
+        rank, _ = ranks.rank_and_world_size()
+        return saved.rank == rank or samplers.is_synchronized()  # Accelerate copies rank 0's generator to all ranks

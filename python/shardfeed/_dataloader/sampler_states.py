@@ -13,7 +13,8 @@ that, so the Record contains the latest states too. sampler_trial.py continues f
 
 A rank never loads another rank's states, since they may contain that rank's indices.
 
-Record.sampler_states has these fields, among others:
+`samplers` is the loader's SamplerStack: its sampler and those nested in it. "States" are a list with one serialized
+state_dict for each stateful sampler. Record.sampler_states has these fields, among others:
 
     start    the states at the start of the saved iteration
     latest   the states when the Record was saved
@@ -32,6 +33,13 @@ from . import typed_json
 from .dataset_state import DatasetState, has_state
 from .record import Record
 from .sampler_stack import SamplerStack
+
+
+def stateful(samplers: SamplerStack) -> list[Any]:
+    """Return the samplers that have state_dict and load_state_dict."""
+    if samplers.outer is samplers.dataset:  # iterable_cursor.py handles the state of an IterableDataset
+        return []
+    return [member for member in samplers.members if has_state(type(member))]
 
 
 def take(samplers: SamplerStack) -> list[str | None]:
@@ -82,11 +90,11 @@ def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
 
 def differ(samplers: SamplerStack, saved: Record) -> bool:
     """Report whether the samplers' current states differ from their states when the record was saved."""
-    states = saved.sampler_states
-    if states is None or not saved.has_sampler_states:
+    if saved.sampler_states is None or not saved.has_sampler_states:
         return False
+    saved_checksum = saved.sampler_states.now
     current_checksum = checksum_in(samplers, saved)
-    return states.now is not None and states.now != current_checksum
+    return saved_checksum is not None and saved_checksum != current_checksum
 
 
 def may_agree_by_chance(saved: Record, replayed: Record, states_differed: bool) -> bool:
@@ -97,13 +105,13 @@ def may_agree_by_chance(saved: Record, replayed: Record, states_differed: bool) 
     expected, actual = saved.sampler_states, replayed.sampler_states
     if expected is None or actual is None:
         return False
-    if not saved.latest_states or expected.start == actual.start:
+    if not saved.latest_states:  # an old checkpoint, or states that could not be saved
         return False
-    # The starting states differ, so the replay is suspect. It is trusted in one case only: it began with a newly
-    # created sampler, and ended in the saved state.
+    if expected.start == actual.start:
+        return False
+    # Different starting states are harmless only if the replay began with a new sampler and ended in the saved state.
     began_fresh = checksum(actual.start) == expected.origin
-    ended_as_saved = not states_differed
-    return not (began_fresh and ended_as_saved)
+    return states_differed or not began_fresh
 
 
 class Attributes:
@@ -126,10 +134,3 @@ class Attributes:
 
 def _value_ids(attributes: dict[str, Any]) -> list[int]:
     return list(map(id, attributes.values()))
-
-
-def stateful(samplers: SamplerStack) -> list[Any]:
-    """Return the samplers that have state_dict and load_state_dict."""
-    if samplers.outer is samplers.dataset:  # iterable_cursor.py handles the state of an IterableDataset
-        return []
-    return [member for member in samplers.members if has_state(type(member))]

@@ -14,8 +14,9 @@ state contains. SamplerTrial finds out by running both iterators to the end of t
 Many samplers keep a loaded position until the next iter(sampler). In case 3, such a sampler would start its next epoch
 in the middle. So we also advance a new iterator, only to consume that position.
 
-`saved` is the Record from the checkpoint. lockstep.new_iterator() is iter(sampler), counted so that all ranks can make
-the same number of calls. samplers.undoing_draws() restores the random number generators and the epoch on exit.
+`saved` is the Record from the checkpoint. saved.drawn counts the batches taken from the sampler, and saved.exhausted
+means that it had none left. lockstep.new_iterator() is iter(sampler), counted so that all ranks can make the same
+number of calls. samplers.undoing_draws() restores the random number generators and the epoch on exit.
 """
 
 from __future__ import annotations
@@ -78,6 +79,7 @@ class SamplerTrial:
         self.findings = self._run_both_iterators(replayed)
 
     def _run_both_iterators(self, replayed: Iterator[Index]) -> _Findings:
+        """Finish the epoch twice from the checkpoint, with `replayed` and with a new iterator, and compare them."""
         samplers, saved, lockstep = self._samplers, self._saved, self._lockstep
         lockstep.enter(Stage.TRIAL)
         with samplers.undoing_draws():
@@ -111,7 +113,8 @@ class SamplerTrial:
         """
         load_latest(self._samplers, self._saved)
         if not self.findings.has_position:  # case 1
-            if not is_exact and self.findings.replayed_batches and not skips_rest:
+            will_deliver_batches = bool(self.findings.replayed_batches) and not skips_rest
+            if will_deliver_batches and not is_exact:
                 warn(UNCHECKED)
             return replayed
 
@@ -124,8 +127,10 @@ class SamplerTrial:
         if not is_exact:
             warn(UNCHECKED)
             return self._start_new_iterator(skips_rest)
+        return self._keep_replayed_order(replayed, skips_rest)
 
-        # The rest is case 3, which yields the replayed batches.
+    def _keep_replayed_order(self, replayed: Iterator[Index], skips_rest: bool) -> Iterator[Index]:
+        """Handle case 3: return an iterator over the replayed batches, which also consumes any loaded position."""
         if not self.findings.keeps_position:  # the loaded position will not affect the next epoch
             return replayed
 

@@ -11,6 +11,9 @@ two batches with the same rows get identical random numbers from shardfeed but w
     an earlier iteration    different             the same            _NEW_NOISE
     another loader          the same              different           _EQUAL_VIEWS
     another rank            the same              different           _EQUAL_RANKS
+
+A FirstBatch has checksums of its indices (`rows`) and of its values (`content`), and the string from which shardfeed
+derived its seeds (`seed`). Its `origins` identify the states that the generators would have had in PyTorch.
 """
 
 from __future__ import annotations
@@ -74,8 +77,9 @@ class SeedComparer:
         if warning:
             gc.collect()  # check again without the loaders and iterators that only reference cycles keep alive
             warning = _difference_from_earlier(this)
-        if is_first and record.world_size > 1 and not setup.is_sharded:
-            warning = _difference_between_ranks(batch, record.rank, this.data) or warning
+        ranks_may_read_same_rows = record.world_size > 1 and not setup.is_sharded
+        if is_first and ranks_may_read_same_rows:
+            warning = _difference_between_ranks(batch, record.rank, this.data_checksum) or warning
         # Remember this iteration in place of this loader's previous one.
         of_others = [earlier for earlier in _seen if earlier.comparer() is not self]
         _seen[:] = [*of_others[-_MAX_SEEN:], this]
@@ -100,10 +104,10 @@ class _SeenIteration:
         self.is_first = is_first  # whether this is its loader's first iteration
         self.has_workers = bool(record.workers)
         self.base_seed = record.base_seed  # the seed that PyTorch draws when an iteration starts
-        self.data = dataset_checksum(iterator._dataset)
+        self.data_checksum = dataset_checksum(iterator._dataset)
         self.comparer = weakref.ref(comparer)  # identifies the loader; returns None once the loader is gone
         self._setup = setup
-        self._given = record.given  # the number of batches delivered up to and including `batch`
+        self._given_at_batch = record.given  # the number of batches delivered up to and including `batch`
         self._record = weakref.ref(record)
         self._iterator = weakref.ref(iterator)
 
@@ -115,18 +119,19 @@ class _SeenIteration:
         """Report whether two iterations belong to different loaders."""
         return self.comparer() is not other.comparer()
 
-    def is_beginning(self) -> bool:
+    def is_still_at_start(self) -> bool:
         """Report whether this iteration is still at its start, as when the program reads two loaders together."""
         record = self._record()
         if self._iterator() is None or record is None:
             return False
-        return record.given <= self._given + _MAX_AHEAD and not record.ended
+        batches_delivered_since = record.given - self._given_at_batch
+        return batches_delivered_since <= _MAX_AHEAD and not record.ended
 
     def is_like(self, earlier: _SeenIteration) -> bool:
         """Report whether an earlier iteration started with the same rows, in a live or similarly configured loader."""
         if earlier.loader_is_gone() and not self._setup.is_like(earlier._setup):
             return False
-        same_rows = self.batch.rows == earlier.batch.rows and self.data == earlier.data
+        same_rows = self.batch.rows == earlier.batch.rows and self.data_checksum == earlier.data_checksum
         return same_rows and self.has_workers == earlier.has_workers
 
 
@@ -165,10 +170,11 @@ def _is_reseeded(this: _SeenIteration, earlier: _SeenIteration) -> bool:
     """Report whether the program has set the same seed before two iterations without workers.
 
     Equal generator states prove nothing here, because we restore the generators after each batch. But each iteration
-    draws a base seed, so equal base seeds do. Loaders that are read together are an exception: in PyTorch, each would
-    advance the generators for the other.
+    advances them by drawing a base seed, so two equal base seeds show that the program has reseeded in between.
+
+    The result is False for loaders that are read together. In PyTorch, each would advance the generators for the other.
     """
-    return this.base_seed == earlier.base_seed and not earlier.is_beginning()
+    return this.base_seed == earlier.base_seed and not earlier.is_still_at_start()
 
 
 def _may_be_second_view(this: _SeenIteration, earlier: _SeenIteration) -> bool:
@@ -177,7 +183,7 @@ def _may_be_second_view(this: _SeenIteration, earlier: _SeenIteration) -> bool:
     That is plausible if the earlier loader has run only once, or if the two are being read together. Otherwise, the
     program is reading an epoch again, and wants the same random numbers.
     """
-    return this.has_other_loader_than(earlier) and (earlier.is_first or earlier.is_beginning())
+    return this.has_other_loader_than(earlier) and (earlier.is_first or earlier.is_still_at_start())
 
 
 def _may_be_notebook_rerun(this: _SeenIteration, earlier: _SeenIteration) -> bool:
@@ -185,7 +191,7 @@ def _may_be_notebook_rerun(this: _SeenIteration, earlier: _SeenIteration) -> boo
     return this.has_other_loader_than(earlier) and this.base_seed == earlier.base_seed
 
 
-def _difference_between_ranks(batch: FirstBatch, rank: int, data: int) -> str:
+def _difference_between_ranks(batch: FirstBatch, rank: int, data_checksum: int) -> str:
     """Compare a batch with the first rank that reported the same seed, and return a warning or "".
 
     This never waits for other ranks, since they may not iterate over this loader.
@@ -193,7 +199,8 @@ def _difference_between_ranks(batch: FirstBatch, rank: int, data: int) -> str:
     with suppress(AttributeError, RuntimeError, ValueError):  # the store is a private API, and may have shut down
         store = torch.distributed.distributed_c10d._get_default_store()
         # The first rank to arrive sets the key, and every rank gets that rank's value back.
-        first = store.compare_set(f"shardfeed/seed/{batch.seed}/{data}", "", json.dumps([rank, batch.origins]))
+        key = f"shardfeed/seed/{batch.seed}/{data_checksum}"
+        first = store.compare_set(key, "", json.dumps([rank, batch.origins]))
         other_rank, origins = json.loads(first)
         other_batch = batch._replace(origins=origins)
         if other_rank != rank and not all(batch.compare_origins(other_batch)):

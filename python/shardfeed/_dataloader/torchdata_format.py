@@ -4,6 +4,7 @@ With workers, torchdata saves the sampler's state only periodically, under the k
 delivered since. Names that end in _at_snapshot refer to that moment. Without workers, the snapshot is always current.
 
 `samplers` is the loader's SamplerStack. samplers.outer is its batch sampler or, without one, its sampler.
+iterates_as(sampler, names) reports whether a sampler's __iter__ comes from the named classes.
 """
 
 from __future__ import annotations
@@ -84,11 +85,11 @@ def read_fields(state: dict[str, Any], samplers: SamplerStack) -> SavedFields:
 
 def _unwrap_batch_sampler(fields: SavedFields, samplers: SamplerStack) -> SavedFields:
     """If the states are those of torchdata's BatchSampler, replace them with its sampler's, which they contain."""
-    if fields.is_v0_10:  # the enclosing state belongs to the batch sampler
+    if fields.is_v0_10:  # in 0.10, BatchSampler's state is saved as the sampler's
         if not iterates_as(samplers.outer, BATCHING):  # a custom batch sampler's own state is stored in the same place
             return fields
         batch_state = fields.sampler_state
-    else:  # in 0.11, it belongs to the batch sampler's iterator
+    else:  # in 0.11, it is saved as the iterator's
         batch_state = fields.iterator_state
     if not isinstance(batch_state, Mapping) or "samples_yielded" not in batch_state:
         return fields
@@ -105,15 +106,18 @@ def _unwrap_batch_sampler(fields: SavedFields, samplers: SamplerStack) -> SavedF
 
 def matching_sampler(fields: SavedFields, samplers: SamplerStack) -> Any:
     """Return the sampler that the saved states belong to, and check that it is of the saved kind."""
-    sampler: Any = samplers.outer if fields.rows_at_snapshot is None else getattr(samplers.outer, "sampler", None)
-    shuffle_keys = {"generator", "yielded"}  # the state of the iterator of torchdata's RandomSampler
+    has_batch_sampler = fields.rows_at_snapshot is not None
+    sampler: Any = getattr(samplers.outer, "sampler", None) if has_batch_sampler else samplers.outer
+
+    # The only supported iterator state is that of torchdata's RandomSampler, which has no state of its own.
+    shuffle_keys = {"generator", "yielded"}
     has_shuffle = isinstance(fields.iterator_state, Mapping) and set(fields.iterator_state) == shuffle_keys
     has_only_shuffle = has_shuffle and fields.sampler_state is None
     if fields.iterator_state is not None and not has_only_shuffle:
         raise load_error("Restoring the state of a custom sampler iterator is not supported.", WITHOUT_STATE)
-    cannot_load_state = fields.sampler_state is not None and not any(
-        sampler is each for each in sampler_states.stateful(samplers)
-    )
+
+    # The sampler must be able to load any saved state, and be a RandomSampler if and only if the saved one was.
+    cannot_load_state = fields.sampler_state is not None and not _is_stateful(sampler, samplers)
     if sampler is None or cannot_load_state or has_shuffle != iterates_as(sampler, _SHUFFLING):
         raise load_error("The state was saved with a different type of sampler than this loader has.", SAME_LOADER)
     if has_shuffle and fields.is_v0_10 and sampler.generator is samplers.generator:
@@ -122,6 +126,10 @@ def matching_sampler(fields: SavedFields, samplers: SamplerStack) -> Any:
             WITHOUT_STATE,
         )
     return sampler
+
+
+def _is_stateful(sampler: object, samplers: SamplerStack) -> bool:
+    return any(sampler is each for each in sampler_states.stateful(samplers))
 
 
 def load_error(problem: str, advice: str) -> ValueError:

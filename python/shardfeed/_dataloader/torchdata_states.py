@@ -11,6 +11,9 @@ recovered in one of three ways:
 `samplers` is the loader's SamplerStack. samplers.outer is its batch sampler or, without one, its sampler.
 samplers.snapshot() captures the epoch and the states of the random number generators. That is unrelated to the
 fields that end in _at_snapshot, which describe the last time that torchdata saved the sampler's state.
+
+A Record has three such snapshots: `start` before iter(sampler), `first` before the first next(), and `now` at the
+checkpoint. Its `length` is the number of batches per epoch, and `drawn` the number taken from the sampler.
 """
 
 from __future__ import annotations
@@ -75,7 +78,7 @@ class TorchdataState:
             record.sampler_states = record.sampler_states._replace(start=[])
         record.length = samplers.length(record.start)
         record.data = dataset_checksum(samplers.dataset)
-        if self._fields.base_seed is None:
+        if self._fields.base_seed is None:  # torchdata saves the workers' base seed only if there are workers
             record.base_seed = torch.initial_seed() >> 1  # the shift makes an unsigned 64-bit seed fit in an int64
         else:
             record.base_seed = self._fields.base_seed
@@ -92,11 +95,11 @@ class TorchdataState:
         """Recover the sampling order, in one of the three ways listed at the top of this file."""
         if self._fields.iterator_state is not None:  # case 1
             sampler.generator.set_state(self._fields.iterator_state["generator"].cpu())
-            self._draw(record, samplers, self.given, ahead=0)
+            self._run_sampler(record, samplers, self.given, ahead=0)
         elif self._fields.sampler_state is not None and not _is_distributed(sampler):  # case 2
             self._load_sampler(record, samplers, sampler)  # sets self.left if the epoch turns out to be over
         elif not self.left:  # case 3
-            self._draw_twice(record, samplers, sampler)
+            self._run_sampler_twice(record, samplers, sampler)
         elif samplers.epoch_sampler is None and not isinstance(sampler, (SequentialSampler, list, range)):
             # The epoch is over, so there is no order to recover. But this sampler may shuffle without set_epoch.
             warn(
@@ -129,7 +132,7 @@ class TorchdataState:
                 "With in_order=False, the saved state does not record which batches were consumed.", AT_THE_END
             )
 
-    def _draw(self, record: Record, samplers: SamplerStack, given: int, ahead: int) -> None:
+    def _run_sampler(self, record: Record, samplers: SamplerStack, given: int, ahead: int) -> None:
         """Run the samplers as the saved iteration did, and store the generator states and checksum in the record.
 
         The first `given` batches count as delivered, and `ahead` more as prefetched.
@@ -147,15 +150,15 @@ class TorchdataState:
             record.drawn += 1
             record.checksum = extend(record.checksum, fingerprint(indices))
 
-    def _draw_twice(self, record: Record, samplers: SamplerStack, sampler: object) -> None:
+    def _run_sampler_twice(self, record: Record, samplers: SamplerStack, sampler: object) -> None:
         """Run a stateless sampler twice, and raise ValueError if the two orders differ."""
-        self._draw(record, samplers, self.given, ahead=_EXTRA_COMPARED if self.given else 0)
+        self._run_sampler(record, samplers, self.given, ahead=_EXTRA_COMPARED if self.given else 0)
         checksum = record.checksum
         if samplers.epoch() is not None:
             samplers.epoch_sampler.set_epoch(record.epoch)  # set_epoch may reseed the sampler's generator
         with samplers.undoing_draws():
             again = copy.copy(record)
-            self._draw(again, samplers, record.drawn, ahead=0)
+            self._run_sampler(again, samplers, record.drawn, ahead=0)
         if again.checksum != checksum:
             raise load_error(
                 f"The saved state does not record how {type(sampler).__name__} shuffled this epoch.",
@@ -168,29 +171,38 @@ class TorchdataState:
             serialized_state = typed_json.dumps(self._fields.sampler_state)
         except (TypeError, ValueError) as error:
             raise load_error(f"The sampler's state cannot be serialized ({error}).", WITHOUT_STATE) from None
-        epoch = samplers.epoch()
+        epoch_before_load = samplers.epoch()
         sampler.load_state_dict(typed_json.loads(serialized_state))
-        before = samplers.snapshot()
+        after_load = samplers.snapshot()
+
+        # Count the sampler's remaining batches, to find out whether the epoch is over.
         limit = min(record.length or _MAX_COUNTED, _MAX_COUNTED) + 1
-        remaining = sum(1 for _ in islice(samplers.outer, limit))  # the number of batches that the sampler now yields
+        remaining = sum(1 for _ in islice(samplers.outer, limit))
         is_count_complete = remaining < limit
         if is_count_complete and self._check_starts_over(record, sampler, remaining):
             self.left = True
-        # Counting has run the sampler to its end, so rewind it. The exception is a finished iteration for which we
-        # counted exactly the batches delivered since the snapshot: the sampler is then where the saved run stopped.
-        batches_since_snapshot = self.given - self._fields.batches_at_snapshot
-        is_at_saved_end = self.left and remaining == batches_since_snapshot
+
+        # Counting has run the sampler to its end. That may be just where the saved run stopped: for example, torchdata
+        # took its snapshot after 8 of 10 batches, and then delivered the other 2. In any other case, rewind it.
+        is_at_saved_end = self.left and remaining == self._batches_since_snapshot()
         if not is_at_saved_end:
-            samplers.restore(before)
+            samplers.restore(after_load)
             sampler.load_state_dict(typed_json.loads(serialized_state))
+
         if not self.left:
-            # Describe the rest of the epoch as an iteration of its own, which starts by loading this state.
-            assert record.sampler_states is not None
-            start = [serialized_state if each is sampler else None for each in sampler_states.stateful(samplers)]
-            record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)
-            self._draw(record, samplers, batches_since_snapshot, ahead=1)
-        elif epoch is not None:
-            samplers.set_epoch(max(epoch, samplers.epoch() or 0))  # the program may have set the next one
+            self._describe_rest_of_epoch(record, samplers, sampler, serialized_state)
+        elif epoch_before_load is not None:  # the program may already have set the next epoch, so keep the later one
+            samplers.set_epoch(max(epoch_before_load, samplers.epoch() or 0))
+
+    def _batches_since_snapshot(self) -> int:
+        return self.given - self._fields.batches_at_snapshot
+
+    def _describe_rest_of_epoch(self, record: Record, samplers: SamplerStack, sampler: Any, state: str) -> None:
+        """Record the rest of the epoch as an iteration of its own, which starts by loading `state` into `sampler`."""
+        assert record.sampler_states is not None
+        start = [state if each is sampler else None for each in sampler_states.stateful(samplers)]
+        record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)
+        self._run_sampler(record, samplers, self._batches_since_snapshot(), ahead=1)
 
     def _check_starts_over(self, record: Record, sampler: Any, remaining: int) -> bool:
         """Report whether the loaded sampler has started a new epoch. Raise ValueError if the saved one is unfinished.
