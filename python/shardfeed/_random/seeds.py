@@ -32,7 +32,7 @@ _BORROWED = (
     "give the %s its own generator."
 )
 
-_split = struct.Struct("<QQII").unpack
+_split = struct.Struct("<QQII").unpack  # splits a 24-byte hash into two 64-bit and two 32-bit seeds
 _generator = vars(random)["_inst"]  # the instance behind the random module's functions
 _seed_random = super(random.Random, _generator).seed  # like random.seed, but without its slow type checks
 _current: BySample[int] = BySample()  # the value that sample_seed returns
@@ -88,7 +88,8 @@ def torch_seeder(*key: object) -> Callable[[int], int]:
 
 def torch_seed(text: bytes, torch_mask: int = 2**64 - 1) -> int:
     """Return the seed that seed_from gives torch."""
-    return _derive(text)[1] & torch_mask
+    _, for_torch, _, _ = _derive(text)
+    return for_torch & torch_mask
 
 
 def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
@@ -98,17 +99,19 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
     if not owns_generators():
         return
     _seed_random(for_random)
-    _generator.gauss_next = None
+    _generator.gauss_next = None  # discards the number that random.gauss may have cached
     numpy.random.seed(for_numpy)
     seed_torch(for_torch & torch_mask)
 
 
 def set_sample_seed(text: bytes) -> None:
     """Set the value of sample_seed as seed_from does, without seeding the global generators."""
-    _current.replace(_derive(text)[3])
+    _, _, _, for_sample = _derive(text)
+    _current.replace(for_sample)
 
 
 def _template(key: tuple[object, ...]) -> bytes:
+    """Return a format for the key and a number. For example, ("sample", 42) gives b"sample 42 %d"."""
     return " ".join(map(str, key)).encode() + b" %d"
 
 
@@ -155,10 +158,12 @@ class ThreadWarning:
         if not self._has_warned and claim_warning():
             self._has_warned = True
             warn(claim_warning())
-        return nullcontext() if self._has_warned or owns_generators() else self._comparing()
+        if self._has_warned or owns_generators():
+            return nullcontext()
+        return self._warning_if_generators_change()
 
     @contextmanager
-    def _comparing(self) -> Iterator[None]:
+    def _warning_if_generators_change(self) -> Iterator[None]:
         before = get_states()
         yield
         if not self._has_warned and get_states() != before:
@@ -185,7 +190,8 @@ def like_a_worker() -> Iterator[None]:
         threads = torch.get_num_threads()
         torch.set_num_threads(1)
     try:
-        with keeping_seeds(), nullcontext() if torch is None else torch.autocast("cpu", enabled=False):
+        no_autocast = nullcontext() if torch is None else torch.autocast("cpu", enabled=False)
+        with keeping_seeds(), no_autocast:
             yield
     finally:
         if torch is not None:

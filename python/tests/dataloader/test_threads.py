@@ -147,7 +147,7 @@ def test_sample_seed_belongs_to_its_thread():
 def test_states_are_only_read_in_a_thread():
     for normals in 0, 1, 1:
         numpy.random.standard_normal(normals)
-        with mock.patch("shardfeed._random.states._pop_cached_normal", side_effect=AssertionError):
+        with mock.patch("shardfeed._random.twisters.pop_cached_normal", side_effect=AssertionError):
             states = in_thread(get_states)
         assert states == get_states()
 
