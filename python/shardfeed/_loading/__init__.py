@@ -48,8 +48,8 @@ Resuming with a different world size
 ------------------------------------
 
 Python only converts the state. Loader.load_state_dict merges a list of states into one (states.joined) and calls
-Position.load. That converts the state to Go's sampler.Cursor, and Reader.resume sends the cursor to the reader process,
-which was started with the new rank, world size and batch size.
+Position.load. resuming.py converts the state to Go's sampler.Cursor, and Reader.resume sends that to the reader
+process, which was started with the new rank, world size and batch size.
 
 Go decides where to resume. Pipeline.Resume (pipeline/pipeline.go and resume.go) checks that the data matches.
 sampler.Distributed.Resume (sampler/cursor.go) compares the order, seed and tail, and computes the step. The state
@@ -82,6 +82,10 @@ There are three special cases:
 The other modules
 -----------------
 
+saving.py        builds a state dict
+resuming.py      finds the batch at which a state dict resumes
+steps.py         validates steps, and computes the positions that seed their samples
+errors.py        turns a failure of the user's code into an exception
 starting.py      starts the workers
 dealing.py       distributes steps to the workers
 arguments.py     validates the constructor's arguments

@@ -63,15 +63,15 @@ def check_first_batch(
     trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
         return False
-    problems = [] if trainer is None else list(_under_trainer(trainer, loader, batch_size, reader, own, batch))
+    problems = [] if trainer is None else list(_trainer_warnings(trainer, loader, batch_size, reader, own, batch))
     if own is not None:
-        problems.append(_overlap(own, reader.table["rows"], reader.place.world_size))
+        problems.append(_unsharded_sampler_warning(own, reader.table["rows"], reader.place.world_size))
     for problem in filter(None, problems):
         warn(problem)
     return True
 
 
-def _under_trainer(
+def _trainer_warnings(
     trainer: Any, loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, batch: object
 ) -> Iterator[str]:
     """Yield a warning, or "", for each Trainer setting that may not work with this Loader."""
@@ -88,9 +88,9 @@ def _under_trainer(
         yield SPLIT_BATCHES
 
 
-def _overlap(sampler: OwnSampler, rows: int, world_size: int) -> str:
+def _unsharded_sampler_warning(sampler: OwnSampler, rows: int, world_size: int) -> str:
     """Return a warning if a custom sampler does not appear to shard the dataset across ranks, or "" otherwise."""
-    indices_per_rank, batch_size = sampler.indices()
+    indices_per_rank, batch_size = sampler.estimate_indices()
     if world_size == 1 or sampler.has_rank():
         return ""
     # With 1000 rows, 4 ranks and batches of 10, a sharding sampler yields fewer than 1040 indices in total.
@@ -100,11 +100,10 @@ def _overlap(sampler: OwnSampler, rows: int, world_size: int) -> str:
     if not total_exceeds_dataset and not each_rank_reads_all:
         return ""
     return (
-        f"The sampler yields {indices_per_rank} indices on each of {world_size} ranks, "
-        f"but the dataset has only {rows} rows, so ranks "
-        "will read the same rows. Accelerate and Trainer do not shard a Loader's sampler. Use a DistributedSampler, "
-        "remove the sampler, or use shardfeed.DataLoader. If the sampler already yields different rows on each rank, "
-        "add a `rank` attribute to it to silence this warning."
+        f"The sampler yields {indices_per_rank} indices on each of {world_size} ranks, but the dataset has only {rows} "
+        "rows, so ranks will read the same rows. Accelerate and Trainer do not shard a Loader's sampler. Use a "
+        "DistributedSampler, remove the sampler, or use shardfeed.DataLoader. If the sampler already yields different "
+        "rows on each rank, add a `rank` attribute to it to silence this warning."
     )
 
 

@@ -25,19 +25,6 @@ _CACHE_SIZE = 256
 _TIMEOUT = 5  # seconds to wait for the reader process
 
 
-def as_own(bookmarks: str) -> str:
-    """Mark bookmarks as belonging to a rank that continues its own run.
-
-    Without this mark, Go requires the bookmarks of all ranks if the Stream's configuration has changed.
-    """
-    return f"{as_saved(bookmarks)} own".lstrip()
-
-
-def as_saved(bookmarks: str) -> str:
-    """Remove the mark that as_own adds."""
-    return " ".join(word for word in bookmarks.split() if word != "own")
-
-
 class Bookmarks:
     """A cache of the bookmarks from the last loaded state and from recent batches."""
 
@@ -67,48 +54,38 @@ class Bookmarks:
             self._seen.clear()
             self._seen.append((self._reached, text))
 
-    def give(self, feed: Feed | None, epoch: int, batch: int) -> None:
+    def note_delivered(self, feed: Feed | None, epoch: int, batch: int) -> None:
         """Record that the batch at (epoch, batch) is delivered to the training loop."""
         if (epoch, batch) != self._reached:  # the loop has jumped, for example by skipping batches
-            _report_jump(feed, self._reached, (epoch, batch))
-            # Drop the answers at or after the new position, and cache a fresh one.
-            earlier = [(position, text) for position, text in self._seen if position < (epoch, batch)]
-            self._seen = deque(earlier, maxlen=_CACHE_SIZE)
-            self._reached = epoch, batch  # set first, because ask() never looks beyond _reached
-            self.ask(feed, epoch, batch)
+            self._jump(feed, epoch, batch)
         self._reached = epoch, batch + 1
         if self._is_unchecked:
             # Go applies configuration changes before the first batch, so the loaded bookmarks may be out of date.
             self._is_unchecked = False
-            self.ask(feed, epoch, batch + 1)
+            self.fetch(feed, epoch, batch + 1)
 
-    def limit(self, epoch: int, batch: int) -> tuple[int, int]:
-        """Clamp a position to what the training loop has received, so that skipped batches are not counted."""
-        return min((epoch, batch), self._reached)
+    def _jump(self, feed: Feed | None, epoch: int, batch: int) -> None:
+        """Move to a position, and replace the cached answers from there on with a fresh one."""
+        _report_jump(feed, self._reached, (epoch, batch))
+        self._reached = epoch, batch
+        earlier = [(position, text) for position, text in self._seen if position < self._reached]
+        self._seen = deque(earlier, maxlen=_CACHE_SIZE)
+        self.fetch(feed, epoch, batch)
 
-    def known(self, epoch: int, batch: int) -> str:
-        """Return the newest cached bookmarks at or before the given position."""
-        wanted = self.limit(epoch, batch)
-        # If a position was cached more than once, its latest answer wins.
-        usable = {position: text for position, text in self._seen if position <= wanted}
-        if not usable:
-            return self._loaded
-        nearest = max(usable)
-        return usable[nearest] if nearest == wanted else _with_count_position(usable[nearest], nearest)
+    def refresh_if_due(self, feed: Feed, epoch: int, batch: int) -> None:
+        """Refresh the cache, at most once per _INTERVAL."""
+        if monotonic() >= self._due:
+            self.fetch(feed, epoch, batch)
+            self._due = monotonic() + _INTERVAL
 
-    def for_new_process(self, epoch: int, batch: int) -> str:
-        """Return the bookmarks to send to a new reader process. Unless they were loaded, they are marked by as_own."""
-        known = self.known(epoch, batch)
-        return known if known == self._loaded else as_own(known)
-
-    def ask(self, feed: Feed | None, epoch: int, batch: int) -> str:
+    def fetch(self, feed: Feed | None, epoch: int, batch: int) -> str:
         """Request, cache and return the bookmarks for resuming at (epoch, batch).
 
         If the reader process does not answer, return the nearest cached bookmarks instead.
         """
-        epoch, batch = self.limit(epoch, batch)
+        epoch, batch = self.clamp(epoch, batch)
         if feed is None or feed.forked or feed.broken:  # there is no reader process that this process can use
-            return self.known(epoch, batch)
+            return self.cached(epoch, batch)
         with suppress(RuntimeError, OSError):
             calls = feed.connect()  # a signal handler may have interrupted a call on the usual socket
             calls.limit(_TIMEOUT, lambda _: TimeoutError())
@@ -117,13 +94,39 @@ class Bookmarks:
             if not self._seen or self._seen[-1] != ((epoch, batch), text):
                 self._seen.append(((epoch, batch), text))
             return text
-        return self.known(epoch, batch)
+        return self.cached(epoch, batch)
 
-    def follow(self, feed: Feed, epoch: int, batch: int) -> None:
-        """Refresh the cache, at most once per _INTERVAL."""
-        if monotonic() >= self._due:
-            self.ask(feed, epoch, batch)
-            self._due = monotonic() + _INTERVAL
+    def cached(self, epoch: int, batch: int) -> str:
+        """Return the newest cached bookmarks at or before the given position."""
+        wanted = self.clamp(epoch, batch)
+        # If a position was cached more than once, its latest answer wins.
+        usable = {position: text for position, text in self._seen if position <= wanted}
+        if not usable:
+            return self._loaded
+        nearest = max(usable)
+        return usable[nearest] if nearest == wanted else _with_count_position(usable[nearest], nearest)
+
+    def clamp(self, epoch: int, batch: int) -> tuple[int, int]:
+        """Clamp a position to what the training loop has received, so that skipped batches are not counted."""
+        return min((epoch, batch), self._reached)
+
+    def for_new_process(self, epoch: int, batch: int) -> str:
+        """Return the bookmarks to send to a new reader process. Unless they were loaded, they are marked by as_own."""
+        cached = self.cached(epoch, batch)
+        return cached if cached == self._loaded else as_own(cached)
+
+
+def as_own(bookmarks: str) -> str:
+    """Mark bookmarks as belonging to a rank that continues its own run.
+
+    Without this mark, Go requires the bookmarks of all ranks if the Stream's configuration has changed.
+    """
+    return f"{as_saved(bookmarks)} own".lstrip()
+
+
+def as_saved(bookmarks: str) -> str:
+    """Remove the mark that as_own adds."""
+    return " ".join(word for word in bookmarks.split() if word != "own")
 
 
 def _with_count_position(bookmarks: str, position: tuple[int, int]) -> str:

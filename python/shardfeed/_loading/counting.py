@@ -31,10 +31,125 @@ from typing import Any
 
 from .._base.warning import warn
 from .._frameworks import resumes
-from .position import Position, has_streams
-from .reader import Reader
+from .position import Position
+from .reader import Reader, has_streams
 
 _READ_AHEAD = 2  # a program that prefetches may be this many batches behind the saved position
+
+
+class Count:
+    """Tracks the program's counted position, and translates it to the Loader's position.
+
+    The Loader creates a Count when the program loads a checkpoint. It then updates the fields as calls arrive:
+
+        set_epoch(2)                      epoch = 2      the counted position is in epoch 2
+        skip_first_batches(loader, 50)    skip = 50      the counted position is batch 50 of that epoch
+        loader.skip(5)                    skipped += 5   the user jumps 5 batches further, which adds 5 to the shift
+    """
+
+    skipped = 0  # the user's extra jump: the total passed to Loader.skip before the first iteration
+
+    def __init__(self, epoch: int, saved: dict[str, Any], program_accumulation: int, file: str) -> None:
+        self.epoch = epoch  # the epoch of the counted position
+        self.skip = 0  # the batch of the counted position
+        self.asked = False  # whether the program has set either part of the counted position
+        self.shift = 0  # how many batches the Loader is ahead of the counted position
+        self.saved: dict[str, Any] | None = saved  # the checkpoint's record (see record below), until it is used
+        self._accumulation = program_accumulation  # the gradient accumulation steps set in Trainer or Accelerate
+        self._file = file  # the file that saved was read from
+
+    def resumes(self, position: Position, reader: Reader) -> bool:
+        """Report whether the next iteration resumes the saved run, rather than starting an evaluation or a new run."""
+        if self.skipped:  # the user has called Loader.skip, which is relative to the resumed position
+            return True
+        if not self.asked:
+            return has_streams(reader)  # without its state, a Stream would repeat its first rows
+        # The usual case: a program that resumes asks for a position after the start of the run.
+        is_past_start = self.epoch > 0 or self.skip > 0
+        return is_past_start or _needs_saved_epoch(position, reader)
+
+    def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
+        """Return the (epoch, batches) pairs for the program's next iteration, and advance the count by one epoch.
+
+        The first call also loads the saved state into `position`.
+        """
+        if self.saved is not None:
+            self.shift = self._restore_position(self.saved, position, reader)
+            self.shift += self.skipped  # the jump from Loader.skip
+            self.saved = None
+        epoch_length = reader.table["batches"]
+        remaining = max(0, epoch_length - self.skip)
+        batches_since_run_start = max(0, self._counted_batches(epoch_length) + self.shift)
+        self.epoch += 1
+        self.skip = 0
+        return parts(epoch=0, first=batches_since_run_start, remaining=remaining, epoch_length=epoch_length)
+
+    def _counted_batches(self, epoch_length: int) -> int:
+        """Return the counted position as a number of batches since the start of the run."""
+        return self.epoch * epoch_length + min(self.skip, epoch_length)
+
+    def _restore_position(self, saved: dict[str, Any], position: Position, reader: Reader) -> int:
+        """Move the Loader to the counted position if that is valid, or else to the saved one. Return the shift."""
+        state = saved["state"]
+        epoch_length = reader.table["batches"]
+        counted = self._counted_batches(epoch_length)
+
+        if self._is_count_valid(saved, position, reader):
+            epoch, batch = self.epoch, self.skip
+            if saved["shift"]:  # the shift from an earlier resume still applies
+                epoch, batch = divmod(max(0, counted + saved["shift"]), epoch_length)
+            self._warn_if_behind(state, epoch, batch, epoch_length)
+            self._try_load({**state, "epoch": epoch, "batch": batch}, position, reader)
+            return int(saved["shift"])
+
+        # The counted position is unreliable, so resume at the saved one.
+        if not self._try_load(state, position, reader):
+            return 0  # with no saved position either, fall back on the counted one
+        epoch, batch, _ = position.start(reader)  # the saved position, converted to the current batch size
+        return int(epoch * epoch_length + batch - counted)
+
+    def _is_count_valid(self, saved: dict[str, Any], position: Position, reader: Reader) -> bool:
+        """Report whether the counted position can be trusted: its epoch is known, and no sizes have changed."""
+        state = saved["state"]
+        # Without set_epoch, the counted epoch is only a guess. Skipping batches in the saved epoch confirms it.
+        skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
+        if _needs_saved_epoch(position, reader) and not skips_within_saved_epoch:
+            return False
+        # The Loader has its own `accumulation` argument, which is saved in "order". It affects how batches are formed.
+        if reader.parse_order(state.get("order")).accumulation != reader.accumulation():
+            return False
+        # The program converts optimizer steps to batches with a separate setting, the accumulation of Trainer or
+        # Accelerate. That must be unchanged too, as must the epoch length and the global batch size.
+        saved_sizes = saved["batches"], state["global_batch"], saved["accumulation"]
+        current_sizes = reader.table["batches"], reader.global_batch(), self._accumulation
+        return bool(saved_sizes == current_sizes)
+
+    def _warn_if_behind(self, state: dict[str, Any], epoch: int, batch: int, epoch_length: int) -> None:
+        """Warn if resuming at (epoch, batch) repeats more batches than prefetching can explain."""
+        repeated = (state["epoch"] - epoch) * epoch_length + state["batch"] - batch
+        if repeated > _READ_AHEAD:
+            # A program that has skipped nothing so far may still discard batches inside its training loop.
+            give_warning = warn if self.skip else resumes.warn_unless_loop_skips
+            give_warning(
+                f"Training resumes after {batch} batches of epoch {epoch}, but the Loader was saved after "
+                f"{state['batch']} batches of epoch {state['epoch']}, so some rows will be repeated. "
+                "Pass the number of batches to skip_first_batches, not the number of optimizer steps."
+            )
+
+    def _try_load(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
+        """Load a state and return True. If it is incompatible, either raise ValueError, or warn and return False."""
+        try:
+            # has_epoch says whether a custom sampler has set_epoch. Loaders with a custom sampler save no record.
+            position.load(state, reader, has_epoch=False)
+        except ValueError as error:
+            if not _may_ignore(state, position, reader):
+                raise refusal(error, self._file) from None
+            warn(
+                "The Loader cannot resume from the exact saved position, so some rows may be repeated or skipped "
+                f"in this epoch. Cause: {error}"
+            )
+            return False
+        return True
 
 
 def record(position: Position, reader: Reader, count: Count | None, program_accumulation: int) -> dict[str, Any]:
@@ -76,6 +191,12 @@ def needs_state(reader: Reader) -> bool:
     return bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
 
 
+def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
+    """Report whether the epoch must come from the saved state: the Loader needs it, and set_epoch was not called."""
+    was_epoch_set = position.is_named()
+    return needs_state(reader) and not was_epoch_set
+
+
 def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> bool:
     """Report whether a saved state has the Loader's seed and sampling order, ignoring gradient accumulation."""
     current = position.state(reader)
@@ -83,136 +204,6 @@ def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> b
         return False
     # The field `optimizer` is the order as it would be if each optimizer step were a single batch.
     return reader.parse_order(state["order"]).optimizer == reader.parse_order(current["order"]).optimizer
-
-
-def refusal(error: ValueError, file: str) -> ValueError:
-    """Return the error for an incompatible state. It names the file, since the user did not load it explicitly."""
-    return ValueError(
-        f"Cannot resume from the Loader state in {file}: {str(error).removesuffix('.')}. To resume by skipping batches "
-        "instead, delete that file and the corresponding files of the other ranks. Some rows may then be repeated "
-        "or skipped."
-    )
-
-
-class Count:
-    """Tracks the program's counted position, and translates it to the Loader's position.
-
-    The Loader creates a Count when the program loads a checkpoint. It then updates the fields as calls arrive:
-
-        set_epoch(2)                      epoch = 2      the counted position is in epoch 2
-        skip_first_batches(loader, 50)    skip = 50      the counted position is batch 50 of that epoch
-        loader.skip(5)                    skipped += 5   the user jumps 5 batches further, which adds 5 to the shift
-    """
-
-    skipped = 0  # the user's extra jump: the total passed to Loader.skip before the first iteration
-
-    def __init__(self, epoch: int, saved: dict[str, Any], program_accumulation: int, file: str) -> None:
-        self.epoch = epoch  # the epoch of the counted position
-        self.skip = 0  # the batch of the counted position
-        self.asked = False  # whether the program has set either part of the counted position
-        self.shift = 0  # how many batches the Loader is ahead of the counted position
-        self.saved: dict[str, Any] | None = saved  # the result of record(); None once an iteration has used it
-        self._accumulation = program_accumulation  # the gradient accumulation steps set in Trainer or Accelerate
-        self._file = file  # the file that saved was read from
-
-    def resumes(self, position: Position, reader: Reader) -> bool:
-        """Report whether the next iteration resumes the saved run, rather than starting an evaluation or a new run."""
-        if self.skipped:  # the user has called Loader.skip, which is relative to the resumed position
-            return True
-        if not self.asked:
-            return has_streams(reader)  # without its state, a Stream would repeat its first rows
-        # The usual case: a program that resumes asks for a position after the start of the run.
-        is_past_start = self.epoch > 0 or self.skip > 0
-        return is_past_start or _needs_saved_epoch(position, reader)
-
-    def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
-        """Return the (epoch, batches) pairs for the program's next iteration, and advance the count by one epoch.
-
-        The first call also loads the saved state into `position`.
-        """
-        if self.saved is not None:
-            self.shift = self._load(self.saved, position, reader) + self.skipped  # add the jump from Loader.skip
-            self.saved = None
-        epoch_length = reader.table["batches"]
-        remaining = max(0, epoch_length - self.skip)
-        batches_since_run_start = max(0, self._counted_batches(epoch_length) + self.shift)
-        self.epoch += 1
-        self.skip = 0
-        return parts(epoch=0, first=batches_since_run_start, remaining=remaining, epoch_length=epoch_length)
-
-    def _counted_batches(self, epoch_length: int) -> int:
-        """Return the counted position as a number of batches since the start of the run."""
-        return self.epoch * epoch_length + min(self.skip, epoch_length)
-
-    def _load(self, saved: dict[str, Any], position: Position, reader: Reader) -> int:
-        """Move the Loader to the counted position if that is valid, or else to the saved one. Return the shift."""
-        state = saved["state"]
-        epoch_length = reader.table["batches"]
-        counted = self._counted_batches(epoch_length)
-
-        if self._is_count_valid(saved, position, reader):
-            epoch, batch = self.epoch, self.skip
-            if saved["shift"]:  # the shift from an earlier resume still applies
-                epoch, batch = divmod(max(0, counted + saved["shift"]), epoch_length)
-            self._warn_if_behind(state, epoch, batch, epoch_length)
-            self._load_state({**state, "epoch": epoch, "batch": batch}, position, reader)
-            return int(saved["shift"])
-
-        # The counted position is unreliable, so resume at the saved one.
-        was_loaded = self._load_state(state, position, reader)
-        if not was_loaded:
-            return 0  # with no saved position either, fall back on the counted one
-        epoch, batch, _ = position.start(reader)  # the saved position, converted to the current batch size
-        return int(epoch * epoch_length + batch - counted)
-
-    def _warn_if_behind(self, state: dict[str, Any], epoch: int, batch: int, epoch_length: int) -> None:
-        """Warn if resuming at (epoch, batch) repeats more batches than prefetching can explain."""
-        repeated = (state["epoch"] - epoch) * epoch_length + state["batch"] - batch
-        if repeated > _READ_AHEAD:
-            # A program that has skipped nothing so far may still discard batches inside its training loop.
-            give_warning = warn if self.skip else resumes.warn_unless_loop_skips
-            give_warning(
-                f"Training resumes after {batch} batches of epoch {epoch}, but the Loader was saved after "
-                f"{state['batch']} batches of epoch {state['epoch']}, so some rows will be repeated. "
-                "Pass the number of batches to skip_first_batches, not the number of optimizer steps."
-            )
-
-    def _is_count_valid(self, saved: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Report whether the counted position can be trusted: its epoch is known, and no sizes have changed."""
-        state = saved["state"]
-        # Without set_epoch, the counted epoch is only a guess. Skipping batches in the saved epoch confirms it.
-        skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
-        if _needs_saved_epoch(position, reader) and not skips_within_saved_epoch:
-            return False
-        # The Loader has its own `accumulation` argument, which is saved in "order". It affects how batches are formed.
-        if reader.parse_order(state.get("order")).accumulation != reader.accumulation():
-            return False
-        # The program converts optimizer steps to batches with a separate setting, the accumulation of Trainer or
-        # Accelerate. That must be unchanged too, as must the epoch length and the global batch size.
-        saved_sizes = saved["batches"], state["global_batch"], saved["accumulation"]
-        current_sizes = reader.table["batches"], reader.global_batch(), self._accumulation
-        return bool(saved_sizes == current_sizes)
-
-    def _load_state(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Load a state and return True. If it is incompatible, either raise ValueError, or warn and return False."""
-        try:
-            # has_epoch says whether a custom sampler has set_epoch. Loaders with a custom sampler save no record.
-            position.load(state, reader, has_epoch=False)
-        except ValueError as error:
-            if not _may_ignore(state, position, reader):
-                raise refusal(error, self._file) from None
-            warn(
-                "The Loader cannot resume from the exact saved position, so some rows may be repeated or skipped "
-                f"in this epoch. Cause: {error}"
-            )
-            return False
-        return True
-
-
-def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
-    """Report whether the epoch must come from the saved state: the Loader needs it, and set_epoch was not called."""
-    was_epoch_set = position.is_named()
-    return needs_state(reader) and not was_epoch_set
 
 
 def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bool:
@@ -235,3 +226,12 @@ def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bo
         # state only if the order is the same, and it is the global batch size that has changed.
         return bool(same_run and state["global_batch"] != current["global_batch"])
     return True  # the normal case: a single dataset
+
+
+def refusal(error: ValueError, file: str) -> ValueError:
+    """Return the error for an incompatible state. It names the file, since the user did not load it explicitly."""
+    return ValueError(
+        f"Cannot resume from the Loader state in {file}: {str(error).removesuffix('.')}. To resume by skipping batches "
+        "instead, delete that file and the corresponding files of the other ranks. Some rows may then be repeated "
+        "or skipped."
+    )

@@ -72,7 +72,7 @@ class Dealer:
             self.pool.forget(in_flight, cancel=True)
             self.pool.return_loans()  # tells the workers which batch buffers they can reuse
 
-    def again(self, step: Step) -> Any:
+    def run_again(self, step: Step) -> Any:
         """Run one step again in the middle of an iteration, and return its result."""
         # A separate Dealer leaves this one's speculative steps alone.
         dealer = Dealer(self.pool, self._waiting_for)

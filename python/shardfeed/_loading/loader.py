@@ -27,9 +27,9 @@ from .._base.system import require_unix
 from . import accumulation as accumulating
 from . import advice, arguments, counting, iteration, states, status
 from .._running.lifetime import Loop
-from .position import Claim, Position, has_streams, is_endless
+from .position import Claim, Position
 from .._running.ranks import Ranks, warn_if_launched
-from .reader import Reader
+from .reader import Reader, has_streams, is_endless
 from .runner import Runner
 from .starting import Workers
 from .._running.stats import Stats, Times, are_shown
@@ -220,7 +220,7 @@ class Loader:
         reading = arguments.reading(locals(), dict(options))
         require_unix()
         if as_ not in ("torch", "numpy", "jax"):
-            raise ValueError(f'as_ must be "torch", "numpy" or "jax", but got {as_!r}.')
+            raise ValueError(f'The as_ argument must be "torch", "numpy" or "jax", but got {as_!r}.')
         if as_ != "torch" and (pin_memory or device is not None):
             raise ValueError(f'pin_memory and device apply only to PyTorch tensors, and cannot be combined with as_="{as_}".')
         flags = {"allow_changes": allow_changes, "native": native, "origins": origins, "overlap_epochs": overlap_epochs}
@@ -778,7 +778,7 @@ class Loader:
     def _in_fixed_order(self) -> Loader:
         """Return a copy that reads the same batches in each epoch."""
         if has_streams(self._reader):
-            raise ValueError("overfit_batches is not supported with a Stream, which yields different rows in each epoch. Use shardfeed.Dataset(path) with a transform.")
+            raise ValueError("Lightning's overfit_batches option is not supported with a Stream, which yields different rows in each epoch. Use shardfeed.Dataset(path) with a transform.")
         other = copy(self)
         other._position, other._own = Position(), self._own and self._own.frozen()
         other._reader.request = {**self._reader.request, "Order": "sequential"}

@@ -8,7 +8,6 @@ Terms used in this file:
 - A step describes one batch: its epoch, its number and its row indices.
 - A cursor is Go's form of a saved state. Its "order" also records the run's history, such as changes to a mixture.
 - Bookmarks are a Stream's positions in its files: see bookmarks.py.
-- A bucket is a group of rows of similar length, which is sampled as a unit.
 - A BatchQueue is a sequence of batches that Go prefetches. feed.start opens one, feed.take returns its next batch, and
   feed.end closes it. feed.streams has the open queues, and is unrelated to the Stream class.
 - `skip` is the number of the first batch to read in an epoch.
@@ -17,7 +16,6 @@ Terms used in this file:
 from __future__ import annotations
 
 import itertools
-import re
 import weakref
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
@@ -26,7 +24,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .._batches.batch import Batch
-from .._batches.step import Step, row_numbers, slots
+from .._batches.step import Step
 from .._data.bad_rows import ALL
 from .._data.source import Source
 from .._feed.calls import Calls, WorkerEnded
@@ -35,21 +33,20 @@ from .._feed.process import FORKED, Feed
 from .._feed.process import Stream as BatchQueue
 from .._random.seeds import ThreadWarning
 from .._running.lifetime import Lifetime
-from .._running.ranks import Place, Ranks, local_ranks, ranks_on_my_cores
-from .._transforms.jobs import TransformSpec
+from .._running.ranks import Ranks, local_ranks, ranks_on_my_cores
+from .._transforms.stream_worker import TransformSpec
 from .._workers.errors import Failure
 from .bookmarks import Bookmarks, as_own
+from .errors import explained
 from .starting import Workers
 from .states import Order
+from .steps import checked_steps, positions_by_sample, positions_in_epoch
 from .transforming import InLoop, InWorkers
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
 _NO_END = 2**62  # an end epoch that is never reached
-
-_CUDA_IN_FORK = re.compile("CUDA in forked subprocess|CUDA error: initialization error")
-_NO_CUDA = " CUDA cannot be used in a forked worker. Pass num_workers=0 to run your code in the main process."
 
 
 class Reader:
@@ -94,6 +91,21 @@ class Reader:
     def __setstate__(self, state: dict[str, object]) -> None:
         vars(self).update(state, lifetime=Lifetime("Loader"), thread_warning=ThreadWarning())
 
+    @property
+    def timeout(self) -> float:
+        """The Loader's timeout in seconds, or 0."""
+        return self._timeout
+
+    def global_batch(self) -> int:
+        """Return the number of samples that all ranks together read in an optimizer step."""
+        return int(self.request["BatchSize"] * self.place.world_size * self.accumulation())
+
+    def accumulation(self) -> int:
+        """Return the number of batches in an optimizer step."""
+        return int(self.request.get("Accumulation", 1))
+
+    # Starting and replacing the process.
+
     def locate(self) -> None:
         """Look up the rank, and start a process if there is none, or if the rank or dataset length has changed."""
         if self.lifetime.closed:
@@ -116,125 +128,13 @@ class Reader:
         """Return the connection for sending requests to the reader process."""
         return self.running().calls()
 
-    def resume(self, cursor: dict[str, Any]) -> tuple[int, int]:
-        """Load a cursor into the reader process, and return the epoch and batch at which it resumes."""
-        resumed = self.calls().call({"Resume": cursor})
-        epoch, skip, order = resumed["Epoch"], resumed["Skip"], resumed["Order"]
-        if order != self.table["order"]:
-            self._stop_prefetching()
-            self.table["order"] = order
-        if self._bookmarks is not None:
-            self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
-            # When this cursor is replayed in a new process, Go must not require the bookmarks of the other ranks.
-            cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
-        # Choose the cursor that _open will send if the process has to be restarted.
-        if self.table["endless"]:  # an endless Stream has no next epoch, so point at the resumed position
-            self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
-        elif resumed["Recorded"]:
-            # The order depends on the run's history. Point at the start of an epoch, which is valid for any world size.
-            self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
-        else:  # the usual case: the Loader's options alone determine the order
-            self.adopted = None
-        return epoch, skip
-
-    def parse_order(self, text: object) -> Order:
-        """Ask Go to parse the "order" string of a saved state."""
-        fields = self.calls().call({"ParseOrder": str(text)})
-        return Order(**{name.lower(): value for name, value in fields.items()})
-
-    def bookmarks(self, epoch: int, batch: int) -> str:
-        """Return the bookmarks for resuming at (epoch, batch). This works even if the process has died."""
-        if self._bookmarks is None:
-            return ""
-        # A new process does not know the row counts of its predecessor, so prefer the cached bookmarks.
-        cached = self._bookmarks.known(epoch, batch) if self._is_new else ""
-        return cached or self._bookmarks.ask(self.feed, epoch, batch)
-
-    def give(self, step: Step) -> None:
-        """Record that a step is delivered to the training loop, so that a Stream's row counts include it."""
-        if self._bookmarks is not None:
-            self._bookmarks.give(self.feed, step.epoch, step.number)
-
-    def begin(self, epoch: int, skip: int, workers: Workers) -> None:
-        """Prepare an iteration over Streams: seek, start the transform workers, and get the transformed columns."""
-        feed = self.ready()
-        if self._bookmarks is not None and self._is_new:
-            self._restore_bookmarks(feed, self._bookmarks, epoch, skip)
-        self._is_new = False
-        feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})
-        if not self.source.transforms:
-            return
-        self._start_workers(feed, epoch, workers)
-        try:
-            feed.describe()  # waits until the transform's output columns are known
-        except (Failure, WorkerEnded) as error:
-            errors = [explained(error, feed)]
-        else:
-            self._lay_out()
-            return
-        raise errors.pop()  # raised outside the except block to avoid exception chaining
-
-    def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, skip: int) -> None:
-        """Send the cached bookmarks to a new process, so that it does not have to reread earlier rows."""
-        cached = bookmarks.for_new_process(epoch, skip)
-        if not cached:
-            return
-        cursor = {
-            "global": self.global_batch(),
-            "order": self.table["order"],
-            "seed": self.request["Seed"],
-            "tail": self.request["Tail"],
-            "bookmarks": cached,
-        }
-        cursor["epoch"], cursor["step"] = bookmarks.limit(epoch, skip)
-        # An iteration may start at a position that cannot be resumed. That is harmless, since bookmarks only save work.
-        with suppress(ValueError):
-            feed.calls().call({"Resume": cursor})
-
-    def _start_workers(self, feed: Feed, epoch: int, workers: Workers) -> None:
-        """Start the transform workers, unless the current ones can be reused or the transforms run in this process."""
-        old_workers = feed.workers
-        are_running = old_workers is not None and old_workers.are_running()
-        runs_in_this_process = feed.in_loop() is not None
-        if runs_in_this_process or (are_running and workers.persistent):
-            return
-        if not are_running:
-            self._stop_prefetching()  # prefetching failed when the previous workers exited
-        source = self.source
-        spec = TransformSpec(
-            source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset
-        )
-        feed.workers = None
-        try:
-            # Once the transforms have run in this process, they stay here, even for a new reader process.
-            if workers.are_wanted() and not self._in_loop:
-                feed.workers = InWorkers.start(spec, workers, feed)
-        finally:
-            if old_workers is not None:
-                old_workers.close()
-        if feed.workers is None:  # workers are not wanted or could not start, so run the transforms in this process
-            still_needed = [each for each in self._in_loop if each.is_needed()]
-            self._in_loop = [*still_needed, InLoop(source.transforms, feed, self.thread_warning)]
-
-    @property
-    def timeout(self) -> float:
-        """The Loader's timeout in seconds, or 0."""
-        return self._timeout
-
-    def global_batch(self) -> int:
-        """Return the number of samples that all ranks together read in an optimizer step."""
-        return int(self.request["BatchSize"] * self.place.world_size * self.accumulation())
-
-    def accumulation(self) -> int:
-        """Return the number of batches in an optimizer step."""
-        return int(self.request.get("Accumulation", 1))
-
-    def _stop_prefetching(self) -> None:
-        """Stop reading ahead into the next epoch."""
-        if self._ahead is not None and self.feed is not None:
-            queue, _ = self._ahead
-            self.feed.end(queue)
-        self._ahead = None
+    def running(self) -> Feed:
+        """Return the reader process, restarting it if it has exited."""
+        self.lifetime.check()
+        if self.feed is not None and not self.feed.forked and not self.feed.alive():
+            self._close()
+            self.feed = None
+        return self.feed or self._open()
 
     def ready(self) -> Feed:
         """Return the process for an iteration. A forked child may start its own only if the parent never iterated."""
@@ -244,6 +144,58 @@ class Reader:
             self.feed = None
         self._read = True
         return self.running()
+
+    def _open(self) -> Feed:
+        """Start a process for the current rank, and restore the run's history in it."""
+        self.request = {
+            **self.request,
+            "Rank": self.place.rank,
+            "World": self.place.world_size,
+            "LocalRanks": local_ranks(),
+        }
+        self.request["RanksOnCores"] = ranks_on_my_cores(self.request["LocalRanks"])
+        files = self.source.files
+        feed = Feed(
+            {**self.source.request(), **self.request},
+            files.folder if files else "",
+            self._timeout,
+            files.warned if files else None,
+        )
+        if files:  # record which files this process found, so that later processes read the same ones
+            files.remember(iter(feed.table.pop("snapshots")))
+        self.feed = feed
+        self.table = feed.table
+        self._ahead = None
+        self._close = weakref.finalize(self, feed.close)  # stops the process when called, or when self is collected
+        self.lifetime.own(feed, release=_stop_process, wake=lambda each: each.process.kill())
+        self.lifetime.own(self, Reader._forget_transforms)
+        self._is_new = True
+        if feed.table["streams"] and self._bookmarks is None:
+            self._bookmarks = Bookmarks()
+        self._create_layout()
+        if self.adopted is not None:
+            self.table["order"] = feed.calls().call({"Resume": self.adopted})["Order"]
+        return feed
+
+    def _create_layout(self) -> None:
+        """Create the Layout, which turns the process's shared memory into batches."""
+        files = self.source.files
+        convert: Callable[[NDArray[Any]], object] = _itself
+        if self.tensors:
+            import torch
+
+            convert = torch.from_numpy
+        options, flatten = (files.options, files.flatten) if files else (None, False)
+        table = self.table
+        origins, dropped = table["origins"], table["dropped"]
+        self._layout = Layout(
+            table["columns"], convert, self.tensors, options, table["sources"], flatten, origins, dropped
+        )
+
+    def _forget_transforms(self) -> None:
+        self._in_loop = ()  # dropping the references closes their sockets
+
+    # Reading batches.
 
     def batches(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[tuple[Step, Batch], None, None]:
         """Yield an epoch's batches, starting at batch `skip`. If prefetch_next is set, also prefetch the next epoch."""
@@ -260,7 +212,7 @@ class Reader:
         take = feed.take
         new_tuple = tuple.__new__
         no_positions = range(0)
-        if self._bookmarks is not None:
+        if self._bookmarks is not None:  # the data is a Stream
             take = partial(self._take_stream_batch, feed, self._bookmarks, epoch, itertools.count(skip))
         order = self.table["order"]  # load_state_dict may change the order during the loop
         try:
@@ -301,93 +253,23 @@ class Reader:
         feed.end(queue)
         return None
 
-    def _take_stream_batch(
-        self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue
-    ) -> tuple[object, tuple[int, ...], bool]:
-        """Wrap feed.take for Streams: also refresh the cached bookmarks, and explain errors from the transform."""
-        bookmarks.follow(feed, epoch, next(numbers))
-        try:
-            return feed.take(queue)
-        except (Failure, WorkerEnded) as error:
-            errors = [explained(error, feed)]
-        raise errors.pop()  # raised outside the except block to avoid exception chaining
+    def _stop_prefetching(self) -> None:
+        """Stop reading ahead into the next epoch."""
+        if self._ahead is not None and self.feed is not None:
+            queue, _ = self._ahead
+            self.feed.end(queue)
+        self._ahead = None
 
     def has_batch(self) -> bool:
         """Report whether the next batch is ready."""
         return self.feed is not None and self.feed.has_batch()
 
-    def steps(self, epoch: int, skip: int, prefetch_next: bool) -> Iterator[Step]:
-        """Yield the steps of Go's sampler, with the global position of each sample."""
-        place = self.place
-        with closing(self.batches(epoch, skip, prefetch_next)) as batches:
-            for step, batch in batches:
-                samples = step.samples.tolist()
-                if self.table["buckets"] or self.table["streams"]:
-                    positions: Sequence[int] = self._positions_from_samples(step.number // self.accumulation(), samples)
-                else:
-                    positions = self._positions(step, place)
-                sources = batch.sources if batch.sources is None else batch.sources.tolist()
-                yield Step(epoch, step.number, samples, step.padded, step.last, positions, "", sources)
-
-    def _positions(self, step: Step, place: Place) -> range:
-        """Return each sample's position in the epoch, which seeds it. The range may be longer than the batch.
-
-        For example, with 2 ranks and batch_size=4, step 1 covers positions 8 to 15. Rank 1 normally gets 9, 11, 13 and
-        15. If the sampling order gives each rank a contiguous part ("slots"), it gets 12 to 15.
-        """
-        rank, world, _ = place
-        global_batch = self.request["BatchSize"] * world * self.accumulation()
-        optimizer_step, micro_batch = divmod(step.number, self.accumulation())
-        first = optimizer_step * global_batch
-        rows = min(global_batch, self.table["rows"] - first)
-        # Find this rank's offsets within the global batch, and how many of them earlier micro-batches have used.
-        offsets = slots(rows, rank, world) if self.table["slots"] else range(rank, rows, world)
-        used = micro_batch * self.request["BatchSize"]
-        if micro_batch and not step.padded:
-            # In an epoch's last step, earlier micro-batches may not have been full. If the rank has 4 rows in the step
-            # and this micro-batch has 1, the earlier ones used at most 3, even with batch_size=4.
-            used = min(used, len(offsets) - len(step.samples))
-        # The stop is only an upper bound. The batch uses as many positions as it has samples.
-        positions_of_rank = range(first + offsets.start, first + global_batch + 1, offsets.step)
-        return positions_of_rank[used:]
-
-    def resolved(self, steps: Iterator[Step]) -> Iterator[Step]:
-        """Validate a custom sampler's steps. Have Go expand buckets into rows, and look up each row's source."""
-        for step in self.checked(steps):
-            if self.request["OwnSampler"] and (self.table["sources"] or self.table["buckets"]):
-                samples, sources = self.calls().resolve(step.samples)
-                positions = (
-                    self._positions_from_samples(step.number, samples) if self.table["buckets"] else step.positions
-                )
-                step = step._replace(samples=samples, positions=positions, sources=sources)
-            yield step
-
-    def with_replacements(self, step: Step, samples: list[Any]) -> Step:
-        """Return the step with its bad samples replaced. A replacement may come from a different source."""
-        if step.sources is not None and not self.table["buckets"]:
-            sources = self.calls().resolve(samples)[1] if samples else []  # resolve returns (rows, sources)
-            step = step._replace(sources=sources)
-        return step._replace(samples=samples)
-
-    def _positions_from_samples(self, step_number: int, samples: list[int]) -> list[int]:
-        """Return seeding positions for the rows of buckets or Streams, computed so as not to depend on the rank.
-
-        With 1000 samples in the data, sample 7 in step 3 gets position 3007.
-        """
-        return [step_number * self.table["samples"] + sample for sample in samples]
-
-    def checked(self, steps: Iterator[Step]) -> Iterator[Step]:
-        """Validate a custom sampler's indices if Go is going to read those rows."""
-        if not (self.source.files and self.request["OwnSampler"]):
-            return steps
-        return (step._replace(samples=row_numbers(step.samples, self.table["rows"])) for step in steps)
-
     def batches_of(self, steps: Iterator[Step], epoch: int, skip: int) -> Generator[tuple[Step, Batch], None, None]:
         """Send a custom sampler's steps to the reader process, and yield the resulting batches."""
         feed = self.ready()
-        steps = self.checked(steps)
+        steps = checked_steps(self, steps)
         queue = feed.start(epoch, skip, epoch + 1)
-        waiting: deque[Step] = deque()
+        waiting: deque[Step] = deque()  # steps that were sent, but whose batches have not been yielded
         try:
             while True:
                 free_slots = self.table["prefetch"] + 1 - len(waiting)
@@ -407,81 +289,147 @@ class Reader:
         finally:
             feed.end(queue)
 
-    def running(self) -> Feed:
-        """Return the reader process, restarting it if it has exited."""
-        self.lifetime.check()
-        if self.feed is not None and not self.feed.forked and not self.feed.alive():
-            self._close()
-            self.feed = None
-        return self.feed or self._open()
+    def steps(self, epoch: int, skip: int, prefetch_next: bool) -> Iterator[Step]:
+        """Yield the steps of Go's sampler, with the position that seeds each sample (see steps.py)."""
+        place = self.place
+        with closing(self.batches(epoch, skip, prefetch_next)) as batches:
+            for step, batch in batches:
+                samples = step.samples.tolist()
+                if self.table["buckets"] or self.table["streams"]:
+                    optimizer_step = step.number // self.accumulation()
+                    positions: Sequence[int] = positions_by_sample(self, optimizer_step, samples)
+                else:
+                    positions = positions_in_epoch(self, step, place)
+                sources = batch.sources if batch.sources is None else batch.sources.tolist()
+                yield Step(epoch, step.number, samples, step.padded, step.last, positions, "", sources)
 
-    def _open(self) -> Feed:
-        """Start a process for the current rank, and restore the run's history in it."""
-        self.request = {
-            **self.request,
-            "Rank": self.place.rank,
-            "World": self.place.world_size,
-            "LocalRanks": local_ranks(),
+    # Resuming from a saved state.
+
+    def resume(self, cursor: dict[str, Any]) -> tuple[int, int]:
+        """Load a cursor into the reader process, and return the epoch and batch at which it resumes."""
+        resumed = self.calls().call({"Resume": cursor})
+        epoch, skip, order = resumed["Epoch"], resumed["Skip"], resumed["Order"]
+        if order != self.table["order"]:
+            self._stop_prefetching()
+            self.table["order"] = order
+        if self._bookmarks is not None:
+            self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
+            # When this cursor is replayed in a new process, Go must not require the bookmarks of the other ranks.
+            cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
+        # Choose the cursor that _open will send if the process has to be restarted.
+        if self.table["endless"]:  # an endless Stream has no next epoch, so point at the resumed position
+            self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
+        elif resumed["Recorded"]:
+            # The order depends on the run's history. Point at the start of an epoch, which is valid for any world size.
+            self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
+        else:  # the usual case: the Loader's options alone determine the order
+            self.adopted = None
+        return epoch, skip
+
+    def parse_order(self, text: object) -> Order:
+        """Ask Go to parse the "order" string of a saved state."""
+        fields = self.calls().call({"ParseOrder": str(text)})
+        return Order(**{name.lower(): value for name, value in fields.items()})
+
+    # Reading Streams.
+
+    def begin(self, epoch: int, skip: int, workers: Workers) -> None:
+        """Prepare an iteration over Streams: seek, start the transform workers, and get the transformed columns."""
+        feed = self.ready()
+        if self._bookmarks is not None and self._is_new:
+            self._restore_bookmarks(feed, self._bookmarks, epoch, skip)
+        self._is_new = False
+        feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})
+        if not self.source.transforms:
+            return
+        self._start_workers(feed, epoch, workers)
+        try:
+            feed.describe()  # waits until the transform's output columns are known
+        except (Failure, WorkerEnded) as error:
+            errors = [explained(error, feed)]
+        else:
+            self._create_layout()
+            return
+        raise errors.pop()  # raised outside the except block to avoid exception chaining
+
+    def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, skip: int) -> None:
+        """Send the cached bookmarks to a new process, so that it does not have to reread earlier rows."""
+        cached = bookmarks.for_new_process(epoch, skip)
+        if not cached:
+            return
+        cursor = {
+            "global": self.global_batch(),
+            "order": self.table["order"],
+            "seed": self.request["Seed"],
+            "tail": self.request["Tail"],
+            "bookmarks": cached,
         }
-        self.request["RanksOnCores"] = ranks_on_my_cores(self.request["LocalRanks"])
-        files = self.source.files
-        feed = Feed(
-            {**self.source.request(), **self.request},
-            files.folder if files else "",
-            self._timeout,
-            files.warned if files else None,
+        cursor["epoch"], cursor["step"] = bookmarks.clamp(epoch, skip)
+        # An iteration may start at a position that cannot be resumed. That is harmless, since bookmarks only save work.
+        with suppress(ValueError):
+            feed.calls().call({"Resume": cursor})
+
+    def _start_workers(self, feed: Feed, epoch: int, workers: Workers) -> None:
+        """Start the transform workers, unless the current ones can be reused or the transforms run in this process."""
+        old_workers = feed.workers
+        are_running = old_workers is not None and old_workers.are_running()
+        runs_in_this_process = feed.in_loop() is not None
+        if runs_in_this_process or (are_running and workers.persistent):
+            return
+        if not are_running:
+            self._stop_prefetching()  # prefetching failed when the previous workers exited
+        source = self.source
+        spec = TransformSpec(
+            source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset
         )
-        if files:  # record which files this process found, so that later processes read the same ones
-            files.remember(iter(feed.table.pop("snapshots")))
-        self.feed = feed
-        self.table = feed.table
-        self._ahead = None
-        self._close = weakref.finalize(self, feed.close)
-        self.lifetime.own(feed, release=_end, wake=lambda each: each.process.kill())
-        self.lifetime.own(self, Reader._forget_transforms)
-        self._is_new = True
-        if feed.table["streams"] and self._bookmarks is None:
-            self._bookmarks = Bookmarks()
-        self._lay_out()
-        if self.adopted is not None:
-            self.table["order"] = feed.calls().call({"Resume": self.adopted})["Order"]
-        return feed
+        feed.workers = None
+        try:
+            # Once the transforms have run in this process, they stay here, even for a new reader process.
+            if workers.are_wanted() and not self._in_loop:
+                feed.workers = InWorkers.start(spec, workers, feed)
+        finally:
+            if old_workers is not None:
+                old_workers.close()
+        if feed.workers is None:  # workers are not wanted or could not start, so run the transforms in this process
+            still_needed = [each for each in self._in_loop if each.is_needed()]
+            self._in_loop = [*still_needed, InLoop(source.transforms, feed, self.thread_warning)]
 
-    def _forget_transforms(self) -> None:
-        self._in_loop = ()  # dropping the references closes their sockets
+    def _take_stream_batch(
+        self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue
+    ) -> tuple[object, tuple[int, ...], bool]:
+        """Wrap feed.take for Streams: also refresh the cached bookmarks, and explain errors from the transform."""
+        bookmarks.refresh_if_due(feed, epoch, next(numbers))
+        try:
+            return feed.take(queue)
+        except (Failure, WorkerEnded) as error:
+            errors = [explained(error, feed)]
+        raise errors.pop()  # raised outside the except block to avoid exception chaining
 
-    def _lay_out(self) -> None:
-        """Create the Layout, which turns the process's shared memory into batches."""
-        files = self.source.files
-        convert: Callable[[NDArray[Any]], object] = _itself
-        if self.tensors:
-            import torch
+    def give(self, step: Step) -> None:
+        """Record that a step is delivered to the training loop, so that a Stream's row counts include it."""
+        if self._bookmarks is not None:
+            self._bookmarks.note_delivered(self.feed, step.epoch, step.number)
 
-            convert = torch.from_numpy
-        options, flatten = (files.options, files.flatten) if files else (None, False)
-        table = self.table
-        origins, dropped = table["origins"], table["dropped"]
-        self._layout = Layout(
-            table["columns"], convert, self.tensors, options, table["sources"], flatten, origins, dropped
-        )
-
-
-def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
-    """Return the exception to raise in the training loop after user code failed or a transform worker exited."""
-    cause = error.error if isinstance(error, Failure) else error
-    if isinstance(cause, WorkerEnded) and feed.workers is not None:
-        why: BaseException = feed.workers.why_ended(str(cause))
-        return why
-    if isinstance(error, WorkerEnded):
-        return RuntimeError("This iterator's workers have exited. Call iter(loader) again to restart them.")
-    # If the transform ran in this process, its original exception is still available.
-    in_loop = feed.in_loop()
-    failure: Failure = error if in_loop is None else in_loop.original(error)
-    used_cuda_in_fork = failure.trace and _CUDA_IN_FORK.search(str(failure.error))
-    return failure.explained(_NO_CUDA if used_cuda_in_fork else "")
+    def bookmarks(self, epoch: int, batch: int) -> str:
+        """Return the bookmarks for resuming at (epoch, batch). This works even if the process has died."""
+        if self._bookmarks is None:
+            return ""
+        # A new process does not know the row counts of its predecessor, so prefer the cached bookmarks.
+        cached = self._bookmarks.cached(epoch, batch) if self._is_new else ""
+        return cached or self._bookmarks.fetch(self.feed, epoch, batch)
 
 
-def _end(feed: Feed) -> None:
+def has_streams(reader: Reader) -> bool:
+    """Report whether the data is a Stream."""
+    return bool(reader.table.get("streams"))  # the tables in older pickles lack the key
+
+
+def is_endless(reader: Reader) -> bool:
+    """Report whether the data is a Stream without a length. It has only epoch 0."""
+    return bool(reader.table.get("endless"))
+
+
+def _stop_process(feed: Feed) -> None:
     """Stop a reader process and its transform workers."""
     if feed.workers is not None:
         feed.workers.abort()

@@ -28,7 +28,8 @@ from .._pace.usage import Stopwatch
 from .._random.seeds import like_a_worker
 from .._running.stats import Times
 from .._transforms import epochs
-from .._transforms.builder import BatchBuilder, BatchSpec, Result
+from .._transforms.batch_spec import BatchSpec
+from .._transforms.builder import BatchBuilder, Result
 from .._transforms.stateful import Finding
 from .._workers import generators, init_generators
 from .._workers.context import WorkerContext
@@ -37,8 +38,10 @@ from .._workers.init_generators import Reseeding
 from .._workers.pool import Pool
 from .._workers.reach import code_of
 from .dealing import Dealer
-from .reader import Reader, explained
+from .errors import explained
+from .reader import Reader
 from .starting import Workers
+from .steps import resolved_steps, with_replacements
 
 Results = Generator[tuple[Step, Result], None, None]
 
@@ -52,7 +55,7 @@ class Runner:
     """Owns a Loader's workers, which start with the first iteration. A copy of a Runner starts its own workers."""
 
     # Only shardfeed.write sets these three, through Stepper.
-    drops = False  # true for shardfeed.write, whose collator receives None for dropped and bad rows: see BatchSpec
+    drops = False  # whether this Runner works for shardfeed.write, whose collator gets None for a dropped row
     seed_warning = ""  # the warning to issue if the first row uses random numbers
     has_one_worker = False  # whether to start at most one worker, which then receives all steps
 
@@ -87,6 +90,11 @@ class Runner:
         state.pop("finding", None)  # a copy may get another transform
         return state
 
+    @property
+    def skipped(self) -> int:
+        """The number of bad rows so far."""
+        return len(self._skipped)
+
     def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
         """Record that the next iteration starts at batch `skip` of an epoch. is_loaded is true if a state was loaded.
 
@@ -104,14 +112,10 @@ class Runner:
         """Yield the batch of each step."""
         feed = reader.ready()
         spec = self._batch_spec(reader, epoch, times)
-        steps = reader.resolved(steps)  # validates a custom sampler's steps, and expands its buckets into rows
+        steps = resolved_steps(reader, steps)  # validates and completes a custom sampler's steps
         in_process = not self._worker_options().are_wanted()
-        # "Native" image transforms run in Go. `verdicts` is nonempty once some have been tried, and `obstacle` is the
-        # reason that none can run, if any.
-        uses_native = spec.native.verdicts and not spec.native.obstacle
-        if uses_native and not in_process:
-            # Each worker checks whether the image libraries were patched. Fill that check's cache before forking.
-            stock.changed()
+        if not in_process:
+            _prepare_native_for_fork(spec)
         is_first = True
         times.runs_code = True
         run = _in_process if in_process else self._in_workers
@@ -127,10 +131,10 @@ class Runner:
                     if result.skipped:
                         self._count_bad_rows(result.skipped, spec.source.skip_bad)
                     step = _as_built(step, result, reader)
-                    if result.warnings_wait:
+                    if result.has_pending_warnings:
                         feed.calls().call({"Warnings": True})  # this request emits Go's pending warnings
                     if isinstance(result.batch, Batch):
-                        _label(result.batch, step, reader.tensors)
+                        _set_metadata(result.batch, step, reader.tensors)
                     yield step, result.batch
                     del result  # lets the batch buffer be reused
             return
@@ -145,54 +149,67 @@ class Runner:
         """Collect the user's code and the settings that a BatchBuilder requires."""
         source, request = reader.source, reader.request
         native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
-        spec = BatchSpec(
-            source,
-            reader.table["samples"],
-            request["Seed"],
-            reader.place.rank,
-            request["OwnSampler"],
-            reader.tensors,
-            native,
-            self.drops,
-        )
-        spec.notes_draws = bool(self.seed_warning)  # whether to check the transform for the use of random numbers
-        # Whether to check that the transform is stateless, which matters to shardfeed.write and to Streams.
         is_for_write = self.drops
-        spec.notes_memory = is_for_write or bool(source.files and source.files.streams())
-        spec.origins = request.get("Origins", False)
-        spec.drop_bad = request.get("DropBad", False)
-        spec.epoch = epoch
-        spec.init = self._init
-        return spec
+        return BatchSpec(
+            source=source,
+            length=reader.table["samples"],
+            seed=request["Seed"],
+            rank=reader.place.rank,
+            own_sampler=request["OwnSampler"],
+            tensors=reader.tensors,
+            native=native,
+            for_write=is_for_write,
+            drop_bad=request.get("DropBad", False),
+            checks_random_use=bool(self.seed_warning),
+            # A stateful transform matters only to shardfeed.write and to Streams.
+            checks_state=is_for_write or bool(source.files and source.files.streams()),
+            origins=request.get("Origins", False),
+            epoch=epoch,
+            init=self._init,
+        )
 
-    def _warn_about_user_code(self, result: Result) -> None:
-        """Warn if building a batch has shown that the user's code is not reproducible."""
-        if result.unseeded:  # the code uses a random number generator of its own
-            self._warn_once(generators.WARNING, result.unseeded)
-        if result.used_new_seeds:  # it uses a generator that had to be reseeded after a resume
-            self._warn_once("%s", init_generators.WARNING)
-        self.finding = max(self.finding, result.finding)
-        is_for_write = self.drops  # shardfeed.write has its own warning about stateful transforms
-        if self.finding.is_certain and not is_for_write:
-            self._warn_once(_STATEFUL_WARNING, self.finding.warning("the Loader's transform"))
-        if result.drew:  # the first row has used random numbers
-            warn(self.seed_warning)
+    def _in_workers(self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
+        """Run the steps in workers, starting them if necessary. Fall back to this process if they cannot start."""
+        dealer = self._reusable_dealer(feed, spec.source)
+        keep_workers = False
+        if dealer is not None and dealer.pool.workers:
+            self._warn_of_stale_epochs()
+        try:
+            if dealer is None or not dealer.pool.workers:  # there are no running workers to reuse
+                self._running = None
+                self._plan_new_workers(spec, reader, pacer)
+                dealer = self._new_dealer(spec, feed, pacer)
+                if dealer is None:
+                    self._workers = 0  # later iterations do not try again
+                    yield from _in_process(spec, feed, steps, reader, pacer)
+                    return
+                reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)  # Loader.close will stop these workers
+                self._running = (dealer, feed, spec.source) if self._persistent else None
+                self._epochs = epochs.EpochWatch(spec.source) if self._persistent else None
+            self._latest = weakref.ref(dealer.pool)
+            # GeneratorExit is suppressed so that persistent workers survive a break in the training loop.
+            with suppress(GeneratorExit), closing(self._deal(dealer, spec, steps, reader, pacer)) as results:
+                for step, result in results:
+                    if result is None:  # the worker found a bad row, and must know which rows may replace it
+                        result = dealer.run_again(_with_allowed(step))
+                    yield step, result
+                    del result  # lets the batch buffer be reused
+            keep_workers = self._persistent
+        finally:
+            if dealer is not None and not keep_workers:
+                dealer.pool.close()
 
-    @property
-    def skipped(self) -> int:
-        """The number of bad rows so far."""
-        return len(self._skipped)
-
-    def has_batch(self) -> bool:
-        """Report whether the workers have the next batch ready. Without workers, return False."""
-        pool = self._latest() if self._latest else None
-        return pool is not None and pool.has_result()
-
-    def discard(self, unless: int | None = None) -> None:
-        """Discard the batches that overlap_epochs prefetched, except if they belong to the epoch `unless`."""
-        if self._running is not None:
-            dealer, _, _ = self._running
-            dealer.discard(unless)
+    def _deal(
+        self, dealer: Dealer, spec: BatchSpec, steps: Iterator[Step], reader: Reader, pacer: Pacer
+    ) -> Generator[tuple[Step, Any], None, None]:
+        """Return a generator that sends the steps to the workers, and yields each step with its result."""
+        # Planning a step advances a Stream, so its next epoch cannot be prefetched speculatively.
+        may_overlap = self.overlaps and not reader.table["streams"]
+        next_epoch_steps = reader.steps(spec.epoch + 1, skip=0, prefetch_next=False) if may_overlap else None
+        lookahead = pacer.settings.sampler_ahead() if spec.own_sampler else 0
+        if pacer.settings.auto:
+            steps = _reporting_length(steps, pacer)
+        return dealer.results(steps, next_epoch_steps, lookahead)
 
     def _reusable_dealer(self, feed: Feed, source: Source) -> Dealer | None:
         """Return the Dealer of the persistent workers, if they were started for this Feed and Source."""
@@ -206,47 +223,14 @@ class Runner:
         if self._epochs is not None and (changed := self._epochs.changed()):
             self._warn_once(epochs.WARNING, changed)
 
-    def _in_workers(self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
-        """Run the steps in workers, starting them if necessary. Fall back to this process if they cannot start."""
-        dealer = self._reusable_dealer(feed, spec.source)
-        keep_workers = False
-        if dealer is not None and dealer.pool.workers:
-            self._warn_of_stale_epochs()
-        try:
-            if dealer is None or not dealer.pool.workers:  # there are no running workers to reuse
-                self._running = None
-                pacer.begin(self._pace(reader))
-                if pacer.settings.auto and not spec.own_sampler:
-                    pacer.start_with_at_most(reader.table["batches"])
-                spec.reseeding = Reseeding(for_each_batch=pacer.settings.auto, resumed_at=self._resumed_at)
-                dealer = self._new_dealer(spec, feed, pacer)
-                if dealer is None:
-                    self._workers = 0  # later iterations do not try again
-                    yield from _in_process(spec, feed, steps, reader, pacer)
-                    return
-                reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)  # Loader.close will stop these workers
-                self._running = (dealer, feed, spec.source) if self._persistent else None
-                self._epochs = epochs.EpochWatch(spec.source) if self._persistent else None
-            self._latest = weakref.ref(dealer.pool)
-            # Planning a step advances a Stream, so its next epoch cannot be prefetched speculatively.
-            may_overlap = self.overlaps and not reader.table["streams"]
-            next_epoch_steps = reader.steps(spec.epoch + 1, skip=0, prefetch_next=False) if may_overlap else None
-            lookahead = pacer.settings.sampler_ahead() if spec.own_sampler else 0
-            if pacer.settings.auto:
-                steps = _counted(steps, pacer)
-            # GeneratorExit is suppressed so that persistent workers survive a break in the training loop.
-            with suppress(GeneratorExit), closing(dealer.results(steps, next_epoch_steps, lookahead)) as results:
-                for step, result in results:
-                    if result is None:  # the worker found a bad row, and must know which rows may replace it
-                        result = dealer.again(_with_allowed(step))
-                    yield step, result
-                    del result  # lets the batch buffer be reused
-            keep_workers = self._persistent
-        finally:
-            if dealer is not None and not keep_workers:
-                dealer.pool.close()
+    def _plan_new_workers(self, spec: BatchSpec, reader: Reader, pacer: Pacer) -> None:
+        """Set the number of workers in the pacer, and their reseeding in the spec."""
+        pacer.begin(self._pacer_settings(reader))
+        if pacer.settings.auto and not spec.own_sampler:
+            pacer.start_with_at_most(reader.table["batches"])
+        spec.reseeding = Reseeding(for_each_batch=pacer.settings.auto, resumed_at=self._resumed_at)
 
-    def _pace(self, reader: Reader) -> Settings:
+    def _pacer_settings(self, reader: Reader) -> Settings:
         """Return the Pacer's settings: the initial workers and prefetch depth, and whether each may grow."""
         request, table = reader.request, reader.table
         workers = 1 if self.has_one_worker else table["workers"]
@@ -278,6 +262,30 @@ class Runner:
     def _worker_options(self) -> Workers:
         return Workers(self._workers, self._method, self._init, self._persistent)
 
+    def has_batch(self) -> bool:
+        """Report whether the workers have the next batch ready. Without workers, return False."""
+        pool = self._latest() if self._latest else None
+        return pool is not None and pool.has_result()
+
+    def discard(self, unless: int | None = None) -> None:
+        """Discard the batches that overlap_epochs prefetched, except if they belong to the epoch `unless`."""
+        if self._running is not None:
+            dealer, _, _ = self._running
+            dealer.discard(unless)
+
+    def _warn_about_user_code(self, result: Result) -> None:
+        """Warn if building a batch has shown that the user's code is not reproducible."""
+        if result.unseeded:  # the code uses a random number generator of its own
+            self._warn_once(generators.WARNING, result.unseeded)
+        if result.used_new_seeds:  # it uses a generator that had to be reseeded after a resume
+            self._warn_once("%s", init_generators.WARNING)
+        self.finding = max(self.finding, result.finding)
+        is_for_write = self.drops  # shardfeed.write has its own warning about stateful transforms
+        if self.finding.is_certain and not is_for_write:
+            self._warn_once(_STATEFUL_WARNING, self.finding.warning("the Loader's transform"))
+        if result.used_random:  # checked only for the first row
+            warn(self.seed_warning)
+
     def _warn_once(self, warning: str, subject: str) -> None:
         if warning not in self._warned:
             self._warned |= {warning}
@@ -291,6 +299,13 @@ class Runner:
             if row not in self._skipped:
                 self._skipped.add(row)
                 warn(f"Skipping {failure}")
+
+
+def _prepare_native_for_fork(spec: BatchSpec) -> None:
+    """If image transforms run natively (in Go), fill a cache that each worker would otherwise fill itself."""
+    has_tried_native = bool(spec.native.verdicts)
+    if has_tried_native and not spec.native.obstacle:
+        stock.changed()  # checks whether the image libraries were patched, and caches the answer
 
 
 def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
@@ -314,18 +329,12 @@ def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Read
             yield step, result
 
 
-def _as_built(step: Step, result: Result, reader: Reader) -> Step:
-    """Update a step with the rows that were replaced or dropped while building its batch, and with their origins."""
-    if result.samples is not None:
-        step = reader.with_replacements(step, result.samples)
-    if result.drops is not None:
-        step = step._replace(dropped=result.drops.rows, padded=result.drops.padded)
-    if result.origins is not None:
-        step = step._replace(origins=result.origins)
-    return step
+def _with_allowed(step: Step) -> Step:
+    """Return the step together with the rows that may replace a bad row. They are computed only when needed."""
+    return step._replace(allowed=step.allowed.found())
 
 
-def _counted(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
+def _reporting_length(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
     """Yield the steps unchanged, while telling the pacer how many batches the epoch has."""
     count = 0
     for step in steps:
@@ -335,12 +344,18 @@ def _counted(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
     pacer.note_batches(count, is_all=True)
 
 
-def _with_allowed(step: Step) -> Step:
-    """Return the step together with the rows that may replace a bad row. They are computed only when needed."""
-    return step._replace(allowed=step.allowed.found())
+def _as_built(step: Step, result: Result, reader: Reader) -> Step:
+    """Update a step with the rows that were replaced or dropped while building its batch, and with their origins."""
+    if result.samples is not None:
+        step = with_replacements(reader, step, result.samples)
+    if result.drops is not None:
+        step = step._replace(dropped=result.drops.rows, padded=result.drops.padded)
+    if result.origins is not None:
+        step = step._replace(origins=result.origins)
+    return step
 
 
-def _label(batch: Batch, step: Step, tensors: bool) -> None:
+def _set_metadata(batch: Batch, step: Step, tensors: bool) -> None:
     """Set the same metadata on a batch built by user code as on a batch built by Go."""
     batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
     dtype = None if len(step.samples) else "int64"  # NumPy would make an empty array float64

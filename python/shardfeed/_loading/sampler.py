@@ -34,75 +34,6 @@ class OwnSampler:
         self._sampler: Any = sampler
         self._size, self._drop_last = size, drop_last
 
-    def batches(self) -> int:
-        """Return the number of steps in an epoch. Raise the sampler's error if it has no len."""
-        whole, rest = divmod(len(self._sampler), self._size or 1)
-        has_partial_batch = rest > 0 and not self._drop_last
-        return whole + 1 if has_partial_batch else whole
-
-    def frozen(self) -> OwnSampler:
-        """Return a sampler that yields the same batches in every epoch."""
-        if not isinstance(self._sampler, Sized):  # it may be endless, so its batches cannot be stored
-            return self
-        batches = list(self._apply_drop_last(self._batches()))
-        return OwnSampler(batches, size=None, drop_last=False)
-
-    def length(self) -> int | None:
-        """Return the number of steps in an epoch, or None if the sampler has no len."""
-        try:
-            return self.batches()
-        except (TypeError, NotImplementedError):
-            return None
-
-    def epoch(self) -> int | None:
-        """Return the sampler's epoch, or 0 if it is not exposed. Return None if no nested sampler has set_epoch."""
-        if not any(hasattr(sampler, "set_epoch") for sampler in self._nested()):
-            return None
-        return self.shown_epoch() or 0
-
-    def shown_epoch(self) -> int | None:
-        """Return the `epoch` attribute of the outermost sampler that also has set_epoch, or None if there is none."""
-        for sampler in self._nested():
-            if not hasattr(sampler, "set_epoch"):
-                continue
-            epoch = _plain(getattr(sampler, "epoch", None))
-            if isinstance(epoch, int) and 0 <= epoch < 2**62:
-                return int(epoch)
-        return None
-
-    def has_rank(self) -> bool:
-        """Report whether the sampler, or one that it wraps, appears to shard the data across ranks."""
-        return any(hasattr(sampler, name) for sampler in self._nested() for name in _RANK_ATTRIBUTES)
-
-    def indices(self) -> tuple[int, int]:
-        """Estimate the number of indices in an epoch and in a batch, without running the sampler."""
-        batches = self.length()
-        if not batches:
-            return 0, 1
-        if self._size is not None:  # a sampler of single indices
-            return len(self._sampler), self._size
-        if isinstance(self._sampler, (list, tuple)):  # a list of batches
-            sizes = [len(batch) if isinstance(batch, Sized) else 1 for batch in self._sampler]
-            return sum(sizes), max(sizes)
-        # Any other batch sampler may have the attributes of PyTorch's BatchSampler.
-        size = getattr(self._sampler, "batch_size", None)
-        size = size if isinstance(size, int) else 1
-        inner = getattr(self._sampler, "sampler", None)
-        total = min(batches * size, len(inner)) if isinstance(inner, Sized) else batches * size
-        return total, size
-
-    def set_epoch(self, epoch: int, at_any_depth: bool) -> None:
-        """Call set_epoch on the outermost sampler that has it. Without at_any_depth, look only one level down."""
-        candidates = self._nested() if at_any_depth else [self._sampler, getattr(self._sampler, "sampler", None)]
-        for sampler in candidates:
-            if sampler is not None and hasattr(sampler, "set_epoch"):
-                sampler.set_epoch(epoch)
-                return
-
-    def _nested(self) -> list[Any]:
-        """Return the sampler and those that it wraps, from the outside in."""
-        return nested_samplers(self._sampler, _wrapped_samplers, _MAX_NESTED)
-
     def resume(self, epoch: int, skip: int, digest: str | None, rows: int = 0) -> tuple[int, int, Iterator[Step]]:
         """Start an epoch and replay its first `skip` steps. Return the epoch, the next batch and the remaining steps.
 
@@ -130,7 +61,7 @@ class OwnSampler:
 
     def _steps(self, epoch: int, rows: int) -> Iterator[Step]:
         """Yield the steps of an epoch, each with the digest of all indices so far."""
-        batches, allowed = self._with_allowed(rows)
+        batches, allowed = self._batches_and_allowed_rows(rows)
         batches = self._apply_drop_last(batches)
         digest = blake2b(digest_size=8)
         position = 0
@@ -143,58 +74,123 @@ class OwnSampler:
             if "..." in text:  # repr abbreviates long arrays
                 text = repr([index.tolist() if hasattr(index, "tolist") else index for index in samples])
             digest.update(text.encode())
-            yield Step(
-                epoch,
-                number,
-                samples,
-                0,  # padded
-                following is None,  # last
-                range(position, position + len(samples)),
-                digest.hexdigest(),
-                None,  # sources
-                allowed,
-            )
+            padded, is_last, sources = 0, following is None, None
+            positions = range(position, position + len(samples))
+            yield Step(epoch, number, samples, padded, is_last, positions, digest.hexdigest(), sources, allowed)
             position += len(samples)
             samples = following
 
-    def _with_allowed(self, rows: int) -> tuple[Iterator[list[Any]], Allowed | None]:
+    def _batches_and_allowed_rows(self, rows: int) -> tuple[Iterator[list[Any]], Allowed | None]:
         """Return the batches of an epoch, and the rows that may replace a bad one, or None for no restriction."""
         if not rows:  # skip_bad is off, so no row is ever replaced
-            return self._batches(), None
+            return self._run_sampler(), None
         # The rows that a list or a built-in PyTorch sampler can yield are known in advance.
         known = known_rows(self._sampler, rows)
         if known is None:  # for any other sampler, find them out from the batches that it yields
-            sampled = SampledRows(self._batches(), rows)
+            sampled = SampledRows(self._run_sampler(), rows)
             return sampled, Allowed(sampled.rows)
         if known == ALL:
-            return self._batches(), None
-        return self._batches(), Allowed(lambda: known)
+            return self._run_sampler(), None
+        return self._run_sampler(), Allowed(lambda: known)
 
-    def _apply_drop_last(self, batches: Iterator[list[Any]]) -> Iterator[list[Any]]:
-        """Omit the partial batch if drop_last is set."""
-        return (batch for batch in batches if len(batch) == self._size or not self._drop_last)
-
-    def _batches(self) -> Iterator[list[Any]]:
+    def _run_sampler(self) -> Iterator[list[Any]]:
         """Run the sampler, and yield the indices of each batch, including a final partial batch."""
         is_batch_sampler = self._size is None
         if is_batch_sampler:
-            for given in map(_plain, self._sampler):
+            for given in map(_as_python, self._sampler):
                 if not isinstance(given, Iterable):
                     raise TypeError(
                         f"batch_sampler must yield lists of indices, but yielded {given!r}. "
                         "To yield single indices, use the sampler argument instead."
                     )
-                yield list(map(_plain, given))
+                yield list(map(_as_python, given))
             return
-        indices = map(_plain, self._sampler)
+        indices = map(_as_python, self._sampler)
         while batch := list(itertools.islice(indices, self._size)):
             yield batch
+
+    def _apply_drop_last(self, batches: Iterator[list[Any]]) -> Iterator[list[Any]]:
+        """Omit the partial batch if drop_last is set."""
+        return (batch for batch in batches if len(batch) == self._size or not self._drop_last)
+
+    def frozen(self) -> OwnSampler:
+        """Return a sampler that yields the same batches in every epoch."""
+        if not isinstance(self._sampler, Sized):  # it may be endless, so its batches cannot be stored
+            return self
+        batches = list(self._apply_drop_last(self._run_sampler()))
+        return OwnSampler(batches, size=None, drop_last=False)
+
+    # The sampler's length.
+
+    def batches(self) -> int:
+        """Return the number of steps in an epoch. Raise the sampler's error if it has no len."""
+        whole, rest = divmod(len(self._sampler), self._size or 1)
+        has_partial_batch = rest > 0 and not self._drop_last
+        return whole + 1 if has_partial_batch else whole
+
+    def length(self) -> int | None:
+        """Return the number of steps in an epoch, or None if the sampler has no len."""
+        try:
+            return self.batches()
+        except (TypeError, NotImplementedError):
+            return None
+
+    def estimate_indices(self) -> tuple[int, int]:
+        """Estimate the number of indices in an epoch and in a batch, without running the sampler."""
+        batches = self.length()
+        if not batches:
+            return 0, 1
+        if self._size is not None:  # a sampler of single indices
+            return len(self._sampler), self._size
+        if isinstance(self._sampler, (list, tuple)):  # a list of batches
+            sizes = [len(batch) if isinstance(batch, Sized) else 1 for batch in self._sampler]
+            return sum(sizes), max(sizes)
+        # Any other batch sampler may have the attributes of PyTorch's BatchSampler.
+        size = getattr(self._sampler, "batch_size", None)
+        size = size if isinstance(size, int) else 1
+        inner = getattr(self._sampler, "sampler", None)
+        total = min(batches * size, len(inner)) if isinstance(inner, Sized) else batches * size
+        return total, size
+
+    # The sampler's attributes. It may wrap other samplers, which are searched too.
+
+    def epoch(self) -> int | None:
+        """Return the sampler's epoch, or 0 if it is not exposed. Return None if no nested sampler has set_epoch."""
+        if not any(hasattr(sampler, "set_epoch") for sampler in self._nested()):
+            return None
+        return self.shown_epoch() or 0
+
+    def shown_epoch(self) -> int | None:
+        """Return the `epoch` attribute of the outermost sampler that also has set_epoch, or None if there is none."""
+        for sampler in self._nested():
+            if not hasattr(sampler, "set_epoch"):
+                continue
+            epoch = _as_python(getattr(sampler, "epoch", None))
+            if isinstance(epoch, int) and 0 <= epoch < 2**62:
+                return int(epoch)
+        return None
+
+    def set_epoch(self, epoch: int, at_any_depth: bool) -> None:
+        """Call set_epoch on the outermost sampler that has it. Without at_any_depth, look only one level down."""
+        candidates = self._nested() if at_any_depth else [self._sampler, getattr(self._sampler, "sampler", None)]
+        for sampler in candidates:
+            if sampler is not None and hasattr(sampler, "set_epoch"):
+                sampler.set_epoch(epoch)
+                return
+
+    def has_rank(self) -> bool:
+        """Report whether the sampler, or one that it wraps, appears to shard the data across ranks."""
+        return any(hasattr(sampler, name) for sampler in self._nested() for name in _RANK_ATTRIBUTES)
+
+    def _nested(self) -> list[Any]:
+        """Return the sampler and those that it wraps, from the outside in."""
+        return nested_samplers(self._sampler, _wrapped_samplers, _MAX_NESTED)
 
 
 def _wrapped_samplers(sampler: object) -> list[object]:
     return [getattr(sampler, name, None) for name in ("sampler", "batch_sampler")]
 
 
-def _plain(index: Any) -> Any:
+def _as_python(index: Any) -> Any:
     """Convert a numpy or torch scalar to a Python number. Return other keys, such as strings, unchanged."""
     return index.item() if getattr(index, "ndim", None) == 0 else index

@@ -5,7 +5,7 @@ from __future__ import annotations
 import multiprocessing
 import pickle
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from .._base.system import default_start_method, is_linux, spawn_by_default
 from .._base.warning import warn
@@ -41,13 +41,7 @@ class Workers(NamedTuple):
         spawn_by_default()  # has no effect on Linux
         default = default_start_method()
         method = self.method or multiprocessing.get_start_method(allow_none=True) or default
-        # Python 3.14 changed the default from fork to forkserver. Programs that rely on fork should keep working.
-        if self.method is None and method == default == "forkserver":
-            on_failure = "use fork"
-        elif self.count or self.method:
-            on_failure = "raise"
-        else:
-            on_failure = "warn"
+        on_failure = self._on_failure(method, default)
         try:
             if self._should_check_main_module(method, has_fallback=on_failure != "raise"):
                 if obstacle := main_module.obstacle():
@@ -60,6 +54,13 @@ class Workers(NamedTuple):
                 raise
             warn(f"The Loader could not start workers, and will run your code in the main process. {error}")
         return None
+
+    def _on_failure(self, method: str, default: str) -> Literal["use fork", "raise", "warn"]:
+        """Choose one of the three rules in the docstring of start."""
+        # Python 3.14 changed the default from fork to forkserver. Programs that rely on fork should keep working.
+        if self.method is None and method == default == "forkserver":
+            return "use fork"
+        return "raise" if self.count or self.method else "warn"
 
     def _should_check_main_module(self, method: str, has_fallback: bool) -> bool:
         """Report whether to check in advance that the workers can import the main module."""

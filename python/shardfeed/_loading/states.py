@@ -83,21 +83,25 @@ def parse_note(order: object) -> SamplerNote | None:
     )
 
 
+def note_of(state: Mapping[str, Any]) -> SamplerNote:
+    """Return the SamplerNote in a state's "order" string, or an empty one if there is none."""
+    return parse_note(state.get("order")) or SamplerNote()
+
+
 def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
     """Return the state for this rank, given a single state, a merged state, or a list with one state per rank."""
     if not is_sequence(states):
-        return _of_rank(_checked(states), rank)
-    rank_states = [_of_rank(_checked(state), rank) for state in states]
+        return _extract_rank(_check_type(states), rank)
+    rank_states = [_extract_rank(_check_type(state), rank) for state in states]
     if not rank_states:
         raise ValueError(f"{caller} received an empty list. Pass a state dict, or a list with one state per rank.")
     first = rank_states[0]
     for index, state in enumerate(rank_states):
-        differing_key = difference(first, state)
-        if differing_key is not None:
+        key = _differing_key(first, state)
+        if key is not None:
             raise ValueError(
-                f"State {index} in the list has {differing_key}={state.get(differing_key)!r}, "
-                f"but state 0 has {first.get(differing_key)!r}. "
-                f"All states passed to {caller} must have been saved by the same run at the same step."
+                f"The states passed to {caller} do not match: state {index} in the list has {key}={state.get(key)!r}, "
+                f"but state 0 has {key}={first.get(key)!r}. All must have been saved by the same run at the same step."
             )
     if any(BOOKMARKS in state for state in rank_states):
         return {**first, BOOKMARKS: _all_bookmarks(rank_states)}
@@ -140,11 +144,11 @@ def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
     """
     first_rank, first_state = next(iter(states.items()))
     for rank, state in states.items():
-        name = difference(first_state, state)
+        name = _differing_key(first_state, state)
         if name is not None:
             raise ValueError(
-                f"The state of rank {rank} has {name}={state.get(name)!r}, but rank {first_rank} has "
-                f"{first_state.get(name)!r}. All ranks must create the same Loader and save at the same step."
+                f"The Loader state of rank {rank} has {name}={state.get(name)!r}, but rank {first_rank} has "
+                f"{name}={first_state.get(name)!r}. All ranks must create the same Loader and save at the same step."
             )
     if BOOKMARKS in first_state:
         return {**first_state, BOOKMARKS: _all_bookmarks(list(states.values()))}
@@ -177,7 +181,7 @@ def _all_notes(states: Mapping[int, Mapping[str, Any]]) -> str:
     return "; ".join(f"{rank}: {note}" for rank, note in notes.items())
 
 
-def _of_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
+def _extract_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
     """Extract one rank's state from a merged state. A rank that was not in the saved run gets the first note."""
     order = state.get("order")
     if not isinstance(order, str) or not _NOTE_OF_RANK.match(order):
@@ -187,7 +191,7 @@ def _of_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
     return {**state, "rank": saved_rank, "order": notes[saved_rank]}
 
 
-def difference(one: Mapping[str, object], other: Mapping[str, object]) -> str | None:
+def _differing_key(one: Mapping[str, object], other: Mapping[str, object]) -> str | None:
     """Return a key whose values show that two states are from different runs or steps, or None."""
     has_sampler = parse_note(one.get("order")) is not None and parse_note(other.get("order")) is not None
     per_rank_keys = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
@@ -201,7 +205,7 @@ def with_bookmarks(state: Mapping[str, Any], others: Sequence[Mapping[str, Any]]
     """Merge into a Stream's state the bookmarks of all other states that were saved at the same step."""
     if BOOKMARKS not in state:
         return state
-    same_step = [other for other in others if difference(state, other) is None]
+    same_step = [other for other in others if _differing_key(state, other) is None]
     return {**state, BOOKMARKS: _all_bookmarks([state, *same_step])}
 
 
@@ -212,7 +216,7 @@ def _all_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
     return " ".join(distinct_words)
 
 
-def _checked(state: object) -> Mapping[str, Any]:
+def _check_type(state: object) -> Mapping[str, Any]:
     if not isinstance(state, Mapping):
         raise TypeError(f"Expected a state dict or a list with one state per rank, but got {type(state).__name__}.")
     if not isinstance(state.get(BOOKMARKS, ""), str):

@@ -16,11 +16,12 @@ from .._data.summary import counted, name_of
 from .._pace.advice import Setup
 from .._running.stats import Stats, Times
 from .._workers.reach import has_custom_dataset
-from .position import Position, has_streams, is_endless
-from .reader import Reader
+from .position import Position
+from .reader import Reader, has_streams, is_endless
 from .runner import Runner
 
 _TIMEOUT = 5  # seconds to wait for the reader process
+_NO_ANSWER = f"Cannot get statistics, because shardfeed's reader process did not respond within {_TIMEOUT} seconds."
 
 
 def of_loader(loader: object, batch_size: int | None, reader: Reader, position: Position) -> Iterator[str]:
@@ -40,7 +41,7 @@ def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     if times.at_close is not None:  # the Loader is closed, and these are its final statistics
         return times.at_close
     calls = reader.running().connect()  # a new connection, since the training loop may be using the usual one
-    calls.limit(_TIMEOUT, lambda _: TimeoutError("The reader process is not responding."), all_calls=True)
+    calls.limit(_TIMEOUT, lambda _: TimeoutError(_NO_ANSWER), all_calls=True)
     with calls.socket:
         reader_stats = calls.call({"Stats": True})
     # Setup describes the Loader's configuration, so that the statistics can include suitable advice.

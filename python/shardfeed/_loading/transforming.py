@@ -23,7 +23,8 @@ from .._feed import jobs
 from .._feed.calls import Calls, Ended
 from .._feed.process import Feed
 from .._random.seeds import ThreadWarning, like_a_worker
-from .._transforms.jobs import Transformer, TransformSpec
+from .._transforms.jobs import Transformer
+from .._transforms.stream_worker import TransformSpec
 from .._workers.context import NO_ROW
 from .._workers.errors import Failure
 from .._workers.pool import Pool
@@ -54,7 +55,7 @@ class InWorkers:
     @staticmethod
     def start(spec: TransformSpec, workers: Workers, feed: Feed) -> InWorkers | None:
         """Start workers, which replace any that registered earlier. Return None if workers cannot be started."""
-        connect = partial(_enlisted, feed)
+        connect = partial(_register_worker, feed)
         new_pool = partial(Pool, timeout=0)
         pool = workers.start(spec, feed.table["workers"], connect, new_pool)
         return None if pool is None else InWorkers(pool, [transform.name for transform in spec.transforms])
@@ -105,14 +106,14 @@ class InLoop:
         self._calls: Calls | None = None
         self._lock = threading.Lock()
         self._thread_warning = thread_warning
-        self._connected()  # register now, or Go would report that the workers failed to start
+        self._ensure_connected()  # register now, or Go would report that the workers failed to start
         feed.in_loop = weakref.ref(self)  # the Feed now calls work_until whenever it waits for Go
 
     def work_until(self, waiting: socket.socket, timeout: float) -> None:
         """Run jobs until `waiting` is readable. Raise socket.timeout after `timeout` idle seconds (0 for no limit)."""
         while True:
             with self._lock:
-                calls = self._connected()
+                calls = self._ensure_connected()
             poll = select.poll()
             poll.register(waiting, select.POLLIN)
             poll.register(calls.socket, select.POLLIN)
@@ -132,14 +133,13 @@ class InLoop:
 
     def original(self, failure: Failure) -> Failure:
         """Restore the transform's original exception, with its traceback, in a Failure that came back from Go."""
-        # The Transformer keeps its recent failures, keyed by their message.
-        own = self._transformer.failures.pop(str(failure), failure)
-        return Failure(own.error, failure.where, own.trace)
+        original = self._transformer.failures.pop_original(failure)
+        return Failure(original.error, failure.where, original.trace)
 
-    def _connected(self) -> Calls:
+    def _ensure_connected(self) -> Calls:
         """Return the connection for jobs. If there is no usable one, register with Go and request the first job."""
         if self._calls is None or not self._calls.usable():
-            self._calls = _enlisted(self._feed, jobs.LOOP)  # LOOP is the worker number of the main process
+            self._calls = _register_worker(self._feed, jobs.LOOP)  # LOOP is the worker number of the main process
             weakref.finalize(self, self._calls.socket.close)
             jobs.send(self._calls, [])  # sending a result, even an empty one, requests the next job
         return self._calls
@@ -156,7 +156,7 @@ class InLoop:
             raise
 
 
-def _enlisted(feed: Feed, number: int) -> Calls:
+def _register_worker(feed: Feed, number: int) -> Calls:
     """Register a worker with Go, and return its connection. Go notices when the connection is closed."""
     calls = feed.connect()
     widen(calls.socket, 1 << 20)  # a larger socket buffer lets the worker send a result without blocking

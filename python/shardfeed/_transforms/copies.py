@@ -122,7 +122,9 @@ class Tracking:
         """Transform a row, and return the marked result. touched lists the keys that may change, or is None for all."""
         inputs = _CallInputs(self, touched)
         result = function(inputs.add(row))
-        return inputs.marked(result, row)
+        if inputs.watched:
+            inputs.compare_snapshots()
+        return inputs.mark(result, row)
 
     def call_batched(
         self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]
@@ -130,10 +132,11 @@ class Tracking:
         """Transform a list of rows, and return the marked results."""
         inputs = _CallInputs(self, touched=None)
         results = function(inputs.add_all(rows))
-        columns = inputs.marked_by_column(results)
+        inputs.compare_snapshots()
+        columns = inputs.mark_by_column(results)
         if columns is not None:
             return columns
-        return list(map(inputs.marked, results, inputs.origins(results)))
+        return list(map(inputs.mark, results, inputs.input_rows_of(results)))
 
     def all_copied(self, row: SourceRow) -> _Row:
         """Mark a row for a write() without a transform."""
@@ -147,18 +150,20 @@ class Tracking:
 class _CallInputs:
     """The input values of one transform call. It keeps them alive, so that their ids aren't reused.
 
-    Before the call, add or add_all records immutable values in _unchanged, and mutable ones in _watched. After the
-    call, the watched values that still match their snapshots join _unchanged, where each output value is looked up.
+    It is used in three stages:
+
+      1. Before the call, add or add_all records immutable values in _unchanged, and mutable ones in `watched`.
+      2. After the call, compare_snapshots adds the watched values that were not modified to _unchanged.
+      3. mark or mark_by_column looks up each output value in _unchanged.
     """
 
     def __init__(self, tracking: Tracking, touched: Collection[str] | None) -> None:
         self._tracking = tracking
-        self._touched = touched
-        self._rows: list[SourceRow] = []
+        self._touched = touched  # the keys that the transform may change, or None for all
+        self._rows: list[SourceRow] = []  # the input rows
         self._unchanged: dict[Any, dict[int, int]] = defaultdict(dict)  # column name -> value id -> row number
-        self._watched: list[_Watched] = []
+        self.watched: list[_Watched] = []
         self._snapshots: Snapshots | None = None
-        self._is_checked = False  # whether _compare_snapshots has added the unmodified mutable values to _unchanged
         # Indexes of the mutable values, which _find_equal builds on first use.
         self._sizes: set[tuple[type, int]] | None = None
         self._by_snapshot: dict[Hashable, list[Copy]] | None = None
@@ -173,11 +178,11 @@ class _CallInputs:
             if not self._is_tracked(name):
                 continue
             is_immutable = type(value) in _SCALARS or not can_change(type(value))
-            if is_immutable or self._stays_unchanged(name):
+            if is_immutable or self._needs_no_snapshot(name):
                 self._unchanged[name][id(value)] = row.number
             else:
                 snapshot = self._snapshotter().of(value)
-                self._watched.append((name, (row.number,), (value,), (snapshot,)))
+                self.watched.append((name, (row.number,), (value,), (snapshot,)))
         return self._with_codes(dict(row))
 
     def add_all(self, rows: list[Sample]) -> list[Sample]:
@@ -188,20 +193,22 @@ class _CallInputs:
         self._rows += rows
         numbers = [row.number for row in rows]
         for name, values in columns:
-            if not self._is_tracked(name):
-                continue
-            by_id: Iterable[tuple[int, int]] = zip(map(id, values), numbers)
-            value_types = set(map(type, values))
-            if mutable_types := set(filter(can_change, value_types)):
-                # Take snapshots of the mutable values, and record only the others by identity.
-                is_mutable = list(map(mutable_types.__contains__, map(type, values)))
-                mutable_values = list(compress(values, is_mutable))
-                mutable_rows = list(compress(numbers, is_mutable))
-                self._watched.append((name, mutable_rows, mutable_values, self._snapshotter().of_each(mutable_values)))
-                by_id = compress(by_id, map(not_, is_mutable))
-            self._unchanged[name].update(by_id)
+            if self._is_tracked(name):
+                self._add_column(name, values, numbers)
         plain = list(map(dict, rows))
         return list(map(self._with_codes, plain)) if self._tracking.classes else plain
+
+    def _add_column(self, name: str, values: Sequence[Sample], row_numbers: list[int]) -> None:
+        """Take snapshots of a column's mutable values, and record the others by identity."""
+        ids_and_rows: Iterable[tuple[int, int]] = zip(map(id, values), row_numbers)
+        mutable_types = set(filter(can_change, set(map(type, values))))
+        if mutable_types:
+            is_mutable = list(map(mutable_types.__contains__, map(type, values)))  # one flag per value
+            mutable_values = list(compress(values, is_mutable))
+            mutable_rows = list(compress(row_numbers, is_mutable))
+            self.watched.append((name, mutable_rows, mutable_values, self._snapshotter().of_each(mutable_values)))
+            ids_and_rows = compress(ids_and_rows, map(not_, is_mutable))
+        self._unchanged[name].update(ids_and_rows)
 
     def _is_tracked(self, name: str) -> bool:
         """Report whether to look for a column's values in the output. Labels that become Codes need no tracking."""
@@ -219,8 +226,8 @@ class _CallInputs:
                 row[name] = Code.of(row[name], stored, name)
         return row
 
-    def _stays_unchanged(self, name: str) -> bool:
-        """Report whether a column is known to stay unchanged, so that it needs no snapshot."""
+    def _needs_no_snapshot(self, name: str) -> bool:
+        """Report whether a column is known to stay unchanged."""
         is_untouched = self._touched is not None and name not in self._touched
         # If reading alters images, even a column that the transform never sees may differ from what the source stores.
         return is_untouched and not self._tracking.changes_images
@@ -230,39 +237,45 @@ class _CallInputs:
             self._snapshots = Snapshots(takes_arrays=not self._tracking.changes_images)
         return self._snapshots
 
-    def origins(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
+    def compare_snapshots(self) -> None:
+        """After the call, add the mutable values whose snapshots still match to _unchanged."""
+        for name, rows, values, old_snapshots in self.watched:
+            unchanged = self._unchanged[name]
+            for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().of_each(values)):
+                if old is not None and old == new:
+                    unchanged[id(value)] = row
+
+    def input_rows_of(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
         """Guess each output row's input row by position. If the number of rows has changed, return None for each."""
         return self._rows if len(self._rows) == len(results) else [None] * len(results)
 
-    def marked(self, result: Sample, origin: _Row | None) -> Sample:
+    def mark(self, result: Sample, input_row: _Row | None) -> Sample:
         """Return a copy of a row, or of a list of rows, with a Copy in place of each unchanged value."""
         if not self._rows:  # no input row came from the source, so there is nothing to mark
             return copy_row(result)
-        self._compare_snapshots()
         kind = type(result)
         if kind is dict:
             marked = {}
             for name, value in result.items():
                 row_number = self._unchanged[name].get(id(value))
                 if row_number is None:
-                    marked[name] = self._mark_unmatched(name, value, result, origin)
+                    marked[name] = self._mark_unmatched(name, value, result, input_row)
                 else:
                     marked[name] = Copy(name, row_number, value)
             return marked
         if kind is list:
-            return [self.marked(row, origin) for row in result]
+            return [self.mark(row, input_row) for row in result]
         if kind is tuple:  # a row without keys
-            return tuple([self._mark_unmatched(None, value, (), origin) for value in result])
-        return self.marked(dict(result), origin) if isinstance(result, Mapping) else copy_row(result)
+            return tuple([self._mark_unmatched(None, value, (), input_row) for value in result])
+        return self.mark(dict(result), input_row) if isinstance(result, Mapping) else copy_row(result)
 
-    def marked_by_column(self, results: list[Sample]) -> MarkedColumns | None:
+    def mark_by_column(self, results: list[Sample]) -> MarkedColumns | None:
         """Mark a batched call's results column by column. Return None if the rows aren't uniform."""
         columns = columns_of(results, dict)
         if columns is None:
             return None
         if len(self._rows) < 2:  # a failed call is retried one row at a time, and those results are joined as lists
             return None
-        self._compare_snapshots()
         marked = {}
         for name, values in columns:
             row_numbers = list(map(self._unchanged[name].get, map(id, values)))
@@ -270,34 +283,24 @@ class _CallInputs:
             if has_unmatched and set(map(type, values)) != {str}:  # new strings need no further work
                 output_keys = results[0].keys()  # the same in every row
                 values = [
-                    self._mark_unmatched(name, value, output_keys, origin) if row_number is None else value
-                    for row_number, value, origin in zip(row_numbers, values, self.origins(results))
+                    self._mark_unmatched(name, value, output_keys, input_row) if row_number is None else value
+                    for row_number, value, input_row in zip(row_numbers, values, self.input_rows_of(results))
                 ]
             marked[name] = MarkedValues(row_numbers, values)
         return MarkedColumns(marked, len(results))
 
-    def _compare_snapshots(self) -> None:
-        """After the call, add the mutable values whose snapshots still match to _unchanged."""
-        if self._is_checked:
-            return
-        self._is_checked = True
-        for name, rows, values, old_snapshots in self._watched:
-            unchanged = self._unchanged[name]
-            for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().of_each(values)):
-                if old is not None and old == new:
-                    unchanged[id(value)] = row
-
     def _mark_unmatched(
-        self, name: object, value: Sample, output_keys: Collection[object], origin: _Row | None
+        self, name: object, value: Sample, output_keys: Collection[object], input_row: _Row | None
     ) -> Sample:
         """Mark an output value that wasn't found by identity under its own key.
 
         It may still be a source value that was renamed or duplicated. If it is new, return a clone from copy_row.
-        output_keys are all keys of the output row, and origin is the corresponding input row, if known.
+        output_keys are all keys of the output row, and input_row is the corresponding input row, if known.
         """
         kind = type(value)
         if kind is str or kind is Code or value is None:  # Python encodes these, and they need no clone
             return value
+        # A class label or a time may have been converted or copied, so compare it by value.
         has_one_input = len(self._rows) == 1
         is_label = kind is not bool and name in self._tracking.classes
         if is_label and has_one_input:
@@ -306,13 +309,14 @@ class _CallInputs:
                 return code
         if kind in _TIMES and self._equals_input_time(name, value):
             return Copy(str(name), self._rows[0].number, value)
-        if kind is bool or (kind is int and value in _INTERNED_INTS):
-            return self._renamed(name, value, output_keys, origin) or value
+        is_interned = kind is bool or (kind is int and value in _INTERNED_INTS)
+        if is_interned:  # its identity alone proves nothing
+            return self._find_renamed(name, value, output_keys, input_row) or value
         # Look for the same object in any source column, and then for an equal object.
         for column, row_by_id in self._unchanged.items():
             if id(value) in row_by_id and not _may_be_interned(value):
                 return Copy(column, row_by_id[id(value)], value)
-        if self._watched and can_change(kind):
+        if self.watched and can_change(kind):
             return self._find_equal(name, value) or copy_row(value)
         return copy_row(value)  # the usual case: the value is new
 
@@ -322,12 +326,12 @@ class _CallInputs:
             return False
         return repr(value) == repr(self._rows[0][name])
 
-    def _renamed(self, name: object, value: int, output_keys: Collection[object], origin: Any) -> Copy | None:
+    def _find_renamed(self, name: object, value: int, output_keys: Collection[object], input_row: Any) -> Copy | None:
         """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value."""
         input_keys = self._rows[0]  # a whole row, of which only the keys are used
         if name in input_keys:
             return None
-        if origin is None and type(value) is not bool:  # an integer must be confirmed by its own input row
+        if input_row is None and type(value) is not bool:  # an integer must be confirmed by its own input row
             return None
         removed = [column for column in input_keys if column in self._tracking.small and column not in output_keys]
         if len(removed) > 1:
@@ -342,7 +346,7 @@ class _CallInputs:
             row = self._unchanged[column].get(id(value))
             if row is None:
                 continue
-            if origin is None or origin.get(column) is value:
+            if input_row is None or input_row.get(column) is value:
                 return Copy(column, row, value)
         return None
 
@@ -358,7 +362,7 @@ class _CallInputs:
     def _find_equal(self, name: object, value: Sample) -> Copy | None:
         """Return a Copy for a new object whose snapshot equals that of an input value before the call."""
         if self._sizes is None:
-            self._sizes = {_size(given) for _, _, values, _ in self._watched for given in values}
+            self._sizes = {_size(given) for _, _, values, _ in self.watched for given in values}
         if _size(value) not in self._sizes:
             return None
         snapshot = self._snapshotter().of(value)
@@ -366,7 +370,7 @@ class _CallInputs:
             return None
         if self._by_snapshot is None:
             self._by_snapshot = {}
-            for column, rows, values, snapshots in self._watched:
+            for column, rows, values, snapshots in self.watched:
                 for row, given, before in zip(rows, values, snapshots):
                     self._by_snapshot.setdefault(before, []).append(Copy(column, row, given))
         equal = self._by_snapshot.get(snapshot, ())
@@ -376,6 +380,7 @@ class _CallInputs:
 
 
 def _may_be_interned(value: Sample) -> bool:
+    """Report whether a value is bytes or a tuple so short that CPython may share it between unrelated rows."""
     return type(value) in (bytes, tuple) and len(value) < 2
 
 

@@ -53,7 +53,7 @@ class ImageDecoder:
         self._runner = runner
         self._stays_lazy = stays_lazy
         self._lock = threading.Lock()
-        self._images: list[weakref.ref[Image]] = []  # the lazy images that finish must convert
+        self._lazy_images: list[weakref.ref[Image]] = []  # the lazy images that finish must convert
 
     def undecoded(self, encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
         """Return a lazy image for a Stream's transform. The image is decoded only if its pixels are used."""
@@ -70,7 +70,7 @@ class ImageDecoder:
             pending.append(content)
             lazy_image = lazy_images.lazy(content)
             if not self._stays_lazy:
-                self._images.append(weakref.ref(lazy_image))
+                self._lazy_images.append(weakref.ref(lazy_image))
             return lazy_image
 
         # True tells rows.decode that the payload has a Stream's rows, which may be of any type.
@@ -78,21 +78,21 @@ class ImageDecoder:
 
     def finish(self) -> None:
         """Convert the batch's decoded lazy images to ordinary Pillow images, unless stays_lazy is set."""
-        images, self._images = self._images, []
+        images, self._lazy_images = self._lazy_images, []
         for reference in images:
             image = reference()
             content = lazy_pixels.promise_of(image)  # the image's Content, or None if it is gone or no longer lazy
             if content is not None and content.pixels is not None:
                 lazy_pixels.make_ordinary(image)
 
-    def counted_rows(self, payload: bytearray) -> Sequence[Sample]:
-        """Return the rows of a Dataset's payload. A Dataset is "counted": unlike a Stream, it has a known length.
+    def dataset_rows(self, payload: bytearray) -> Sequence[Sample]:
+        """Return the rows of a Dataset's payload.
 
         All unchecked images are decoded now. Accessing a row whose image failed to decode raises NotDecoded.
         """
         encoded_images = rows.unchecked(payload)  # (bytes, mode, size), keyed by byte range in the payload
         contents = {key: Content(*encoded, self._decode) for key, encoded in encoded_images.items()}
-        self._try_decode(list(contents.values()))
+        self._decode_or_error(list(contents.values()))
         for content in contents.values():
             content.encoded = None  # otherwise each image would keep the whole payload alive
 
@@ -106,14 +106,14 @@ class ImageDecoder:
 
     def _decode(self, contents: list[Content]) -> None:
         """Decode validated images, skipping those that already have pixels."""
-        error = self._try_decode([content for content in contents if content.pixels is None])
+        error = self._decode_or_error([content for content in contents if content.pixels is None])
         if error:
             # This isn't the fault of a row, so use an error type that skip_bad never skips.
             raise ConnectionError(
                 f"The image decoding process failed: {error}. Set SHARDFEED_NATIVE=0 to disable this process."
             )
 
-    def _try_decode(self, contents: list[Content]) -> str:
+    def _decode_or_error(self, contents: list[Content]) -> str:
         """Decode some images. Return the first error, or ""."""
         if not contents:
             return ""
@@ -141,19 +141,19 @@ class _BulkDecodedRows(Sequence[Sample]):
         self._rows = payload_rows
         self._pending = pending
         self._decode = decode
-        self._ahead: dict[int, Sample] = {}  # the rows that were accessed early, by index
+        self._accessed_early: dict[int, Sample] = {}  # rows by index
 
     def __len__(self) -> int:
         return len(self._rows)
 
     def __getitem__(self, k: Any) -> Sample:
-        if k in self._ahead:
-            return self._ahead.pop(k)
+        if k in self._accessed_early:
+            return self._accessed_early.pop(k)
         row = self._rows[k]  # as a side effect, appends the row's images to self._pending
         if self._pending:
             for later in range(k + 1, len(self._rows)):
                 with suppress(Exception):  # a bad row raises its error again when the caller reaches it
-                    self._ahead[later] = self._rows[later]
+                    self._accessed_early[later] = self._rows[later]
             self._decode(self._pending)
             self._pending.clear()
         return row

@@ -23,15 +23,15 @@ class Kept:
     """One kept column. Its rows have any number of items, all of one type and shape."""
 
     def __init__(self, name: str) -> None:
-        self.is_named = False  # whether any row has had this key
+        self.is_in_some_row = False
         self._name = name
-        self._item: tuple[str, tuple[int, ...]] | None = None  # the dtype and shape of an item, once known
+        self._item_type: tuple[str, tuple[int, ...]] | None = None  # the dtype and shape of an item, once known
         self._offsets = [0]
         self._data = bytearray()
 
     def add(self, row: Mapping[str, Sample]) -> None:
         """Copy the values of a row, if it has any."""
-        self.is_named = self.is_named or self._name in row
+        self.is_in_some_row = self.is_in_some_row or self._name in row
         value = row.get(self._name)
         items = 0
         if not is_empty(value):
@@ -41,7 +41,7 @@ class Kept:
 
     def joined(self) -> Column:
         """Return the values of all rows as one column."""
-        dtype, shape = self._item or ("uint8", ())  # the default is for a column without items
+        dtype, shape = self._item_type or ("uint8", ())  # the default is for a column without items
         return Column(self._name, dtype, numpy.array(self._offsets, "int32"), self._data, shape)
 
     def _add_array(self, dtype: str, array: Array) -> int:
@@ -49,12 +49,15 @@ class Kept:
         if not array.size:
             return 0
         if self._name == _POSITIONS:  # this column has one item per token, so its token axis must come first
-            dtype, array = "int64", _by_token(dtype, array)
-        if self._item is None:
-            self._item = dtype, array.shape[1:]
-        first_type, first_shape = self._item
+            dtype, array = "int64", _with_tokens_first(dtype, array)
+        if self._item_type is None:
+            self._item_type = dtype, array.shape[1:]
+        first_type, first_shape = self._item_type
         if array.shape[1:] != first_shape and self._name == _POSITIONS:
-            raise ValueError(f"Column {_POSITIONS!r} must have the same number of position axes in every document.")
+            raise ValueError(
+                f"Column {_POSITIONS!r} must have the same shape in every document, apart from the number of tokens: "
+                "either [tokens], or [axes, tokens] with the same number of axes."
+            )
         if array.shape[1:] != first_shape:
             raise ValueError(
                 f"Column {self._name!r} has trailing dimensions {list(array.shape[1:])} in this document, but "
@@ -98,7 +101,7 @@ class Kept:
         return array.dtype.name, array
 
 
-def _by_token(dtype: str, positions: Array) -> Array:
+def _with_tokens_first(dtype: str, positions: Array) -> Array:
     """Convert position IDs of shape [tokens], [axes, tokens] or [axes, 1, tokens], so that tokens come first."""
     if positions.ndim == 3 and positions.shape[1] == 1:
         positions = positions[:, 0]

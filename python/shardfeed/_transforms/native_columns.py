@@ -105,7 +105,7 @@ class NativeColumns:
             if not isinstance(row[name], Undecoded):
                 # The value was never sent to Go, so transform it as usual.
                 result.update(passing.call_by_column({name: function}, {name: row[name]}))
-            elif not self._has_native_result(name, k, seeded_state):
+            elif not self._accept_native_result(name, k, seeded_state):
                 # Fall back to Python.
                 decoded = decoded or read_again()
                 result[name] = function(decoded[name])
@@ -118,7 +118,7 @@ class NativeColumns:
                 result[name] = self._batches[name].finish(k)
         return result
 
-    def _has_native_result(self, name: str, k: int, seeded_state: bytes | None) -> bool:
+    def _accept_native_result(self, name: str, k: int, seeded_state: bytes | None) -> bool:
         """Report whether Go's result for row k of a column is usable, and count it if it must be discarded.
 
         seeded_state is torch's state right after seeding, or None if there is no other transform that could change it.
@@ -144,20 +144,8 @@ class NativeColumns:
         # its name, so the key is the id of the column's first value.
         ready_columns = {}
         for name, native in self._batches.items():
-            if not native.is_stacked:
-                continue
-            # Insert the images that Python has transformed into Go's stack. If one doesn't fit, give up on that stack.
-            from_python = {k: _computed(row[name]) for k, row in enumerate(rows) if row[name] is not _IN_BATCH}
-            all_fit = all(native.put(k, image) for k, image in from_python.items())
-            if all_fit:
-                # Give each row its slice of Go's tensor.
-                for row, image in zip(rows, native.stacked):
-                    row[name] = image
+            if native.is_stacked and _complete_stack(native, name, rows):
                 ready_columns[id(rows[0][name])] = native.stacked
-            else:  # replace the placeholders with separate images, to be collated as usual
-                for k, row in enumerate(rows):
-                    if k not in from_python:
-                        row[name] = native.unstacked(k)
 
         def collate_column(values: Sequence[Sample]) -> Collated:
             """Return Go's tensor if the values are its slices, and otherwise stack them."""
@@ -176,6 +164,22 @@ class NativeColumns:
         self._batches = {}
         self._discarded = 0
         return report
+
+
+def _complete_stack(native: NativeBatch, name: str, rows: Sequence[dict[str, Sample]]) -> bool:
+    """Insert the images that Python has transformed into Go's tensor for a column, and report whether all of them fit.
+
+    If so, each row gets its slice of the tensor. If not, each placeholder in the rows becomes a separate image.
+    """
+    from_python = {k: _computed(row[name]) for k, row in enumerate(rows) if row[name] is not _IN_BATCH}
+    if all(native.put(k, image) for k, image in from_python.items()):
+        for row, image in zip(rows, native.stacked):
+            row[name] = image
+        return True
+    for k, row in enumerate(rows):
+        if k not in from_python:
+            row[name] = native.unstacked(k)
+    return False
 
 
 def _computed(value: Sample) -> Sample:

@@ -48,8 +48,8 @@ def call(function: Transform, row: Sample, known: Known = NOTHING) -> Sample:
     if not has_stored_types:
         return function(row)
     inputs = _CallInputs(known, is_one_row=True)
-    result = function(inputs.plain(row))
-    return inputs.restored(result)
+    result = function(inputs.add(row))
+    return inputs.restore(result)
 
 
 def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING) -> Sample:
@@ -59,8 +59,8 @@ def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING
     if not has_stored_types:
         return function(rows)
     inputs = _CallInputs(known, is_one_row=len(rows) == 1)
-    result = function([inputs.plain(row) if type(row) is dict else row for row in rows])
-    return inputs.restored(list(result) if type(result) is tuple else result)
+    result = function([inputs.add(row) if type(row) is dict else row for row in rows])
+    return inputs.restore(list(result) if type(result) is tuple else result)
 
 
 def call_by_column(functions: Mapping[Any, Transform], row: Mapping[Any, Sample], known: Known = NOTHING) -> _Row:
@@ -83,10 +83,10 @@ class _CallInputs:
         self._known = known
         self._is_one_row = is_one_row
         self._last_input: _Row = {}  # the most recent input row, with its StoredLists and Codes
-        self._lists: dict[object, list[tuple[str, StoredList]]] = {}  # _key(list) -> [(column name, list)]
+        self._lists: dict[object, list[tuple[str, StoredList]]] = {}  # _list_key(list) -> [(column name, list)]
         self._numbers: dict[int, dict[str, object]] = {}  # id(number) -> {column name: number}
 
-    def plain(self, row: _Row) -> _Row:
+    def add(self, row: _Row) -> _Row:
         """Record an input row's typed values, and return the row to pass to the transform."""
         row = row.copy()
         # Tag the class labels with their column.
@@ -102,28 +102,29 @@ class _CallInputs:
             if kind is StoredList:
                 is_nested = value and type(value[0]) is list
                 row[name] = copy_row(list(value)) if is_nested else list(value)
-                self._lists.setdefault(_key(value), []).append((name, value))
+                self._lists.setdefault(_list_key(value), []).append((name, value))
             elif (kind is int or kind is float) and name in self._known.types:
                 self._numbers.setdefault(id(value), {})[name] = value
         return row
 
-    def restored(self, result: Sample) -> Sample:
+    def restore(self, result: Sample) -> Sample:
         """Return a copy of the transform's result with the types restored. The transform may still use the original."""
         if type(result) is dict:
-            return {name: self._restored_value(name, value, result) for name, value in result.items()}
+            return {name: self._restore_value(name, value, result) for name, value in result.items()}
         if type(result) is tuple:
-            return tuple([self._restored_value(None, value, ()) for value in result])
+            return tuple([self._restore_value(None, value, ()) for value in result])
         if type(result) is list:
-            return [self.restored(row) for row in result]
+            return [self.restore(row) for row in result]
         if isinstance(result, Iterator):
-            return (self.restored(row) for row in result)
+            return (self.restore(row) for row in result)
         return result
 
-    def _restored_value(self, name: Any, value: Sample, output_keys: Collection[object]) -> Sample:
+    def _restore_value(self, name: Any, value: Sample, output_keys: Collection[object]) -> Sample:
         """Restore the type of the value under the key `name`. output_keys are all keys of the output row."""
         kind = type(value)
+        # A list gets the type of an equal input list.
         if kind is list and self._lists:
-            for column, input_list in self._lists.get(_key(value), ()):
+            for column, input_list in self._lists.get(_list_key(value), ()):
                 is_same_or_new_key = column == name or name not in self._last_input
                 if is_same_or_new_key and _are_equal(value, input_list):
                     return StoredList(value, input_list.stored, input_list.column)
@@ -134,6 +135,7 @@ class _CallInputs:
                 return input_value
             if is_integer_scalar(value) and int(value) == input_value:  # as after torch.tensor(label)
                 return ConvertedCode.around(value, input_value.column)
+        # A number gets the type of the input column that had the same object.
         if kind is int or kind is float:
             for column in self._numbers.get(id(value), ()):
                 is_renamed = name not in self._last_input and column not in output_keys
@@ -151,7 +153,7 @@ def is_integer_scalar(value: Sample) -> bool:
     return str(value.dtype).removeprefix("torch.").startswith(("int", "uint"))
 
 
-def _key(values: list[Sample]) -> object:
+def _list_key(values: list[Sample]) -> object:
     """Return a hashable value that equal lists share: their length, and the type and value of their first number."""
     first: Any = values
     while isinstance(first, list) and first:

@@ -43,15 +43,15 @@ class StreamTrials:
 
     def __init__(self, transforms: Sequence[StreamTransform]) -> None:
         self._transforms = transforms
-        self._unknown = set(range(len(transforms)))  # the transforms whose columns are still unknown
+        self._undetected = set(range(len(transforms)))  # the transforms whose columns are still unknown
         self._empty_jobs = 0  # the number of consecutive jobs without output rows
         self._trial: TrialProcess | None = None
-        self._keys: dict[int, list[str]] = {}  # each transform's output keys in the trial, until they are verified
+        self._unverified_keys: dict[int, list[str]] = {}  # each transform's output keys in the trial
 
     def do(self, job: jobs.Job, run_job: RunJob) -> list[Any]:
         """Return the encoded result of a trial job. run_job runs a job in whichever process calls it."""
         if not job.packed:
-            self._unknown.discard(job.transform)
+            self._undetected.discard(job.transform)
             return _result_without_call()
         answer = self._ask_trial_process(job, run_job)
         # If the job failed there, or produced only errors, the TrialProcess itself may be the cause.
@@ -80,27 +80,27 @@ class StreamTrials:
     def _note_columns_found(self, transform: int, keys: list[str]) -> None:
         """Record that the transform with this index has produced rows. End the TrialProcess once all have."""
         if not is_linux():  # the process was spawned, and may behave differently, so verify the keys later
-            self._keys[transform] = keys
+            self._unverified_keys[transform] = keys
         self._empty_jobs = 0
-        self._unknown.discard(transform)
-        if not self._unknown:
+        self._undetected.discard(transform)
+        if not self._undetected:
             self.end()
 
-    def difference(self, transform: int, keys: list[str]) -> ValueError | None:
+    def verify_keys(self, transform: int, keys: list[str]) -> ValueError | None:
         """Return an error if a transform's first real rows have different keys than in the trial.
 
         Without this check, Go would silently omit the columns that the trial didn't show.
         """
         if not keys:  # there are no real rows to compare yet
             return None
-        if transform not in self._keys:  # the keys have been verified already, or need no verification
+        if transform not in self._unverified_keys:  # the keys have been verified already, or need no verification
             return None
-        tried = self._keys.pop(transform)
-        if tried == keys:
+        trial_keys = self._unverified_keys.pop(transform)
+        if trial_keys == keys:
             return None
         return ValueError(
-            f"The transform returned rows with keys {keys}, but it returned keys {tried} when shardfeed first ran it "
-            "in a separate process to detect the columns. Make the transform return the same keys in every process."
+            f"The transform returned rows with keys {keys}, but it returned keys {trial_keys} when shardfeed first ran "
+            "it in a separate process to detect the columns. Make the transform return the same keys in every process."
         )
 
     def end(self) -> None:

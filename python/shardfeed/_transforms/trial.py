@@ -27,7 +27,6 @@ import warnings
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from subprocess import Popen
@@ -63,7 +62,7 @@ class TrialProcess:
         child_pipe.close()
         child_lifeline.close()
         self.close = weakref.finalize(self, _end, os.getpid(), self._pid, spawned, self._pipe, lifeline)
-        if not self._is_fork and not self._has_started():
+        if not self._is_fork and not self._wait_for_start():
             self.close()
 
     def call(self, argument: object) -> Any:
@@ -72,36 +71,34 @@ class TrialProcess:
         try:
             with suppress(EOFError, OSError):
                 self._pipe.send_bytes(pickle.dumps(argument))
-                answer = self._wait()
+                answer = self._wait_for_answer()
         finally:
             if answer is None:
                 self._interrupt()
                 self.close()
         return answer
 
-    def _has_started(self) -> bool:
+    def _wait_for_start(self) -> bool:
         """Wait for the empty message that a spawned process sends after its imports."""
         with suppress(EOFError, OSError):
             return self._pipe.poll(_START_SECONDS) and self._pipe.recv_bytes() == b""
         return False
 
-    def _wait(self) -> Any:
+    def _wait_for_answer(self) -> Any:
         """Return the answer, or None if the process is blocked or too slow.
 
         A fork is blocked if all its threads are asleep, and their context switch counts have stopped changing.
         """
         began = last_ran = time.monotonic()
-        switches = None
+        previous_counts = None
         while not self._pipe.poll(_BLOCKED_SECONDS / 10):
             now = time.monotonic()
-            if self._is_fork:
-                earlier = switches
-                switches = _switch_counts_if_asleep(self._pid)
-                is_awake = switches is None
-                if is_awake or switches != earlier:  # the counts change whenever a thread wakes and sleeps again
-                    last_ran = now
-            else:  # a spawned process inherits no locks, so assume that it is running
+            # A spawned process inherits no locks, so treat it as always awake.
+            counts = _switch_counts_if_asleep(self._pid) if self._is_fork else None
+            is_awake = counts is None
+            if is_awake or counts != previous_counts:  # the counts change whenever a thread wakes and sleeps again
                 last_ran = now
+            previous_counts = counts
             if now - last_ran > _BLOCKED_SECONDS or now - began > _CALL_SECONDS:
                 return None
         return self._pipe.recv()
@@ -120,12 +117,16 @@ def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | N
     """Fork a process that serves calls of function. Return its pid, or None if the fork fails."""
     pid = None
     with warnings.catch_warnings(), suppress(OSError, RuntimeError):
-        warnings.simplefilter("ignore")  # Python warns that a fork may deadlock, but _wait handles that
+        warnings.simplefilter("ignore")  # Python warns that a fork may deadlock, but TrialProcess detects that
         pid = os.fork()
-    if pid == 0:  # in the child, where _serve never returns
-        # The first argument is a setup step, which detaches from the parent's files and then returns `function`.
-        _serve(partial(_leave_parent, function, pipe, lifeline), pipe, lifeline)
-    return pid
+    if pid != 0:
+        return pid
+
+    def prepare() -> Function:
+        _replace_descriptors(kept={pipe.fileno(), lifeline.fileno()})
+        return function
+
+    _serve(prepare, pipe, lifeline)  # runs in the child, and never returns
 
 
 def _connection(end: socket.socket) -> Connection:
@@ -189,12 +190,6 @@ def _serve_spawned(pipe_descriptor: int, lifeline_descriptor: int) -> NoReturn:
         return function
 
     _serve(prepare, pipe, Connection(lifeline_descriptor))
-
-
-def _leave_parent(function: Function, pipe: Connection, lifeline: Connection) -> Function:
-    """Detach a fork from its parent's files and connections. Return function unchanged, for _serve."""
-    _replace_descriptors({pipe.fileno(), lifeline.fileno()})
-    return function
 
 
 def _replace_descriptors(kept: set[int]) -> None:

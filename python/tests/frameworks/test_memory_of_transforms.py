@@ -26,7 +26,7 @@ import numpy
 import pytest
 
 from shardfeed import Dataset, Loader, Stream, mix, sample_seed, write
-from shardfeed._transforms import stateful, trial
+from shardfeed._transforms import stateful, trial, variables
 from shardfeed._transforms.trial import TrialProcess
 
 ROWS = [{"n": n} for n in range(300)]
@@ -439,9 +439,9 @@ def test_what_the_loop_changes_is_no_memory_of_the_transform(path):
 
 def test_a_watch_reads_little_of_large_containers(monkeypatch):
     words = dict.fromkeys(range(300_000), [])
-    read, contents = [], stateful._contents
+    read, contents = [], variables._contents
     monkeypatch.setattr(
-        stateful, "_contents", lambda value, most: read.append(most if value is words else 0) or contents(value, most)
+        variables, "_contents", lambda value, most: read.append(most if value is words else 0) or contents(value, most)
     )
     watch = stateful.StateWatch(lambda row: words[row], in_loop=True)
     for _ in range(2000):

@@ -159,7 +159,7 @@ def test_lost_counts_give_none(folders):
         consumed(states[0])
     later = run(states)
     assert consumed(later)["a"]["tokens"] > consumed(states)["a"]["tokens"] > 0
-    with pytest.raises(ValueError, match="batch=6.*All states passed to consumed"):
+    with pytest.raises(ValueError, match="states passed to consumed do not match.*batch=6"):
         consumed([states[0], later[1]])
     released = [
         {**state, "bookmarks": " ".join(word for word in state["bookmarks"].split() if word[0] != "#")}

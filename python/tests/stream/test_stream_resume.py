@@ -182,7 +182,7 @@ def test_bad_lists_are_refused(folders, stream):
         take(loader, 3)
         state = loader.state_dict()
         for name, value in ("batch", 4), ("epoch", 1), ("seed", 1), ("order", "other"), ("global_batch", 12):
-            with pytest.raises(ValueError, match=f"State 1 in the list has {name}=.*at the same step"):
+            with pytest.raises(ValueError, match=f"state 1 in the list has {name}=.*at the same step"):
                 loader.load_state_dict([state, {**state, name: value}])
         with pytest.raises(ValueError, match="empty list"):
             loader.load_state_dict([])

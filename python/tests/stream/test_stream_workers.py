@@ -23,7 +23,7 @@ from PIL import Image
 
 import shardfeed
 from shardfeed import Loader, Stream
-from shardfeed._transforms.jobs import DrawWatch
+from shardfeed._transforms.draws import DrawWatch
 from shardfeed._transforms.pickled import digest
 from shardfeed._transforms.tokens import Tokens
 from test_loader_bad import left

@@ -60,7 +60,7 @@ def check_bad_input(rank):
         share = [batch[2 * rank :][:2] for batch in WANT]
         batches = iter(loader)
         assert ids(batches, 1 + rank) == share[: 1 + rank]
-        with pytest.raises(ValueError, match="rank 1 has batch=2, but rank 0 has 1"):
+        with pytest.raises(ValueError, match="rank 1 has batch=2, but rank 0 has batch=1"):
             AllRanks(loader).state_dict()
         ids(batches, 1 - rank)
 

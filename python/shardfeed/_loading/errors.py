@@ -1,0 +1,28 @@
+"""Turn a failure of the user's code, or the exit of a transform worker, into the exception for the training loop."""
+
+from __future__ import annotations
+
+import re
+
+from .._feed.calls import WorkerEnded
+from .._feed.process import Feed
+from .._workers.errors import Failure
+
+_CUDA_IN_FORK = re.compile("CUDA in forked subprocess|CUDA error: initialization error")
+_NO_CUDA = " CUDA cannot be used in a forked worker. Pass num_workers=0 to run your code in the main process."
+
+
+def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
+    """Return the exception to raise. feed is the connection to the reader process, which knows the workers."""
+    # A Failure wraps an exception, and adds the row or batch in which it occurred.
+    cause = error.error if isinstance(error, Failure) else error
+    if isinstance(cause, WorkerEnded) and feed.workers is not None:
+        reason: BaseException = feed.workers.why_ended(str(cause))
+        return reason
+    if isinstance(error, WorkerEnded):
+        return RuntimeError("The Loader's worker processes have exited. Call iter(loader) again to restart them.")
+    # If the transform ran in this process, its original exception is still available.
+    in_loop = feed.in_loop()  # None unless this process runs the transform of a Stream
+    failure: Failure = error if in_loop is None else in_loop.original(error)
+    used_cuda_in_fork = failure.trace and _CUDA_IN_FORK.search(str(failure.error))  # only workers set trace
+    return failure.explained(_NO_CUDA if used_cuda_in_fork else "")

@@ -1,0 +1,134 @@
+"""Work out where a Loader resumes from a state dict, and check that the state is compatible with the Loader.
+
+Normally the Go reader process decides, because it knows the sampling order. The answer may differ from the saved batch
+number, for example if the batch size has changed. With a custom sampler, whose order Go does not know, this module
+compares the settings itself. The sampler must then reproduce a digest of the indices that it yielded (see sampler.py).
+
+`reader` manages the Go process. reader.table describes the data, and its entry "batches" is the length of an epoch.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from .._running.ranks import group_size, in_group
+from .reader import Reader, is_endless
+from .saving import run_settings
+from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, State, note_of, parse_note
+
+
+class ResumePoint(NamedTuple):
+    """Where an iteration starts."""
+
+    epoch: int
+    batch: int
+    digest: str | None = None  # what a custom sampler's earlier indices must hash to, or None to skip that check
+
+
+def resume_point(state: State, reader: Reader, group_may_start: bool = False) -> ResumePoint:
+    """Return where a state resumes. Raise ValueError if the state is incompatible.
+
+    group_may_start is true if the process group may not be initialized yet, so the world size is not final.
+    """
+    current = run_settings(reader)
+    saved = {**current, **state}  # a handwritten state may lack the settings
+    if current["order"] == OWN_SAMPLER:
+        return _resume_custom_sampler(saved, current, group_may_start)
+    epoch, batch = _resume_in_go(saved, reader)
+    if is_endless(reader):
+        return ResumePoint(epoch, batch)
+    if epoch != saved["epoch"]:
+        # Go has moved on to the next epoch. Stay at the end of the saved one, so that the end-of-epoch code runs.
+        batch = reader.table["batches"]
+    return ResumePoint(saved["epoch"], batch)
+
+
+def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
+    """Ask the reader process for the epoch and batch at which a saved state resumes."""
+    files = reader.source.files
+    was_copied = files and files.was_copied
+    if was_copied and not reader.parse_order(saved["order"]).data:
+        # An older release read a copy of the selected rows, so its state does not describe the selection. Add that.
+        saved["order"] = f"{saved['order']}{reader.parse_order(reader.table['order']).data}"
+    cursor = {
+        "global": saved["global_batch"],
+        "step": saved["batch"],
+        **{name: saved[name] for name in ("epoch", "order", "seed", "tail")},
+    }
+    if BOOKMARKS in saved:
+        cursor[BOOKMARKS] = saved[BOOKMARKS]
+    return reader.resume(cursor)
+
+
+def _resume_custom_sampler(saved: State, current: State, group_may_start: bool) -> ResumePoint:
+    """Implement resume_point for a custom sampler, whose order Go does not know."""
+    note = parse_note(saved["order"])
+    if note is not None:
+        saved = {**saved, "order": OWN_SAMPLER}
+    for name in "order", "seed":
+        if saved[name] != current[name]:
+            raise ValueError(
+                f"The state was saved with {name}={saved[name]!r}, but this Loader has {name}={current[name]!r}. "
+                "To resume, create the Loader with the same seed and sampler as in the saved run."
+            )
+    # A state with an empty note is from an older release, whose world_size counted the whole device mesh.
+    counts_whole_mesh = note == SamplerNote() and saved["world_size"] == group_size()
+    world_size_changed = saved["world_size"] != current["world_size"] and not counts_whole_mesh
+    is_mid_epoch = saved["batch"] > 0
+    if is_mid_epoch and world_size_changed and not group_may_start:
+        raise ValueError(
+            f"The state was saved with world size {saved['world_size']}, but the current world size is "
+            f"{current['world_size']}. With a custom sampler, resume with the same world size, "
+            "or at the start of an epoch."
+        )
+    return ResumePoint(saved["epoch"], saved["batch"], _digest_to_verify(saved, note, current["rank"]))
+
+
+def _digest_to_verify(saved: State, note: SamplerNote | None, rank: int) -> str | None:
+    """Return the digest that this rank's sampler must reproduce, or None if this rank has nothing to verify.
+
+    Most checkpoints contain the state of only one rank. That rank then verifies its sampler for the whole group.
+    """
+    # The digest may be stored twice: under "indices", and in the note, which also names the rank that it belongs to.
+    # In a process group, a checkpoint may mix the keys of different ranks, so the note is more reliable.
+    if note is not None and note.batch == saved["batch"]:
+        prefers_note = in_group() or "indices" not in saved
+        if prefers_note:
+            return note.indices if note.rank == rank else None
+    # Otherwise use "indices", unless this rank has loaded rank 0's state, which rank 0 of the group verifies itself.
+    is_copy_of_rank_0 = saved["rank"] == 0 and rank != 0
+    return None if is_copy_of_rank_0 and in_group() else saved.get("indices")
+
+
+def saved_sampler_epoch(state: State) -> int | None:
+    """Return the custom sampler's epoch in a state, or None if the state is from a release that did not save it."""
+    noted_epoch = note_of(state).epoch
+    if noted_epoch is not None:
+        return noted_epoch
+    is_handwritten = "order" not in state
+    is_start_of_run = state["epoch"] == 0 and state["batch"] == 0
+    if is_handwritten or is_start_of_run:  # the sampler's epoch must then equal the Loader's
+        return int(state["epoch"])
+    return None
+
+
+def apply_data_change(state: State, reader: Reader) -> State:
+    """Convert a state to the sampling order and batch numbering of the changed data, for allow_changes.
+
+    This ensures that Go applies the change only once, at the saved position, however often the result is resumed.
+    """
+    current = run_settings(reader)
+    epoch, batch = _resume_in_go({**current, **state}, reader)  # this also updates reader.table["order"]
+    is_order_unchanged = state.get("order", current["order"]) == reader.table["order"]
+    if is_order_unchanged:
+        return state
+    if is_endless(reader):
+        return {**state, **run_settings(reader), "epoch": epoch, "batch": batch}
+    if epoch != state["epoch"]:
+        # The saved epoch is finished. Move past its last optimizer step, even if drop_last omits that step.
+        # For example, 100 rows with a global batch size of 32 make 4 steps. With 2 batches per step, the last step
+        # starts at batch 6, so the position must be at least 7.
+        optimizer_steps = -(-reader.table["rows"] // reader.global_batch())  # rounded up
+        first_batch_of_last_step = (optimizer_steps - 1) * reader.accumulation()
+        batch = max(reader.table["batches"], first_batch_of_last_step + 1)
+    return {**state, **run_settings(reader), "batch": batch}

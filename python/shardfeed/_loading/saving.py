@@ -1,0 +1,60 @@
+"""Build the state dict of a Loader. The package docstring has an example.
+
+A state has a position ("epoch" and "batch"), and the settings that identify the run. Two kinds of data add to it:
+
+- A Stream adds bookmarks, which are its positions in the files (see bookmarks.py).
+- A custom sampler adds a digest of the indices that it has yielded so far (see sampler.py). It also uses the "order"
+  entry to store a SamplerNote, which has the sampler's epoch.
+
+`reader` manages the Go process that samples the rows. reader.request has the Loader's options, reader.table describes
+the data, and reader.place has the rank and world size.
+"""
+
+from __future__ import annotations
+
+from .._running.ranks import Place
+from .bookmarks import as_own, as_saved
+from .reader import Reader, has_streams
+from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, State
+
+
+def run_settings(reader: Reader, place: Place | None = None) -> State:
+    """Return the entries of a state that identify the run, such as its seed. place overrides reader.place."""
+    place = reader.place if place is None else place
+    request = reader.request
+    if request["OwnSampler"]:
+        return {"order": OWN_SAMPLER, "seed": request["Seed"], "rank": place.rank, "world_size": place.world_size}
+    global_batch = request["BatchSize"] * place.world_size * reader.accumulation()
+    order = reader.table["order"]
+    return {"global_batch": global_batch, "order": order, "seed": request["Seed"], "tail": request["Tail"]}
+
+
+def build_state(epoch: int, batch: int, settings: State, digest: str | None, note: SamplerNote) -> State:
+    """Build a state dict without bookmarks. digest and note are used only with a custom sampler."""
+    state = {"epoch": epoch, "batch": batch, **settings}
+    if settings["order"] != OWN_SAMPLER:
+        return state
+    if digest and batch:
+        state["indices"] = digest
+        # Copy the digest into the note, with this rank's number. If a checkpoint keeps only this rank's state, the
+        # other ranks can then see that the digest is not theirs.
+        # The exception is the end of an epoch with several ranks. There, OwnSampler.resume reacts to a mismatch by
+        # starting the next epoch, which one rank must not do alone.
+        if not note.last or settings["world_size"] == 1:
+            note = note._replace(rank=settings["rank"], batch=batch, indices=digest)
+    state["order"] = note.text()
+    return state
+
+
+def with_bookmarks(state: State, reader: Reader) -> State:
+    """Add this rank's bookmarks to the state of a Stream, unless the state already has bookmarks."""
+    if not has_streams(reader):
+        return state
+    if BOOKMARKS in state:
+        return {**state, BOOKMARKS: as_saved(state[BOOKMARKS])}
+    return {**state, BOOKMARKS: reader.bookmarks(state["epoch"], state["batch"])}
+
+
+def with_own_bookmarks(state: State) -> State:
+    """Mark the bookmarks of a state as this rank's own, so that Go doesn't ask for those of the other ranks."""
+    return {**state, BOOKMARKS: as_own(state[BOOKMARKS])} if BOOKMARKS in state else state

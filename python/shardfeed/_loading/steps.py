@@ -1,0 +1,79 @@
+"""Complete the steps that a Loader's sampler yields, before and after their rows are read.
+
+A step describes one batch. It has the row numbers (`samples`), a position for each row, from which the row's random
+seed is derived, and in a mixture each row's source. A bucket is a group of rows of similar length, which is sampled as
+a unit.
+
+`reader` manages the Go process that reads the files. reader.request has the Loader's options, and reader.table
+describes the data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from .._batches.step import Step, row_numbers, slots
+from .._running.ranks import Place
+
+if TYPE_CHECKING:
+    from .reader import Reader
+
+
+def checked_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
+    """Validate a custom sampler's indices if Go is going to read those rows."""
+    if not (reader.source.files and reader.request["OwnSampler"]):
+        return steps
+    return (step._replace(samples=row_numbers(step.samples, reader.table["rows"])) for step in steps)
+
+
+def resolved_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
+    """Validate a custom sampler's steps. Have Go expand buckets into rows, and look up each row's source."""
+    for step in checked_steps(reader, steps):
+        if reader.request["OwnSampler"] and (reader.table["sources"] or reader.table["buckets"]):
+            samples, sources = reader.calls().resolve(step.samples)
+            positions = step.positions
+            if reader.table["buckets"]:
+                positions = positions_by_sample(reader, step.number, samples)
+            step = step._replace(samples=samples, positions=positions, sources=sources)
+        yield step
+
+
+def with_replacements(reader: Reader, step: Step, samples: list[Any]) -> Step:
+    """Return the step with its bad samples replaced. A replacement may come from a different source."""
+    if step.sources is not None and not reader.table["buckets"]:
+        sources = reader.calls().resolve(samples)[1] if samples else []  # resolve returns (rows, sources)
+        step = step._replace(sources=sources)
+    return step._replace(samples=samples)
+
+
+def positions_by_sample(reader: Reader, step_number: int, samples: list[int]) -> list[int]:
+    """Return seeding positions for the rows of buckets or Streams, computed so as not to depend on the rank.
+
+    With 1000 samples in the data, sample 7 in step 3 gets position 3007.
+    """
+    return [step_number * reader.table["samples"] + sample for sample in samples]
+
+
+def positions_in_epoch(reader: Reader, step: Step, place: Place) -> range:
+    """Return each sample's position in the epoch, which seeds it. The range may be longer than the batch.
+
+    For example, with 2 ranks and batch_size=4, step 1 covers positions 8 to 15. Rank 1 normally gets 9, 11, 13 and
+    15. If the sampling order gives each rank a contiguous part ("slots"), it gets 12 to 15.
+    """
+    rank, world, _ = place
+    global_batch = reader.request["BatchSize"] * world * reader.accumulation()
+    optimizer_step, micro_batch = divmod(step.number, reader.accumulation())
+    first = optimizer_step * global_batch
+    rows = min(global_batch, reader.table["rows"] - first)
+    # With gradient accumulation, the global batch is divided into micro-batches. Find this rank's offsets within the
+    # global batch, and how many of them earlier micro-batches have used.
+    offsets = slots(rows, rank, world) if reader.table["slots"] else range(rank, rows, world)
+    used = micro_batch * reader.request["BatchSize"]
+    if micro_batch and not step.padded:
+        # In an epoch's last step, earlier micro-batches may not have been full. If the rank has 4 rows in the step
+        # and this micro-batch has 1, the earlier ones used at most 3, even with batch_size=4.
+        used = min(used, len(offsets) - len(step.samples))
+    # The stop is only an upper bound. The batch uses as many positions as it has samples.
+    positions_of_rank = range(first + offsets.start, first + global_batch + 1, offsets.step)
+    return positions_of_rank[used:]

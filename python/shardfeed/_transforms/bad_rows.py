@@ -1,0 +1,102 @@
+"""Handle the bad rows of one batch. A row is "bad" if reading or transforming it raises an error.
+
+Without skip_bad, that error is raised as a Failure, which adds the row's number. With skip_bad, the row is either
+replaced by a different row or, with drop_bad, omitted from the batch.
+
+`row` is a row's number in the dataset, and k is its index in the batch.
+"""
+
+from __future__ import annotations
+
+import numbers
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from .._base.hints import Index, Sample
+from .._batches.step import Step
+from .._data.bad_rows import may_skip, too_many
+from .._data.blame import as_exception, is_bad_row
+from .._workers.context import CURRENT_ROW, Status
+from .._workers.errors import Failure
+from .calling import transform_row
+from .row_reader import AllowedRowsMissing, RowReader
+
+if TYPE_CHECKING:
+    from .batch_spec import BatchSpec
+
+
+class BadRows:
+    """Skips, drops or replaces bad rows. Each of these methods raises a Failure if skip_bad doesn't cover the error."""
+
+    def __init__(self, spec: BatchSpec, reader: RowReader, status: Status) -> None:
+        self._source = spec.source
+        self._for_write = spec.for_write
+        self._reader = reader
+        self._status = status  # tells the training process which row is being loaded
+        self.begin_batch()
+
+    def begin_batch(self) -> None:
+        """Forget the bad rows of the previous batch."""
+        self.skipped: dict[int | str, Failure] = {}  # all bad rows, by number, or in a Stream by file and row
+        self.dropped: dict[int, str] = {}  # the error messages of the rows that drop_bad omits, by k
+
+    def skip(self, row: Index, error: BaseException) -> Failure:
+        """Record a bad row that gets no replacement."""
+        failure = self._failure_or_raise(row, error)
+        self.skipped[int(row)] = failure
+        return failure
+
+    def drop(self, k: int, row: Index, error: BaseException) -> None:
+        """Record a bad row that drop_bad omits from the batch."""
+        failure = self.skip(row, error)
+        self.dropped[k] = f"{type(failure.error).__name__}: {failure.error}"
+
+    def without_dropped(self, rows: list[Index]) -> list[Index]:
+        """Return the batch's row numbers, except for those that were dropped."""
+        return [row for k, row in enumerate(rows) if k not in self.dropped]
+
+    def replace(self, step: Step, row: Index, error: BaseException, seed: Callable[[], None]) -> tuple[int, Sample]:
+        """Find a good row to replace a bad one, and return its number and sample. seed is called before each try."""
+        if self._for_write:  # a replacement would be written twice, so the row becomes None
+            self.skip(row, error)
+            return int(row), None
+        first_failure = self._failure_or_raise(row, error)
+        latest_bad_row, latest_failure = int(row), first_failure  # a candidate may turn out to be bad as well
+        for candidate in self._reader.replacements(step, int(row)):
+            self._count_against_limit(latest_bad_row, latest_failure)
+            self._status[CURRENT_ROW] = candidate
+            seed()
+            try:
+                return self._load_replacement(step, candidate)
+            except BaseException as candidate_error:
+                latest_bad_row, latest_failure = candidate, self._failure_or_raise(candidate, candidate_error)
+        raise Failure(first_failure.error, f"row {row} (no readable row was found to replace it)")
+
+    def _count_against_limit(self, row: int, failure: Failure) -> None:
+        """Record a bad row, or raise a Failure if that would exceed skip_bad."""
+        stream_origin = self._reader.stream_origin(row)  # "" unless the data is a Stream
+        key = stream_origin or row
+        if not may_skip(key, self.skipped, self._source.skip_bad):
+            raise Failure(failure.error, (stream_origin or f"row {row}") + too_many(self._source.skip_bad))
+        self.skipped[key] = failure
+
+    def _load_replacement(self, step: Step, candidate: int) -> tuple[int, Sample]:
+        """Read and transform a candidate. Return the number of the row that was read, and its sample."""
+        rows_read = [candidate]  # the reader overwrites this number if the candidate's shard is unreadable
+        samples = self._reader.read(step, rows_read)
+        if self._source.transform is not None:
+            return rows_read[0], transform_row(self._source.transform, samples[0])
+        if self._reader.uses_getitems:  # only the number is needed, because the caller reads the whole batch again
+            return rows_read[0], None
+        return rows_read[0], samples[0]
+
+    def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
+        """Return the Failure of a row, or raise it if skip_bad doesn't cover it."""
+        if isinstance(raised, (AllowedRowsMissing, Failure)):
+            raise raised
+        error = as_exception(raised)
+        failure = Failure(error, self._reader.stream_origin(row) or f"row {row!r}")
+        can_skip = self._source.skip_bad and isinstance(row, numbers.Integral) and is_bad_row(error)
+        if not can_skip:
+            raise failure
+        return failure
