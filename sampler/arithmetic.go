@@ -5,28 +5,12 @@ import (
 	"slices"
 )
 
-// ceilDiv returns n/d rounded up, such as the number of batches of size d in n samples.
-func ceilDiv(n, d int) int {
-	if n%d > 0 {
-		return n/d + 1
-	}
-	return n / d
-}
-
 // gcd returns the greatest common divisor of a and b.
 func gcd(a, b int) int {
 	for b > 0 {
 		a, b = b, a%b
 	}
 	return a
-}
-
-// total returns the sum of counts.
-func total(counts []int) (sum int) {
-	for _, n := range counts {
-		sum += n
-	}
-	return sum
 }
 
 // mulDiv returns a·b/d, rounded down.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // Cursor is a position in training, to be saved in a checkpoint. It records that the first Step steps
@@ -82,7 +83,7 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	}
 
 	epochLength := min(d.totalPositions(), d.Order.Len()) // without padding
-	if epochFinished := c.Step >= ceilDiv(epochLength, c.Global); epochFinished {
+	if epochFinished := c.Step >= intmath.CeilDiv(epochLength, c.Global); epochFinished {
 		return d.Cursor(c.Epoch+1, 0), nil
 	}
 	// checkCursor accepts one change to the order: an order such as Streaming may have been rebuilt

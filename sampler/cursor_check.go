@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
@@ -36,7 +37,7 @@ func (d Distributed) checkCursor(c Cursor) error {
 			"but an epoch has only %d steps with global batch size %d; "+
 			"resume from Cursor(%d, 0) to start the next epoch, and save step numbers that restart at 0 in each epoch "+
 			"and count whole global batches",
-			c.Step, c.Epoch, ceilDiv(n, c.Global), c.Global, c.Epoch+1)
+			c.Step, c.Epoch, intmath.CeilDiv(n, c.Global), c.Global, c.Epoch+1)
 	}
 	return nil
 }
@@ -85,13 +86,13 @@ func (d Distributed) orderMatches(c Cursor) bool {
 // It tolerates two ways in which existing checkpoints overcount the steps of a finished epoch.
 func (c Cursor) isPastEnd(n int) bool {
 	// The training loop may have counted its final attempt to fetch a batch as one more step.
-	if c.Step-1 <= ceilDiv(n, c.Global) {
+	if c.Step-1 <= intmath.CeilDiv(n, c.Global) {
 		return false
 	}
 	// It may also have counted micro-batches whose size divides Global, with or without a short last one.
 	// For example, 100 samples are 13 steps with Global 8, but 25 micro-batches of 4.
 	for microBatch := 1; microBatch <= min(c.Global/2, 1<<20); microBatch++ {
-		if c.Global%microBatch == 0 && (c.Step == n/microBatch || c.Step == ceilDiv(n, microBatch)) {
+		if c.Global%microBatch == 0 && (c.Step == n/microBatch || c.Step == intmath.CeilDiv(n, microBatch)) {
 			return false
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // misalignedError returns the error for a cursor whose position is not the start of a step with the new global
@@ -23,7 +24,7 @@ func (d Distributed) suggestCheckpoints(c Cursor, epochLength int) string {
 	// For example, from batch size 6 to 4, the period is 2: both have steps at positions 0, 12, 24, ...
 	period := d.Global / gcd(c.Global, d.Global)
 	stepBefore := c.Step / period * period
-	if stepsLeft := ceilDiv(epochLength, c.Global) - stepBefore; stepsLeft <= period {
+	if stepsLeft := intmath.CeilDiv(epochLength, c.Global) - stepBefore; stepsLeft <= period {
 		return describe(stepBefore) + " or the end of the epoch"
 	}
 	return describe(stepBefore) + " or " + describe(stepBefore+period)

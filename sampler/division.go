@@ -1,5 +1,7 @@
 package sampler
 
+import "github.com/shardfeed/shardfeed/internal/base/intmath"
+
 // A division divides a number of items among a number of parts, as evenly as possible. If there is a remainder,
 // the parts that get an extra item are evenly spaced.
 //
@@ -41,7 +43,7 @@ func (d division) itemsBeforeFraction(numerator, denominator int) int {
 	// These two amounts are multiplied by d.parts, to make them integers.
 	turnStart := d.turn * d.items
 	distance := mulDivCeil(numerator*d.parts, d.items, denominator)
-	return ceilDiv(turnStart+distance, d.parts) - d.shareStart(d.turn)
+	return intmath.CeilDiv(turnStart+distance, d.parts) - d.shareStart(d.turn)
 }
 
 // partOf returns the part that gets this turn's i-th item. Part 0 gets the first items, part 1 the next, and so on.

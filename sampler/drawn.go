@@ -1,6 +1,10 @@
 package sampler
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+)
 
 // Drawn counts the samples that a [Staged] order has drawn up to the given epoch and position.
 // result[i][id] is the count for the source with that Source.ID in stage i. Programs should use
@@ -56,7 +60,7 @@ func (s *stage) drawsBySource(schedule schedule) map[int]int {
 	draws := map[int]int{}
 	for i, c := range s.components {
 		// The schedule has one count for each row of the global batch, so add them up.
-		draws[int(c.sourceID)] = total(atEnd(i)) - total(atStart(i))
+		draws[int(c.sourceID)] = intmath.Sum(atEnd(i)) - intmath.Sum(atStart(i))
 	}
 	return draws
 }

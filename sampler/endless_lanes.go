@@ -1,5 +1,7 @@
 package sampler
 
+import "github.com/shardfeed/shardfeed/internal/base/intmath"
+
 // This file connects the slots of an [Endless] order to the lanes of a stream. A lane is a sequence of files that are
 // read one after another. A slot is a sequence of samples that fills a fixed share of every global batch.
 //
@@ -52,7 +54,7 @@ func (r *EndlessRank) lanesAmong(lanes, originalSlots int) (first, end int) {
 	// Each original slot may since have been split into parts. Find the ones that the rank's slots came from.
 	parts := r.order.Slots / originalSlots
 	firstPart, endPart := r.ownSlots()
-	firstSlot, lastSlot := firstPart/parts, ceilDiv(endPart, parts)-1
+	firstSlot, lastSlot := firstPart/parts, intmath.CeilDiv(endPart, parts)-1
 
 	// Slot s reads lane (s*lanes + rotation) / originalSlots. Over the turns, the rotation ranges from 0 to
 	// maxRotation. In the example above, it is 0 or 1, so slot 1 reads the lanes 2/3 = 0 and 3/3 = 1.

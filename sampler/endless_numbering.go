@@ -1,6 +1,10 @@
 package sampler
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+)
 
 // A numbering assigns the samples of one source to the slots of an [Endless] order. A slot is an
 // independent sequence of samples that fills a fixed share of every global batch.
@@ -25,14 +29,14 @@ type slotSplit struct {
 
 // restart starts over with a new assignment of samples, keeping only the total number of rows read.
 func (n *numbering) restart(sample slotLookup, slots int) {
-	*n = numbering{sample: sample, priorRows: make([]int, slots), retiredRows: n.retiredRows + total(n.priorRows)}
+	*n = numbering{sample: sample, priorRows: make([]int, slots), retiredRows: n.retiredRows + intmath.Sum(n.priorRows)}
 }
 
 // split divides each slot into parts.
 func (n *numbering) split(parts int) {
 	old := slotSplit{parts: parts, counts: n.priorRows, sample: n.sample}
 	n.splits = append(n.splits, old)
-	n.retiredRows += total(old.counts)
+	n.retiredRows += intmath.Sum(old.counts)
 	n.priorRows = make([]int, len(old.counts)*parts)
 	n.sample = func(slot, k int) int {
 		parent, part := slot/parts, slot%parts

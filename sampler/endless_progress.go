@@ -1,5 +1,7 @@
 package sampler
 
+import "github.com/shardfeed/shardfeed/internal/base/intmath"
+
 // This file reports how far an [Endless] order has read each of its sources. A stream's rows are stored in lanes
 // (sequences of files), and read by slots (independent sequences of samples) that each advance at their own rate.
 
@@ -9,7 +11,7 @@ func (r *EndlessRank) Taken(epoch, step int) []int {
 	rows := make([]int, len(r.order.Sources))
 	for source, bySlot := range r.rowsRead(epoch, step) {
 		// bySlot only goes back to the last time that the source was redistributed among the slots.
-		rows[source] = r.state.sources[source].retiredRows + total(bySlot)
+		rows[source] = r.state.sources[source].retiredRows + intmath.Sum(bySlot)
 	}
 	return rows
 }

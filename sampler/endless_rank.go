@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // This file computes the batches of one rank of an [Endless] order. The rows of every step are divided twice:
@@ -36,7 +37,7 @@ func (r *EndlessRank) Steps() int {
 	if r.tail == Drop && o.Len()%o.Global < r.world { // drop a short step that has fewer rows than there are ranks
 		return o.Len() / o.Global
 	}
-	return ceilDiv(o.Len(), o.Global)
+	return intmath.CeilDiv(o.Len(), o.Global)
 }
 
 // Step returns the rank's samples for one step. They always come from the rank's own slots. A short step is
@@ -140,5 +141,5 @@ func (r *EndlessRank) firstRowIn(step endlessStep, rank int) int {
 	// Count the slots before the rank's first row, plus a proportional part of the slot that contains it.
 	rowsPerSlot := o.Global / o.Slots
 	slot, rowInSlot := row/rowsPerSlot, row%rowsPerSlot
-	return step.bySlot.itemsBefore(slot) + ceilDiv(rowInSlot*step.bySlot.size(slot), rowsPerSlot)
+	return step.bySlot.itemsBefore(slot) + intmath.CeilDiv(rowInSlot*step.bySlot.size(slot), rowsPerSlot)
 }

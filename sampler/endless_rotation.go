@@ -1,5 +1,7 @@
 package sampler
 
+import "github.com/shardfeed/shardfeed/internal/base/intmath"
+
 // This file computes how many rows each slot (independent sequence of samples) supplies to the steps of an
 // [EndlessStage]. If a step's rows do not divide evenly, some slots supply an extra row. The step's turn says which:
 // with 6 rows and 4 slots, turn 0 is 2 1 2 1, and turn 1 is 1 2 1 2.
@@ -34,9 +36,9 @@ func (s EndlessStage) fullStepTurn(at epochPos) int {
 	}
 	start := s.start()
 	if at.epoch == start.epoch {
-		return ceilDiv(at.pos, s.Global) // each full step adds Global to the position, and so adds one turn
+		return intmath.CeilDiv(at.pos, s.Global) // each full step adds Global to the position, and so adds one turn
 	}
-	initial := ceilDiv(start.pos, s.Global)
+	initial := intmath.CeilDiv(start.pos, s.Global)
 	// Count the full steps since then. These divisions round down, which leaves out the short steps.
 	inFirstEpoch := (s.Length - start.pos) / s.Global
 	inWholeEpochs := (at.epoch - start.epoch - 1) * (s.Length / s.Global)

@@ -1,6 +1,10 @@
 package sampler
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
+)
 
 // EndlessStage is a period of an [Endless] run during which the epoch length and the sources' weights are constant.
 //
@@ -78,7 +82,7 @@ func (s EndlessStage) Position(global, epoch, step int) [2]int {
 
 // stepStart implements Position.
 func (s EndlessStage) stepStart(global, epoch, step int) epochPos {
-	if step >= ceilDiv(s.Length, global) {
+	if step >= intmath.CeilDiv(s.Length, global) {
 		return epochPos{epoch + 1, 0}
 	}
 	return epochPos{epoch, step*global + s.shift(epoch)} // the shift is 0 unless the stage begins within this epoch
@@ -87,7 +91,7 @@ func (s EndlessStage) stepStart(global, epoch, step int) epochPos {
 // Step is the inverse of Position within an epoch.
 func (s EndlessStage) Step(global int, at [2]int) int {
 	epoch, pos := at[0], at[1]
-	return ceilDiv(pos-s.shift(epoch), global)
+	return intmath.CeilDiv(pos-s.shift(epoch), global)
 }
 
 // shift returns how far the steps of an epoch are moved from their usual positions, the multiples of Global.
@@ -104,8 +108,8 @@ func (s EndlessStage) shift(epoch int) int {
 	if !s.rotates() || epoch != start.epoch {
 		return 0
 	}
-	remainingSteps := ceilDiv(s.Length-start.pos, s.Global)
-	firstStep := ceilDiv(s.Length, s.Global) - remainingSteps
+	remainingSteps := intmath.CeilDiv(s.Length-start.pos, s.Global)
+	firstStep := intmath.CeilDiv(s.Length, s.Global) - remainingSteps
 	return start.pos - firstStep*s.Global
 }
 
@@ -145,5 +149,5 @@ func (s EndlessStage) valid(slots, sources int) bool {
 			return false
 		}
 	}
-	return len(s.Weights) <= sources && inRange(total(s.Weights), 1, maxWeights)
+	return len(s.Weights) <= sources && inRange(intmath.Sum(s.Weights), 1, maxWeights)
 }

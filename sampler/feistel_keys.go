@@ -3,6 +3,8 @@ package sampler
 import (
 	"math/bits"
 	"math/rand/v2"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // This file provides the random keys for the Feistel network that shuffles samples (see feistel.go).
@@ -51,7 +53,7 @@ func (k *sharedKeys) tweak(id int) uint64 {
 // divides the bias by about 2^width, so 20/width extra pairs keep it undetectable for about 2^20 epochs.
 func pairsFor(width int) int {
 	halfWidth := max(1, width/2)
-	extraPairs := ceilDiv(10, halfWidth) // about 20/width
+	extraPairs := intmath.CeilDiv(10, halfWidth) // about 20/width
 	return 2 + extraPairs
 }
 

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"math/bits"
 )
 
 // Fingerprint returns a hash of what all ranks must agree on in the epoch: the
@@ -23,9 +22,8 @@ func (d Distributed) Fingerprint(epoch int) uint64 {
 	hashed := min(n, 1<<16)
 	var sample [8]byte
 	for i := range hashed {
-		hi, lo := bits.Mul64(uint64(i), uint64(n)) // pos = i*n/hashed, without overflow
-		pos, _ := bits.Div64(hi, lo, uint64(hashed))
-		binary.BigEndian.PutUint64(sample[:], uint64(at(int(pos))))
+		pos := mulDiv(i, n, hashed) // i*n/hashed, without overflow
+		binary.BigEndian.PutUint64(sample[:], uint64(at(pos)))
 		h.Write(sample[:])
 	}
 	return binary.BigEndian.Uint64(h.Sum(nil))

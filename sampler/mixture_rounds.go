@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // This file decides which component (dataset) each position of a [Mixture] reads.
@@ -20,7 +22,7 @@ func (o *mixture) divideIntoRounds() error {
 		return err
 	}
 	const minRound = 4096 // long enough that the pattern does not repeat soon
-	samplesPerWeight := ceilDiv(minRound, o.totalWeight)
+	samplesPerWeight := intmath.CeilDiv(minRound, o.totalWeight)
 	o.roundLen = samplesPerWeight * o.totalWeight
 	for _, c := range o.components {
 		c.perRound = samplesPerWeight * c.Weight

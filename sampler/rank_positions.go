@@ -1,5 +1,7 @@
 package sampler
 
+import "github.com/shardfeed/shardfeed/internal/base/intmath"
+
 // rankPositions describes which positions (indices into an epoch's sampling order) one rank reads.
 // They come in three parts: the rank's share of each full step, its share of the short last step,
 // and at most one repeated position as padding.
@@ -42,7 +44,7 @@ func (d Distributed) rankPositions() rankPositions {
 	own.regularCount = own.fullStepsCount + short.count
 
 	// Pad up to the largest batch of any rank in the short step, but not beyond this rank's usual batch size.
-	paddedBatchSize := min(own.batchSize, ceilDiv(shortSize, world))
+	paddedBatchSize := min(own.batchSize, intmath.CeilDiv(shortSize, world))
 	if d.Tail == Pad && short.count < paddedBatchSize {
 		own.paddingCount = 1
 		if d.Contiguous() && own.regularCount > 0 {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // Distributed divides the samples of an order among the ranks (training processes), as PyTorch's
@@ -199,7 +200,7 @@ func (d Distributed) stepsFrom(epoch, firstStep int) iter.Seq[batch.Step] {
 // Steps returns the number of steps in an epoch. It panics if Global is 0.
 func (d Distributed) Steps() int {
 	d.checkGlobal()
-	return ceilDiv(d.totalPositions(), d.Global)
+	return intmath.CeilDiv(d.totalPositions(), d.Global)
 }
 
 // PerRank returns the number of samples of a global batch that a rank gets. If

@@ -3,6 +3,8 @@ package sampler
 import (
 	"slices"
 	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // This file decides which sample a [Staged] mixture reads each time it draws from a source.
@@ -27,7 +29,7 @@ type assigner struct {
 }
 
 func newAssigner(queue sourceQueue, schedule schedule, component int, priorBySlot []int) assigner {
-	return assigner{queue, schedule, component, priorBySlot, total(priorBySlot)}
+	return assigner{queue, schedule, component, priorBySlot, intmath.Sum(priorBySlot)}
 }
 
 // An assignedEpoch is an epoch of the queue in which each slot has exactly one sample for each of its draws.
@@ -54,7 +56,7 @@ func (a assigner) drawsBeforeEpoch(index int) []int {
 
 // queueAfter returns what remains of the queue once each slot has made draws[slot] draws, including the prior ones.
 func (a assigner) queueAfter(draws []int) sourceQueue {
-	consumed := total(draws) - a.priorTotal
+	consumed := intmath.Sum(draws) - a.priorTotal
 	index := a.queue.epochIndexOf(consumed)
 	if atEpochBoundary := consumed == a.queue.samplesBefore(index); atEpochBoundary {
 		return a.queue.startingAt(index)

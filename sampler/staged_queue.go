@@ -1,5 +1,7 @@
 package sampler
 
+import "github.com/shardfeed/shardfeed/internal/base/intmath"
+
 // A sourceQueue is the infinite sequence of the unread samples of one source in a [Staged] mixture. It starts with
 // the remainders of any partly read epochs, and continues with whole epochs of the source's order.
 // Its methods identify an epoch by its index in the queue, starting at 0.
@@ -71,7 +73,7 @@ func (q sourceQueue) afterDirectReads(runSeed uint64, samples int) sourceQueue {
 	if epoch, pos := samples/n, samples%n; pos > 0 {
 		q.partlyRead = []unreadEpoch{restOfEpoch(q.order, runSeed, epoch, q.slots, pos)}
 	}
-	q.firstWholeEpoch = ceilDiv(samples, n)
+	q.firstWholeEpoch = intmath.CeilDiv(samples, n)
 	return q
 }
 
@@ -85,7 +87,7 @@ func (q sourceQueue) afterIndependentSlots(read []int) sourceQueue {
 	progress := func(slot, epoch int) int { return read[slot] - epochStartInSlot(q.order, q.slots, slot, epoch) }
 
 	// Go back from the average epoch to the epoch of the slowest slot.
-	epoch := total(read) / q.order.Len()
+	epoch := intmath.Sum(read) / q.order.Len()
 	for q.anySlot(func(slot int) bool { return progress(slot, epoch) < 0 }) {
 		epoch--
 	}

@@ -1,5 +1,7 @@
 package sampler
 
+import "github.com/shardfeed/shardfeed/internal/base/intmath"
+
 // A schedule decides which component (dataset) of a mixture each position draws from, for one seed.
 //
 // Draws are counted per slot. With streaming orders, a slot is one row of the global batch, and each slot
@@ -110,7 +112,7 @@ func (s slotSchedule) drawsBefore(time int) drawCounts {
 func (s slotSchedule) firstDrawsBySlot(component, n int) []int {
 	time := mulDiv(n, s.totalWeight, s.components[component].Weight)
 	counts := s.drawsBefore(time)(component)
-	missing := n - total(counts) // negative if the estimated time is too late
+	missing := n - intmath.Sum(counts) // negative if the estimated time is too late
 	for ; missing > 0; time++ {
 		if d := s.at(time); d.component == component {
 			counts[d.slot]++

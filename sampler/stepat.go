@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // StepAt gives random access to the steps that Batches yields in an epoch. at is safe for
@@ -18,7 +19,7 @@ func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 	own := d.rankPositions() // the positions in the order that this rank reads: regular ones, then any padding
 	toSamples := sampleConverter(d.Order, d.Seed, epoch)
 	return func(index int) batch.Step {
-		if n := ceilDiv(own.len(), own.batchSize); index < 0 || index >= n {
+		if n := intmath.CeilDiv(own.len(), own.batchSize); index < 0 || index >= n {
 			panic(fmt.Sprintf("sampler: step %d is out of range: this rank has %d steps", index, n))
 		}
 		// The step consists of the rank's positions number first to first+size-1.

@@ -3,6 +3,8 @@ package sampler
 import (
 	"cmp"
 	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // Streaming returns an order in which each of N ranks reads about 1/N of the shards, and the same
@@ -24,10 +26,10 @@ func Streaming(rows []int, global, lanes int) Order {
 	checkLanes(global, lanes)
 	o := &streaming{shardList: newShardList(rows), global: global, slotsPerLane: 1}
 	maxLanes := cmp.Or(lanes, 1024)
-	for ceilDiv(global, o.slotsPerLane) > maxLanes {
+	for intmath.CeilDiv(global, o.slotsPerLane) > maxLanes {
 		o.slotsPerLane *= 2 // most batch sizes are multiples of a power of 2
 	}
-	o.lanes = ceilDiv(global, o.slotsPerLane)
+	o.lanes = intmath.CeilDiv(global, o.slotsPerLane)
 	return o
 }
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // Visit is one occurrence of a sample in an epoch: row Row of the batch that rank Rank
@@ -30,7 +32,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 	if row < 0 || row >= len(samples) {
 		return 0, fmt.Errorf("sampler: row index %d is out of range: "+
 			"rank %d has %d rows in step %d (the epoch has %d steps, numbered from 0)",
-			row, d.Rank, len(samples), step, ceilDiv(d.totalPositions(), d.stepSize()))
+			row, d.Rank, len(samples), step, intmath.CeilDiv(d.totalPositions(), d.stepSize()))
 	}
 	return samples[row], nil
 }
