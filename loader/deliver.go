@@ -18,20 +18,20 @@ func (r *run[T]) deliver(ctx, workerCtx context.Context, yield func(T, error) bo
 	waitStart := time.Now()
 	var bodyTime time.Duration // duration of the previous loop body
 	for number := 0; ; number++ {
-		ready := r.ready.Load()
+		readyBatches := r.ready.Load() // fetched, but not yet delivered
 		t, res, err := r.next(ctx, number, waitStart)
 		if t == nil {
 			r.loader.endWaitWithoutBatch(r)
 			return err
 		}
-		wait := r.loader.recordDelivery(r, waitStart, res.rows, res.value, ready)
+		wait := r.loader.recordDelivery(r, waitStart, res.rows, res.value, readyBatches)
 		r.pacer.Record(pace.Step{
 			First:   t.number == 0,
 			Work:    bodyTime,
 			Wait:    wait,
 			Took:    res.took,
 			Planned: int(r.planned.Load()),
-			Dry:     ready == 0 && mayDeepen, // no batch was ready, and the pacer may react by prefetching more
+			Dry:     readyBatches == 0 && mayDeepen, // lets the pacer react to an empty queue by prefetching more
 		})
 
 		bodyStart := waitStart.Add(wait)
@@ -43,8 +43,8 @@ func (r *run[T]) deliver(ctx, workerCtx context.Context, yield func(T, error) bo
 
 		// Let the planner and the workers move one step ahead, and apply the pacer's latest settings.
 		r.window.advance(t.number + 1)
-		r.free <- t
-		r.grow(workerCtx)
+		r.free <- t       // the planner reuses the task
+		r.grow(workerCtx) // adds tasks and workers
 	}
 }
 
@@ -56,8 +56,11 @@ func (r *run[T]) mayDeepenForFastFetches() bool {
 	return automaticDepth && !r.isMap()
 }
 
-// next returns the task with the given sequence number, and its result. If the loop must end, the task is nil.
-// The error is nil too if that is because all steps were delivered.
+// next waits for the step with the given sequence number. It has three outcomes:
+//
+//   - a task and its result, if the batch was fetched
+//   - a nil task and an error, if the step failed or ctx was cancelled
+//   - a nil task and a nil error, if all steps were delivered
 func (r *run[T]) next(ctx context.Context, number int, waitStart time.Time) (*task[T], result[T], error) {
 	// The source of a Map may block, so waiting for its task must be measured and cancellable.
 	if r.isMap() && len(r.toDeliver) == 0 {

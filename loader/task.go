@@ -9,15 +9,16 @@ import (
 )
 
 // A task carries one step from planning, through its fetch, until the loop is done with the batch. It is then reused.
+//
+// In [Map], the batch is prepared from an input item. If that item is reference counted, the task retains it
+// for as long as the batch is in use. In the methods below, the argument value is the task's batch.
 type task[T any] struct {
 	number int // sequence number of the step within the loop
 	step   batch.Step
 	stepAt func(index int) batch.Step // if set, the worker builds the full step from step.Index by calling it
 	fetch  Fetch[T]
 	done   chan result[T] // receives the result; has capacity 1
-
-	// item is only used by Map. It is the input item from which the batch is prepared, if that is reference counted.
-	item any
+	item   any            // the retained input item of Map, or nil
 }
 
 // A result is the outcome of one fetch.
@@ -36,12 +37,12 @@ func (t *task[T]) retain(item any) {
 	}
 }
 
-// hasSeparateItem reports whether the task has retained an input item that is distinct from its batch, value.
+// hasSeparateItem reports whether the task has retained an input item that is distinct from its batch.
 func (t *task[T]) hasSeparateItem(value any) bool {
 	return t.item != nil && !isSameItem(t.item, value)
 }
 
-// size returns the number of bytes that a task uses for its batch, value, and its retained item. All sizes
+// size returns the number of bytes that a task uses for its batch and its retained item. All sizes
 // have two special values: 0 means unknown, and pace.Scarce means that the memory comes from a limited pool.
 func (t *task[T]) size(cfg *Config, value any, itemSize int) int {
 	batchSize := cfg.sizeOf(value)
@@ -68,7 +69,7 @@ func (t *task[T]) takeUnusedBatch() any {
 	return nil
 }
 
-// release releases the task's batch, value, which may be nil, and its retained item. If they are the same,
+// release releases the task's batch, which may be nil, and its retained item. If they are the same,
 // the batch has taken over the item's reference, so it is released only once.
 func (t *task[T]) release(value any) {
 	if t.hasSeparateItem(value) {
