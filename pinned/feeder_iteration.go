@@ -29,11 +29,13 @@ import (
 type iteration struct {
 	*Feeder
 	ctx        context.Context
-	body       *loopBody
+	body       *loopBody     // body.ended is set once it has exited the loop or has received an error
 	pending    []pendingCopy // running copies, in order; at most one for each buffer
 	nextBuffer int           // index of the next buffer to fill
-	failedCopy error         // the error of a copy that could not be started, while it is held back
-	afterEnd   error         // the errors that came after the loop had ended
+
+	// When the loop ends, finish hands both of these errors to the Feeder, for Close to return.
+	heldBackCopyErr error // from a copy that could not be started; cleared if the loop receives it
+	savedErr        error // from saveForClose
 }
 
 // pendingCopy is a batch that is being copied. The host's batch is retained until
@@ -58,7 +60,7 @@ func (it *iteration) run(first, skip, end int) {
 		it.deliverOldest()
 	}
 	if heldBack != nil && !it.body.ended {
-		it.failedCopy = nil // the loop receives the error now, so Close need not report it
+		it.heldBackCopyErr = nil // the loop receives the error now, so Close need not report it
 		it.body.sendError(heldBack)
 	}
 }
@@ -68,8 +70,8 @@ func (it *iteration) run(first, skip, end int) {
 // A panic in the source becomes an error too.
 func (it *iteration) copyAndDeliver(first, skip, end int) (err error) {
 	defer func() {
-		if it.body.running {
-			return // do not recover a panic from the loop body
+		if bodyPanicked := it.body.running; bodyPanicked { // running stays true if the body does not return
+			return // only recover panics of the source
 		}
 		if v := recover(); v != nil {
 			err = fmt.Errorf("pinned: epoch %d: the batch source panicked: %v\n%s", first, v, debug.Stack())
@@ -104,8 +106,8 @@ func (it *iteration) startCopy(host *batch.Batch) error {
 	}
 	fence, err := it.dev.Copy(mem, host.Slab)
 	if err != nil {
-		it.failedCopy = stepError(host.Step, "failed to copy the batch", err)
-		return it.failedCopy
+		it.heldBackCopyErr = stepError(host.Step, "failed to copy the batch", err)
+		return it.heldBackCopyErr
 	}
 	host.Retain()
 	it.pending = append(it.pending, pendingCopy{device: withMemory(host, mem), host: host, fence: fence})
@@ -216,7 +218,7 @@ func (it *iteration) finish() {
 	for len(it.pending) > 0 {
 		it.saveForClose(it.retireOldest())
 	}
-	it.lateErr = errors.Join(it.lateErr, it.failedCopy, it.afterEnd)
+	it.Feeder.lateErr = errors.Join(it.Feeder.lateErr, it.heldBackCopyErr, it.savedErr)
 }
 
 // fail passes an error to the loop, or to Close if the loop has ended.
@@ -230,7 +232,7 @@ func (it *iteration) fail(err error) {
 
 // saveForClose makes Feeder.Close return err, unless that is nil.
 func (it *iteration) saveForClose(err error) {
-	it.afterEnd = errors.Join(it.afterEnd, err)
+	it.savedErr = errors.Join(it.savedErr, err)
 }
 
 // stepError adds the step and the failed operation to an error.

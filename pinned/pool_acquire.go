@@ -7,6 +7,12 @@ import (
 
 // This file decides whether a Pool reuses, allocates or frees slabs (its buffers of page-locked memory).
 // All methods require p.mu to be held. Those that use withoutLock release it temporarily.
+//
+// The pool counts its memory in three ways:
+//
+//   - stats.SlabBytes is the size of all slabs, free or in use.
+//   - stats.InUseBytes is the size of the slabs in use. Its highest value so far is the peak usage.
+//   - pendingBytes is the size of the slabs that the device is allocating or freeing right now.
 
 // acquire returns a free or new slab of at least size bytes.
 func (p *Pool) acquire(size int) (*slab, error) {
@@ -78,7 +84,8 @@ func (p *Pool) shrinkToTwicePeak(size int) {
 // tryToMakeSpace frees the smallest free slab to make space for a new one of this size, and reports whether it did.
 // It frees nothing if the new slab would exceed the limit even with all free slabs gone.
 func (p *Pool) tryToMakeSpace(size int) bool {
-	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.InUseBytes-p.pendingBytes {
+	availableAtBest := p.cfg.Limit - p.stats.InUseBytes - p.pendingBytes
+	if p.cfg.Limit > 0 && size > availableAtBest {
 		return false
 	}
 	smallest, ok := p.free.nextSizeAbove(0)
@@ -95,7 +102,8 @@ func (p *Pool) tryToMakeSpace(size int) bool {
 
 // allocate gets a new slab from the device.
 func (p *Pool) allocate(size int) (*slab, error) {
-	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.SlabBytes-p.pendingBytes {
+	available := p.cfg.Limit - p.stats.SlabBytes - p.pendingBytes
+	if p.cfg.Limit > 0 && size > available {
 		return nil, fmt.Errorf("pinned: allocating %d bytes would exceed the pool's limit of %d bytes (%d buffers "+
 			"totaling %d bytes, %d in use); raise the limit, or prefetch and retain fewer batches",
 			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes+p.pendingBytes, p.stats.InUse)

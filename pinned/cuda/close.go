@@ -13,6 +13,7 @@ import (
 // memory stays valid, so the GPU is only released once all of it is freed, which may be during a later call to Free.
 //
 // Driver calls run on the device thread, a dedicated OS thread that executes the functions sent to d.requests.
+// d.gate is the lock that keeps other requests out, and d.fences has an entry for each copy that may still be running.
 // driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
 // Close waits for the copies and the compute queued so far, and destroys the
@@ -88,6 +89,8 @@ func (t *Thread) cleanUp() error {
 func (d *Device) stopIfUnused(leakErr error) error {
 	d.gate.Lock()
 	defer d.gate.Unlock()
+
+	// First, ask the device thread to release the GPU.
 	releaseErr := make(chan error, 1)
 	gpuReleased := false
 	releaseIfUnused := func() {
@@ -106,6 +109,8 @@ func (d *Device) stopIfUnused(leakErr error) error {
 	case d.requests <- releaseIfUnused:
 	}
 	err := <-releaseErr
+
+	// Then stop the thread, unless it is still needed to free something.
 	if gpuReleased {
 		close(d.requests)
 		<-d.ended

@@ -12,6 +12,9 @@ import (
 
 // This file copies from host to device memory. Each copy is queued on the copy stream and followed by an event,
 // which tells when it has finished. Driver calls run on the Device's dedicated thread, through Device.Do.
+//
+// d.fences lists the copies that may still be running, oldest first. To reap a finished copy is to store its result,
+// recycle its event and its staging buffer, and remove it from that list.
 
 // Copy starts a copy of src to the beginning of dst; see pinned.Device. If src
 // was not allocated by AllocHost, it is first copied to a page-locked staging buffer, which the Device
@@ -107,12 +110,13 @@ func (f *fence) DelayCompute() error {
 // Wait blocks until the copy has finished, and returns its error. It returns early if ctx is done.
 func (f *fence) Wait(ctx context.Context) error {
 	end, err := f.addWaiter()
-	if end == nil {
+	if alreadyFinished := end == nil; alreadyFinished {
 		return err
 	}
 	waitErr := f.d.Wait(ctx, end) // blocks outside the device thread
 
-	// Remove the waiter again. It may be the last thing that keeps a closed Device from releasing the GPU.
+	// Remove the waiter on the device thread. If the Device was closed in the meantime, this waiter may be
+	// the last thing that keeps it from releasing the GPU, so use freeAndFinishClose instead of Do.
 	copyErr := f.d.freeAndFinishClose(func(t *Thread) error {
 		f.waiting--
 		if waitErr == errClosed { // Device.Wait is unavailable during Close, so wait here instead
