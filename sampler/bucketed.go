@@ -37,8 +37,10 @@ func cutIntoBuckets(samples, lengths []int, tokens int) (bucketEnds, batchStarts
 	for next := 0; next < n; {
 		// The bucket's first sample is its longest, and so determines its batch size.
 		batchSize := tokens / max(1, lengths[samples[next]])
+		// A bucket has perBucket batches. The last one takes whatever is left.
 		bucketEnd := n
-		if fillsBucket := batchSize <= (n-next)/perBucket; fillsBucket {
+		remaining := n - next
+		if batchSize <= remaining/perBucket { // batchSize*perBucket <= remaining, without overflow
 			bucketEnd = next + batchSize*perBucket
 		}
 		for next < bucketEnd {

@@ -37,13 +37,15 @@ func (d division) itemsBefore(part int) int { return d.shareStart(d.turn+part) -
 // itemsBeforeFraction is like itemsBefore, but for a point that may lie inside a part: the fraction
 // numerator/denominator of the way through this turn. Like shareStart, it rounds the exact running total up.
 //
-// For example, with 3 items and 4 parts, turn 1 starts at exactly 0.75 items, rounded to 1. Its midpoint is
-// 1.5 items later, at 2.25, rounded to 3. So 3-1 items precede the midpoint.
+// The example in the comments is the midpoint of turn 1, with 3 items and 4 parts. Each share is exactly 0.75 items.
 func (d division) itemsBeforeFraction(numerator, denominator int) int {
-	// These two amounts are multiplied by d.parts, to make them integers.
-	turnStart := d.turn * d.items
-	distance := mulDivCeil(numerator*d.parts, d.items, denominator)
-	return intmath.CeilDiv(turnStart+distance, d.parts) - d.shareStart(d.turn)
+	// To stay with integers, measure in units of 1/d.parts of an item: quarters, in the example.
+	turnStart := d.turn * d.items                                   // 3 quarters: the turn begins after one share
+	distance := mulDivCeil(numerator*d.parts, d.items, denominator) // 6 quarters: half of the turn's 3 items
+
+	itemsBeforePoint := intmath.CeilDiv(turnStart+distance, d.parts) // 9 quarters, rounded up to 3 items
+	itemsBeforeTurn := d.shareStart(d.turn)                          // 3 quarters, rounded up to 1 item
+	return itemsBeforePoint - itemsBeforeTurn
 }
 
 // partOf returns the part that gets this turn's i-th item. Part 0 gets the first items, part 1 the next, and so on.

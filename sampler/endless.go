@@ -62,9 +62,10 @@ func (o *Endless) Epoch(seed uint64, epoch int) func(pos int) int {
 		if stage.beginsAfter(epochPos{epoch, pos}) {
 			return -1
 		}
-		// Find the step that contains the position. Steps start at multiples of Global plus a shift.
+		// Find the step that contains the position. Steps normally start at multiples of Global, but a stage that
+		// begins mid-epoch may shift them. With Global 6 and a shift of -2, position 11 is row 1 of the step at 10.
 		rowInStep := (pos - stage.shift(epoch)) % o.Global
-		step := o.stepAt(epochPos{epoch, pos - rowInStep})
+		step := o.stepAt(epochPos{epoch: epoch, pos: pos - rowInStep})
 		return everything.sampleInRow(step, rowInStep)
 	}
 }

@@ -13,21 +13,23 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 //	turn 0   A0       A1       B0
 //	turn 1   A2       B1       B2
 
-// slotsByLane returns the division of the slots among the stream's lanes in a turn.
+// slotsByLane returns the division of the slots (its items) among the stream's lanes (its parts) in a turn.
 func (s EndlessSource) slotsByLane(slots, turn int) division {
 	return division{items: slots, parts: s.Lanes, turn: turn}
 }
 
-// slotSequences returns a function that computes the k-th sample that a slot reads from this source.
+// slotSequences returns a function that computes the sample that a slot reads from this source in a turn.
 func (s EndlessSource) slotSequences(seed uint64, slots int) slotLookup {
 	if s.Order != nil { // the source is a dataset, not a stream
 		return slotSequencesOf(s.Order, seed, slots)
 	}
 	return func(slot, turn int) int {
+		// The comments follow slot 2 in turn 1 of the example.
 		byLane := s.slotsByLane(slots, turn)
-		lane := byLane.partOf(slot)
-		readByLowerSlots := slot - byLane.itemsBefore(lane) // from this lane, in this turn
-		row := byLane.itemsInEarlierTurns(lane) + readByLowerSlots
+		lane := byLane.partOf(slot)                            // B
+		readInEarlierTurns := byLane.itemsInEarlierTurns(lane) // 1 row: B0
+		readByLowerSlots := slot - byLane.itemsBefore(lane)    // 1 row: B1
+		row := readInEarlierTurns + readByLowerSlots           // B2
 		return lane*LaneRows + row
 	}
 }
@@ -50,16 +52,17 @@ func (r *EndlessRank) LanesOf(source int) (first, end int) {
 func (r *EndlessRank) Lanes(lanes int) (first, end int) { return r.lanesAmong(lanes, r.order.Slots) }
 
 // lanesAmong implements LanesOf. The lanes were divided among the original slots, which existed when the stream began.
+// Each of those may since have been split into several current slots, which read the same lanes.
 func (r *EndlessRank) lanesAmong(lanes, originalSlots int) (first, end int) {
-	// Each original slot may since have been split into parts. Find the ones that the rank's slots came from.
-	parts := r.order.Slots / originalSlots
-	firstPart, endPart := r.ownSlots()
-	firstSlot, lastSlot := firstPart/parts, intmath.CeilDiv(endPart, parts)-1
+	// Find the original slots that the rank's current slots came from.
+	currentPerOriginal := r.order.Slots / originalSlots
+	firstCurrent, endCurrent := r.ownSlots()
+	firstSlot := firstCurrent / currentPerOriginal
+	lastSlot := intmath.CeilDiv(endCurrent, currentPerOriginal) - 1
 
-	// Slot s reads lane (s*lanes + rotation) / originalSlots. Over the turns, the rotation ranges from 0 to
-	// maxRotation. In the example above, it is 0 or 1, so slot 1 reads the lanes 2/3 = 0 and 3/3 = 1.
+	// A slot's lane depends on a rotation, which varies from turn to turn between 0 and maxRotation.
+	// With 3 slots and 2 lanes, maxRotation is 1, so slot 1 reads lane (2+0)/3 = 0 or lane (2+1)/3 = 1.
+	laneOf := func(slot, rotation int) int { return (slot*lanes + rotation) / originalSlots }
 	maxRotation := lanes - gcd(lanes, originalSlots)
-	firstLane := firstSlot * lanes / originalSlots
-	lastLane := (lastSlot*lanes + maxRotation) / originalSlots
-	return firstLane, lastLane + 1
+	return laneOf(firstSlot, 0), laneOf(lastSlot, maxRotation) + 1
 }

@@ -60,6 +60,7 @@ func (n *numbering) commonPrefix(counts []int, beyond func(sample int)) int {
 	// Undo the splits, newest first.
 	for _, split := range slices.Backward(n.splits) {
 		// Every part has read prefix rows, so each old slot has advanced by prefix*parts rows without gaps.
+		// For example, if a slot was split in two after 10 rows, and both parts have read 3, it has reached 16.
 		oldCounts := slices.Clone(split.counts)
 		for slot := range oldCounts {
 			oldCounts[slot] += prefix * split.parts

@@ -14,6 +14,9 @@ import (
 //	row    0 1 2 3 4 5 6 7
 //	slot   0 0 1 1 2 2 3 3
 //	rank   0 0 0 0 1 1 1 1
+//
+// An epoch may end with a short step, which has fewer rows than the global batch size. A stage is a period of the run
+// with constant settings; only the current stage can be read.
 
 // EndlessRank is the part of an [Endless] order that one rank reads. Several goroutines may use it
 // at once.
@@ -59,7 +62,7 @@ func (r *EndlessRank) Step(epoch, index int) batch.Step {
 // An endlessStep describes one step, over all ranks.
 type endlessStep struct {
 	start  epochPos
-	bySlot division // divides the step's rows among the slots
+	bySlot division // divides the step's rows (its items) among the slots (its parts)
 }
 
 func (s endlessStep) rows() int { return s.bySlot.items }
@@ -82,7 +85,8 @@ func (r *EndlessRank) sampleOfSlot(step endlessStep, slot, i int) int {
 	if stage.beginsAfter(step.start) {
 		return -1
 	}
-	source, sample := r.state.sample(slot, stage.rowsSupplied(o.Slots, slot, step.start)+i)
+	inEarlierSteps := stage.rowsSupplied(o.Slots, slot, step.start)
+	source, sample := r.state.sample(slot, inEarlierSteps+i)
 	return o.Sources[source].First + sample
 }
 
@@ -119,12 +123,15 @@ func (r *EndlessRank) shortBatchSize(step endlessStep) int {
 
 // firstRowInFullBatch returns the index of a rank's first row within a full global batch.
 func (r *EndlessRank) firstRowInFullBatch(rank int) int {
-	return rank*(r.order.Global/r.world) + min(rank, r.order.Global%r.world)
+	// Every rank has the same number of rows, except that the first few have one more.
+	rowsPerRank, ranksWithExtraRow := r.order.Global/r.world, r.order.Global%r.world
+	return rank*rowsPerRank + min(rank, ranksWithExtraRow)
 }
 
 // ownSlots returns the range [first, end) of slots that the rank reads.
 func (r *EndlessRank) ownSlots() (first, end int) {
 	o := r.order
+	// Scale the rank's range of rows by Slots/Global, rounding outward.
 	first = mulDiv(r.firstRowInFullBatch(r.rank), o.Slots, o.Global)
 	end = mulDivCeil(r.firstRowInFullBatch(r.rank+1), o.Slots, o.Global)
 	return first, end
@@ -135,11 +142,14 @@ func (r *EndlessRank) ownSlots() (first, end int) {
 func (r *EndlessRank) firstRowIn(step endlessStep, rank int) int {
 	o := r.order
 	row := r.firstRowInFullBatch(rank)
-	if o.currentStage().Global > 0 { // the rotating mode, where a full batch may not divide evenly among the slots
+	if slotSizesVary := o.currentStage().Global > 0; slotSizesVary {
+		// Even a full batch may not divide evenly among the slots. Start row/Global of the way through the step.
 		return step.bySlot.itemsBeforeFraction(row, o.Global)
 	}
-	// Count the slots before the rank's first row, plus a proportional part of the slot that contains it.
+	// In a full batch, all slots have the same size. Find the slot in which the rank starts, and start at the same
+	// fraction of that slot in this step. For example, row 2 of a slot's usual 4 becomes row 1 if it has only 2.
 	rowsPerSlot := o.Global / o.Slots
 	slot, rowInSlot := row/rowsPerSlot, row%rowsPerSlot
-	return step.bySlot.itemsBefore(slot) + intmath.CeilDiv(rowInSlot*step.bySlot.size(slot), rowsPerSlot)
+	scaledRowInSlot := intmath.CeilDiv(rowInSlot*step.bySlot.size(slot), rowsPerSlot)
+	return step.bySlot.itemsBefore(slot) + scaledRowInSlot
 }

@@ -6,10 +6,12 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 // [EndlessStage]. If a step's rows do not divide evenly, some slots supply an extra row. The step's turn says which:
 // with 6 rows and 4 slots, turn 0 is 2 1 2 1, and turn 1 is 1 2 1 2.
 //
-// Two rotations advance independently:
+// A full step has a whole global batch. An epoch may end with a short step, which has fewer rows. The two kinds
+// count their turns separately:
 //
-//   - The short step at the end of an epoch uses the epoch as its turn.
-//   - In a rotating stage, each full step uses the next turn. In a fixed stage, full steps have no extra rows.
+//   - A short step uses the epoch number as its turn.
+//   - Full steps take consecutive turns if the stage rotates. Otherwise the stage is fixed: its global batch divides
+//     evenly among the slots, so full steps need no turns.
 
 // divideStep returns how the rows of the step that begins at the given point are divided among the slots.
 func (s EndlessStage) divideStep(global, slots int, at epochPos) division {
@@ -52,27 +54,28 @@ func (s EndlessStage) rowsSupplied(slots, slot int, at epochPos) int {
 		return 0
 	}
 	start := s.start()
-	// share returns the slot's total over the turns [first, end), if all slots together supply the given rows per turn.
-	share := func(rows, first, end int) int {
-		atFirst := division{items: rows, parts: slots, turn: first}
-		atEnd := division{items: rows, parts: slots, turn: end}
-		return atEnd.itemsInEarlierTurns(slot) - atFirst.itemsInEarlierTurns(slot)
-	}
-
 	if !s.rotates() {
 		// Only the short steps have extra rows, so a whole epoch can be treated as one turn.
-		betweenEpochStarts := share(s.Length, start.epoch, at.epoch)
+		betweenEpochStarts := rowsInTurns(s.Length, slots, slot, start.epoch, at.epoch)
 		// Add the rows of this epoch so far, and remove those of the first epoch that precede the stage.
 		return betweenEpochStarts + (at.pos-start.pos)/slots
 	}
 
-	inFullSteps := share(s.Global, s.fullStepTurn(start), s.fullStepTurn(at))
+	inFullSteps := rowsInTurns(s.Global, slots, slot, s.fullStepTurn(start), s.fullStepTurn(at))
 	if at.epoch == start.epoch {
 		return inFullSteps
 	}
 	// The first short step may differ in size from the later ones, because that epoch's steps began at start.pos.
 	firstShortSize, laterShortSize := (s.Length-start.pos)%s.Global, s.Length%s.Global
-	inFirstShortStep := share(firstShortSize, start.epoch, start.epoch+1)
-	inLaterShortSteps := share(laterShortSize, start.epoch+1, at.epoch)
+	inFirstShortStep := rowsInTurns(firstShortSize, slots, slot, start.epoch, start.epoch+1)
+	inLaterShortSteps := rowsInTurns(laterShortSize, slots, slot, start.epoch+1, at.epoch)
 	return inFullSteps + inFirstShortStep + inLaterShortSteps
+}
+
+// rowsInTurns returns how many rows a slot supplies in the turns [firstTurn, endTurn).
+// rowsPerTurn is the number of rows that all slots together supply in one turn.
+func rowsInTurns(rowsPerTurn, slots, slot, firstTurn, endTurn int) int {
+	atFirst := division{items: rowsPerTurn, parts: slots, turn: firstTurn}
+	atEnd := division{items: rowsPerTurn, parts: slots, turn: endTurn}
+	return atEnd.itemsInEarlierTurns(slot) - atFirst.itemsInEarlierTurns(slot)
 }

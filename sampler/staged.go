@@ -95,11 +95,13 @@ func Staged(stages ...Stage) (Order, error) {
 //
 // With streaming orders, draws are counted separately for each slot (row of the global batch), so that
 // a slot keeps reading its own shards.
+//
+// A time is a position counted across epochs: epoch*length + position. It must stay below maxTime.
 type staged struct {
 	stages       []stage
 	global       int   // global batch size of the streaming orders, or 0 if there are none
 	evenly       bool  // whether any of them is StreamingEvenly
-	lastOnly     Order // supplies the positions before the start of the last stage
+	lastOnly     Order // a run that has only the last stage; supplies the positions before that stage starts
 	name         string
 	cachedReplay atomic.Pointer[replayResult] // for the most recent seed
 }
@@ -143,11 +145,11 @@ func (o *staged) slotSequences(seed uint64) slotLookup {
 	schedule, sampleForDraw := o.openLastStage(seed)
 	return func(slot, k int) int {
 		layout, step := locateInSlot(last.length, o.global, slot, k)
-		time := layout.epoch*last.length + layout.position(slot, step) // the position, counted across epochs
+		time := layout.epoch*last.length + layout.position(slot, step)
 		if time < last.startTime {
 			return sampleBeforeStage(slot, k)
 		}
-		return sampleForDraw(schedule.(slotSchedule).at(time))
+		return sampleForDraw(schedule.(slotSchedule).at(time)) // streaming orders always have a slotSchedule
 	}
 }
 

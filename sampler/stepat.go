@@ -22,7 +22,7 @@ func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 		if n := intmath.CeilDiv(own.len(), own.batchSize); index < 0 || index >= n {
 			panic(fmt.Sprintf("sampler: step %d is out of range: this rank has %d steps", index, n))
 		}
-		// The step consists of the rank's positions number first to first+size-1.
+		// The step covers the range [first, first+size) in the list of the rank's positions.
 		first := index * own.batchSize
 		size := min(own.batchSize, own.len()-first)
 		padded := max(0, first+size-own.regularCount)

@@ -16,9 +16,13 @@ func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int
 	shuffle := newNetwork(sh.shardSize(shard))
 	shuffledRow := shuffle.backward(&sh.rowKeys.keys, sh.tweak(epoch, shard), rowInShard)
 
-	// Find the lane that covers that row. The offsets are divided evenly among the slots, and then pooled by lane.
-	shardOffset := sh.offsets[sh.shardOrder.inverse(shard)]
-	anySlotOfLane := mulDiv(shardOffset+shuffledRow, layout.slots, layout.length) // offset * slots / length
+	// Find the row's offset.
+	place := sh.shardOrder.inverse(shard) // the shard's index in the shuffled order
+	offset := sh.offsets[place] + shuffledRow
+
+	// Find the lane that covers the offset. Dividing the offsets evenly among the slots yields one of that
+	// lane's slots, though not necessarily the one that reads the sample.
+	anySlotOfLane := mulDiv(offset, layout.slots, layout.length) // offset * slots / length
 	ln := sh.laneForSlot(epoch, layout, anySlotOfLane)
 
 	// Count the rows that the lane reads before this one.
