@@ -29,17 +29,22 @@ type stepSplitter struct {
 	sampler            sampler.Distributed // computes the optimizer steps
 }
 
-// splitSteps converts a plan whose steps are optimizer steps into one whose steps are batches.
+// splitSteps converts a plan whose steps are optimizer steps into one whose steps are batches. In the example above,
+// p.steps changes from 3 to 8, and p.batches.Size from 12 samples to 4.
 func (p *plan) splitSteps(c Config) {
 	optimizerSteps := p.steps // on this rank
 	fullSteps := p.sampler.Order.Len() / p.sampler.Global
-	s := stepSplitter{fullSteps: fullSteps, batchSize: intmath.CeilDiv(p.batches.Size, c.Accumulation), sampler: p.sampler}
-	// DropLast removes the short step, unless padding has filled it.
-	if rankHasShortStep := optimizerSteps > fullSteps; rankHasShortStep || !c.DropLast {
+	batchSize := intmath.CeilDiv(p.batches.Size, c.Accumulation)
+	s := stepSplitter{fullSteps: fullSteps, batchSize: batchSize, sampler: p.sampler}
+
+	// Even with DropLast, a short step remains if padding has filled it. optimizerSteps then includes it.
+	dropsShortStep := c.DropLast && optimizerSteps <= fullSteps
+	if !dropsShortStep {
 		s.shortStepBatches = p.batchesInShortStep(c.Accumulation)
 	}
 	if p.sampler.Tail == sampler.Uneven && optimizerSteps == fullSteps {
-		// This rank has no row in the short step, so it needs padding to get as many batches as the others.
+		// The tail Uneven leaves this rank without a row in the short step. Pad, so that it gets as many batches as
+		// the other ranks.
 		s.sampler.Tail = sampler.Pad
 	}
 	batchesPerEpoch := fullSteps*c.Accumulation + s.shortStepBatches

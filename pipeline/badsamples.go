@@ -22,8 +22,8 @@ import (
 //   - A sample is "bad" if it fails individually (batch.SampleError), as a corrupt image does. Its step is then read
 //     again with a different sample in its place: see [Pipeline.Replacements].
 //
-// Samples of both kinds are dropped instead of replaced with Config.DropBad, and during evaluation, which must not
-// see a sample twice.
+// In two cases, unreadable samples are dropped instead: if Config.DropBad is set, and during evaluation, which must
+// not see a sample twice.
 type skipper struct {
 	*openData               // provides the configuration (cfg), the dataset (set) and its reader
 	batches   *batchReader  // reads a step without skipping anything
@@ -65,15 +65,16 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 		b, err := s.readGood(ctx, replaced, losses)
 		if lost := s.reader.Loss(err); lost != nil {
 			if cannotSkip := s.failures.addLoss(lost); cannotSkip != nil {
-				// Wrap only err, so that callers see a missing file rather than a wrong option.
+				// cannotSkip is added as text only, so that errors.Is reports a missing file, not a wrong option.
 				return nil, step, fmt.Errorf("%w: %v", err, cannotSkip)
 			}
 		}
 		if noNewLoss := s.failures.losses() == losses; noNewLoss {
 			return b, replaced, err
 		}
+		// Discard the batch and retry: samples of the newly lost shard may have been replaced as if they were bad.
 		if err == nil {
-			b.Release() // samples of the newly lost shard may have been replaced as if they were bad
+			b.Release()
 		}
 	}
 }
@@ -103,7 +104,10 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, losses *view.Lo
 // readWithReplacements reads a step repeatedly, with replacements for its bad samples, until all samples are good.
 // During evaluation, it drops bad samples, and uses a replacement only to pad a batch that would be empty.
 func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
-	// Most steps need no replacements, so the eligible rows are looked up only once a read has found a bad sample.
+	// batch.ReplaceBadFrom runs the retry loop. It calls read, and after each bad sample, addBad and replacements.
+	//
+	// eligible has the rows that may serve as replacements. Most steps need none, so read sets it only when it finds
+	// a bad sample, which is before anything uses it.
 	var eligible *view.Allowed
 	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		b, readErr := s.tryRead(ctx, step, losses)
@@ -118,8 +122,9 @@ func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, los
 	replacements := func(_, sample int) iter.Seq[int] { return s.replacementsOf(sample, eligible, losses) }
 	readReplacing := batch.ReplaceBadFrom(read, replacements, s.failures.addBad)
 
-	// readReplacing enforces the size limit of buckets if it finds one in its context. Only it gets that context:
-	// read uses ctx, so that the limit does not reach user code, which may do its own replacing.
+	// A replacement may be longer than the bad row, and so make its bucket too large. Given the size limit in its
+	// context, readReplacing shrinks such a bucket. The limit must not reach user code, which may do its own
+	// replacing. That is why read ignores its context argument, and uses ctx.
 	ctxWithLimit := ctx
 	if s.bucketsMayShrink() {
 		ctxWithLimit = grouplimit.With(ctx, func() *grouplimit.Limit { return eligible.Limit })

@@ -96,7 +96,7 @@ func (s Stats) blockedWorkersAdvice(stage string) string {
 		return "rows are already read in parallel, so copy the data to a faster disk or file system"
 	case s.Pace.Room < neededWorkers: // the prefetch depth does not allow that many workers
 		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d if there is enough memory", 2*neededWorkers)
-	case s.auto:
+	case s.autoWorkers:
 		return fmt.Sprintf("workers are added automatically, so if their number stays at %d, "+
 			"use faster storage or increase Config.Workers", s.Pace.Workers)
 	}

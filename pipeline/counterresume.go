@@ -8,6 +8,9 @@ import (
 // This file restores a counter, which counts the delivered rows and tokens of a pipeline with streams, from the
 // counts in a saved cursor. A failed Pipeline.Resume must change nothing, so there are two steps: prepareResume
 // reads the counts and may fail, and commit applies them.
+//
+// Saved counts are "stale" if they are older than the cursor's position. For example, a cursor at step 12 may have
+// the counts as of step 10. Steps 10 and 11 are then a backlog, which the counter counts again if it can.
 
 // resumedCounts is the result of counter.prepareResume.
 type resumedCounts struct {
@@ -18,12 +21,12 @@ type resumedCounts struct {
 	backlog *stepRange     // the steps from asOf to the resume position; nil if counts is up to date
 }
 
-// prepareResume reads the counts from the cursor saved, for a run that continues with plan next at position at.
+// prepareResume reads the counts from a saved cursor. next is the plan with which the run continues, and at is the
+// position in that plan.
 func (c *counter) prepareResume(saved sampler.Cursor, next *plan, at sampler.Cursor) (resumedCounts, error) {
-	r := resumedCounts{counter: c.counterFor(next), plan: next}
-	history := r.counter.history
-	resumeAt := history.Position(at.Epoch, at.Step)
-	r.asOf = resumeAt
+	nextCounter := c.counterFor(next)
+	resumeAt := nextCounter.history.Position(at.Epoch, at.Step)
+	r := resumedCounts{counter: nextCounter, plan: next, asOf: resumeAt}
 	if saved == (sampler.Cursor{}) { // a new run has consumed nothing
 		r.counts = tally.Counts{}
 		return r, nil
@@ -36,14 +39,14 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, at sampler.Cur
 		return r, nil
 	}
 	rank, world := c.data.cfg.Rank, max(1, c.data.cfg.World)
-	staleSince := run.counts[0].Since // nil unless the counts are older than the cursor
-	if staleSince != nil && run.wasSavedOnlyBy(rank, world) && next.hasStepsOf(saved) {
-		// This rank can count the missing steps itself.
-		r.asOf = history.Position(staleSince.Epoch, staleSince.Step)
+	staleSince := run.counts[0].Since // nil unless the counts are stale
+	canCountBacklog := staleSince != nil && run.wasSavedOnlyBy(rank, world) && next.hasStepsOf(saved)
+	if canCountBacklog {
+		r.asOf = nextCounter.history.Position(staleSince.Epoch, staleSince.Step)
 		r.backlog = &stepRange{start: r.asOf, end: resumeAt}
 	} else {
-		// CatchUp does nothing to counts that are up to date. For stale counts, it updates the row totals of the
-		// whole run, and marks the per-rank counts as incomplete.
+		// Usually the counts are up to date, and CatchUp does nothing. For stale counts, it computes the row totals of
+		// the whole run from the saved position, and marks the per-rank counts as incomplete.
 		run.counts.CatchUp(run.at, run.taken)
 	}
 	r.counts = run.counts.ShareOf(rank, world)

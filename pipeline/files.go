@@ -9,6 +9,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file defines the Dataset of a set of files. It comes in two forms. The type files lists the files anew at each
+// Open. The type frozenFiles always reads the same ones, for operations that need fixed row numbers.
+//
+// For example, take d := Files(...), and sel := d.Select(rows), which freezes d. If d has been opened, sel reads the
+// files that d found last. Otherwise sel reads those that exist at its own first Open.
+
 // Files returns a Dataset with the rows of a file, directory, glob pattern or URL: see shards.Open. Zero fields
 // of opts default to the values in Config.Options.
 func Files(path string, opts shards.Options) Dataset {
@@ -52,13 +58,12 @@ func listingOf(set *view.Set) *[]byte { return new(set.Tables()[0].Snapshot()) }
 // frozen returns a Dataset that always reads the same files: those of f's latest Open. If f was never opened, the
 // files are fixed when the result is first opened.
 func (f files) frozen() Dataset {
-	frozen := frozenFiles{original: f, fixed: new(listing)}
-	frozen.fixed.Store(f.latest.Load())
-	return frozen.dataset()
+	fixed := new(listing)
+	fixed.Store(f.latest.Load())
+	return frozenFiles{original: f, fixed: fixed}.dataset()
 }
 
-// frozenFiles is like files, but reads the same files at each Open. Select, Split and Weighted use it, because they
-// need fixed row numbers.
+// frozenFiles is like files, but reads the same files at each Open.
 type frozenFiles struct {
 	original files
 	fixed    *listing // never changes once it is set
@@ -77,8 +82,9 @@ func (f frozenFiles) open(common shards.Options, use view.Use) (*view.Set, error
 	if err != nil {
 		return nil, err
 	}
+	// Store the listing wherever there is none yet: in the original, for its later frozen copies, and in f.
 	opened := listingOf(set)
-	f.original.latest.CompareAndSwap(nil, opened) // so that later frozen copies of the original get the same files
+	f.original.latest.CompareAndSwap(nil, opened)
 	isFirstListing := f.fixed.CompareAndSwap(nil, opened)
 	madeNewListing := opts.Snapshot == nil
 	if madeNewListing && !isFirstListing {

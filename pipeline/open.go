@@ -148,8 +148,8 @@ func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Transform != nil {
 		p.batches.addTransform()
 	}
-	requestedPrefetch := p.cfg.Prefetch
-	if requestedPrefetch == 0 {
+	userPrefetch := p.cfg.Prefetch
+	if userPrefetch == 0 {
 		p.cfg.Prefetch = p.defaultPrefetch()
 	}
 	if p.set.HasStreams() {
@@ -157,6 +157,6 @@ func (p *Pipeline) assemble() (err error) {
 		p.batches.counter.Store(newCounter(&p.openData, p.fresh))
 	}
 	p.skipper = newSkipper(&p.batches)
-	p.loader = loader.New(&p.current, p.fetch, p.newLoaderConfig(requestedPrefetch))
+	p.loader = loader.New(&p.current, p.fetch, p.newLoaderConfig(userPrefetch))
 	return nil
 }

@@ -114,7 +114,7 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 		p.splitSteps(c)
 	}
 	if data.Set.Endless() {
-		p.splitter.Epoch = 0 // cursors record no epoch length
+		p.splitter.Epoch = 0 // the number of batches per epoch, as cursors record it; 0 means endless
 	}
 	return p, nil
 }

@@ -16,16 +16,17 @@ func (p *Pipeline) Prefetch() loader.Config {
 	return loader.Config{Workers: p.cfg.Workers, Prefetch: p.cfg.Prefetch}
 }
 
-// newLoaderConfig returns the configuration for the pipeline's loader. requestedPrefetch is the depth that the user
-// has set, or 0. p.cfg.Prefetch is the depth to start with, which is the same unless the default applies.
-func (p *Pipeline) newLoaderConfig(requestedPrefetch int) loader.Config {
+// newLoaderConfig returns the configuration for the pipeline's loader. userPrefetch is the depth that the user has
+// set, or 0. By now, p.cfg.Prefetch has the initial depth: userPrefetch, or else the result of defaultPrefetch.
+func (p *Pipeline) newLoaderConfig(userPrefetch int) loader.Config {
+	// A loader keeps its depth at Prefetch. If that is 0, it starts at MinPrefetch, and may increase the depth.
 	cfg := loader.Config{
 		Workers:       p.cfg.Workers,
 		AutoWorkers:   p.cfg.AutoWorkers,
-		Prefetch:      requestedPrefetch, // any value but 0 fixes the depth
+		Prefetch:      userPrefetch,
 		PrefetchBytes: p.cfg.PrefetchBytes,
 	}
-	if requestedPrefetch == 0 { // start at the default depth, and let the loader increase it
+	if userPrefetch == 0 {
 		cfg.MinPrefetch = p.cfg.Prefetch
 	}
 	if p.set.HasStreams() { // streams size their buffers by the depth, so it must stay fixed

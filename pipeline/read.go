@@ -32,10 +32,13 @@ type batchReader struct {
 	traits     traits.Traits           // metadata from the files, such as time units, to attach to each batch
 }
 
-// resolve expands the buckets of a step into their rows. It also counts the step, because it is the only stage that
-// sees the steps whose rows are read by Python's workers.
+// resolve expands the buckets of a step into their rows.
+//
+// It also counts the step for Consumed. When Python's workers read the rows, the later stages do not run, so they
+// would miss the step. Packed rows are the exception: their tokens can be counted only once the rows exist, so
+// awaitStreams counts those steps.
 func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
-	if !r.set.Packed() { // counting the tokens of packed rows requires the rows, so that is left to awaitStreams
+	if !r.set.Packed() {
 		if err := r.count(ctx, step); err != nil {
 			return step, err
 		}
@@ -55,7 +58,7 @@ func (r *batchReader) count(ctx context.Context, step batch.Step) error {
 func (r *batchReader) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := r.gather(ctx, step)
 	for _, next := range r.processors {
-		if err != nil {
+		if err != nil { // from gather, or from the previous processor
 			return nil, err
 		}
 		b, err = next.run(ctx, b)

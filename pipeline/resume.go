@@ -22,6 +22,9 @@ type resumer struct {
 
 // resume returns the plan that continues a run from cursor c, and the position in that plan. Both c and the
 // position count batches.
+//
+// For example, with 3 batches per optimizer step, a c.Step of 7 is 2 optimizer steps (saved.cursor.Step) and 1 more
+// batch (saved.extraBatches). The run resumes at optimizer step 2, which converts back to batch 2*3 + 1 = 7.
 func (r resumer) resume(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
 	saved, err := inOptimizerSteps(c)
 	if err != nil {
@@ -46,8 +49,8 @@ func (r resumer) resume(c sampler.Cursor) (next *plan, at sampler.Cursor, err er
 	return next, at, nil
 }
 
-// explainStepNumbers adds a note to an error, if that may be about a changed global batch size. Such an error names
-// optimizer steps, which a user of gradient accumulation would mistake for batches.
+// explainStepNumbers adds a note to err if the saved run used gradient accumulation, and the global batch size has
+// changed. The error may then name optimizer steps, which the user would mistake for batches.
 func (r resumer) explainStepNumbers(err error, saved optimizerPosition) error {
 	if err == nil || saved.shape.Batches <= 1 {
 		return err
@@ -80,7 +83,7 @@ func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*plan
 	next, at, err := strict.resumeAtBoundary(saved.cursor)
 	if err != nil {
 		return nil, c, fault.Optionf("sampler: the state was saved in the middle of an optimizer step (after batch %d of epoch %d), "+
-			"and Config.AllowChanges applies only between optimizer steps, so the run cannot resume: %w; "+
+			"and Config.AllowChanges applies only between optimizer steps: %w; "+
 			"if the dataset has changed, resume from the end of an optimizer step, such as after batch %d or %d",
 			c.Step, c.Epoch, err, stepStart, stepEnd)
 	}
@@ -120,9 +123,9 @@ func (r resumer) resumeAtBoundary(c sampler.Cursor) (*plan, sampler.Cursor, erro
 // checkSettings fails if the cursor's Seed or Tail differs from the Config, or its numbers are invalid.
 func (r resumer) checkSettings(c sampler.Cursor) error {
 	d := r.fresh.sampler
-	// d.Resume does the checks. Give it an order and a step that it accepts, unless the step is negative.
+	// d.Resume checks the whole cursor. The order and the step are checked later, so replace them with valid ones.
 	c.Order = d.Cursor(0, 0).Order
-	c.Step = min(c.Step, 0)
+	c.Step = min(c.Step, 0) // a negative step stays invalid
 	_, err := d.Resume(c)
 	return err
 }
@@ -135,15 +138,17 @@ func (r resumer) checkChanges(changes []string) error {
 	return fault.Optionf("%s; to resume with these changes, set Config.AllowChanges", strings.Join(changes, "; "))
 }
 
-// resumeAt converts the sample position at to a cursor in plan next. It fails if the position is not a step
-// boundary under the new global batch size. The warnings are emitted only on success.
-func (r resumer) resumeAt(next *plan, c sampler.Cursor, at runstate.EpochPosition, warnings []string) (*plan, sampler.Cursor, error) {
-	c.Order = next.sampler.Cursor(0, 0).Order // the caller has already checked the order, so make Resume accept it
+// resumeAt returns the plan next, and the cursor at which the run continues in it. c is the saved cursor, and position
+// counts the samples that the run has read in its epoch. It fails if no step begins there under the new global batch
+// size. The warnings are emitted only on success.
+func (r resumer) resumeAt(next *plan, c sampler.Cursor, position runstate.EpochPosition, warnings []string) (*plan, sampler.Cursor, error) {
+	// Rewrite c as a cursor of the new plan, and let the sampler convert its step to the new global batch size.
+	c.Order = next.sampler.Cursor(0, 0).Order // the caller has already compared the two orders
 	if next.stream != nil {                   // for streams, the position is already aligned to the new global batch
 		c.Global = next.sampler.Global
 	}
-	c.Epoch = at.Epoch
-	c.Step = at.Position / c.Global
+	c.Epoch = position.Epoch
+	c.Step = position.Position / c.Global
 	c, err := next.sampler.Resume(withinEpoch(c, next.sampler))
 	if err != nil {
 		return nil, c, err

@@ -13,8 +13,8 @@ import (
 // This file resumes a run over a counted dataset: one whose number of rows is known, because it contains no stream.
 // Cursors count optimizer steps here. There are two ways to resume:
 //
-//   - resumeSame keeps the plan that Open has made. That requires an unchanged dataset, and an order that follows
-//     from the options alone.
+//   - resumeSame keeps r.fresh, the plan that Open has made. That requires an unchanged dataset, and an order that
+//     follows from the options alone.
 //   - resumeRunState builds a new plan from the run state, which is the history of the order (package runstate).
 
 // resumeCounted returns the plan that continues a run from cursor c, and the position in that plan.
@@ -27,8 +27,9 @@ func (r resumer) resumeCounted(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, c, err
 	}
-	// An order is "recorded" if it depends on more than the options, such as on automatically chosen lanes.
-	if runstate.IsRecorded(c.Order) || runstate.IsRecorded(r.fresh.sampler.Cursor(0, 0).Order) {
+	// An order is "recorded" if it depends on more than the options, such as on the choices of "streaming:auto".
+	currentOrder := r.fresh.sampler.Cursor(0, 0).Order
+	if runstate.IsRecorded(c.Order) || runstate.IsRecorded(currentOrder) {
 		return r.resumeRunState(c)
 	}
 	at, mismatch := r.resumeSame(c)
@@ -40,7 +41,8 @@ func (r resumer) resumeCounted(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	}
 	// The dataset may have changed in a way that the run state supports.
 	next, at, err := r.resumeRunState(c)
-	singleSourceChanged := errors.Is(err, runstate.ErrOther) && !r.fresh.runState.Mixes()
+	isGenericMismatch := errors.Is(err, runstate.ErrOther)
+	singleSourceChanged := isGenericMismatch && !r.fresh.runState.Mixes()
 	unrecognizedOrder := errors.Is(err, runstate.ErrUnknown)
 	if unrecognizedOrder || singleSourceChanged { // the error from resumeSame is more informative
 		return nil, c, mismatch
@@ -61,16 +63,16 @@ func (r resumer) resumeSame(c sampler.Cursor) (sampler.Cursor, error) {
 	// Cursor.Order has the form "<order>" or "<order> over <description of the dataset>". d.Resume would require
 	// identical descriptions, so compare them here instead, and leave only the orders to d.Resume.
 	savedOrder, savedData, found := strings.Cut(c.Order, " over ")
-	describesData := found && r.cfg.Sampler == nil // the name of a custom order may contain " over "
-	if d.Data != "" || describesData {
+	savedHasDescription := found && r.cfg.Sampler == nil // the name of a custom order may itself contain " over "
+	currentHasDescription := d.Data != ""
+	if currentHasDescription || savedHasDescription {
 		if err := r.set.Compare(savedData, r.cfg.Warn); err != nil {
 			return c, err
 		}
-		c.Order = savedOrder
-		d.Data = ""
+		c.Order, d.Data = savedOrder, "" // the datasets match, so remove both descriptions
 	}
 	at, err := d.Resume(withinEpoch(c, d))
-	if err != nil && c.Order != d.Order.String() {
+	if err != nil && c.Order != d.Order.String() { // an older release may have found other rows in the same files
 		err = r.withOldReleaseAdvice(err)
 	}
 	return at, err

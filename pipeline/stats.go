@@ -28,8 +28,9 @@ type Stats struct {
 	// waiting at startup and between epochs.
 	Pace loader.Pace
 
-	streams, auto bool // whether the pipeline has streams, and whether Config.AutoWorkers is set
-	localRanks    int
+	streams     bool // whether the pipeline has streams
+	autoWorkers bool // Config.AutoWorkers
+	localRanks  int  // the number of ranks on this machine
 }
 
 // Stats returns the statistics since Open. It may be called at any time.
@@ -38,7 +39,7 @@ func (p *Pipeline) Stats() Stats {
 	s.Pace = p.loader.Pace()
 	s.Pace.Start += p.batches.times.tables.Sum(timing.Opening)
 	s.localRanks = p.cfg.localRanks()
-	s.auto = p.cfg.AutoWorkers
+	s.autoWorkers = p.cfg.AutoWorkers
 	return s
 }
 

@@ -57,9 +57,12 @@ func (p *plan) withBookmarks(c sampler.Cursor, counts string) sampler.Cursor {
 }
 
 // laneProgress says which rows of each lane have been used. All fields are indexed by source ID and then by lane.
+//
+// passed and taken differ only in the middle of an optimizer step. If the completed steps used rows 0 to 3 of a
+// lane, and the unfinished one uses rows 4, 5 and 7, then passed is 4, taken is 6, and ahead is [7].
 type laneProgress struct {
 	passed [][]int   // the number of rows passed in the completed optimizer steps
-	taken  [][]int   // the same, but including an optimizer step that has only begun
+	taken  [][]int   // the same, but including the unfinished optimizer step
 	ahead  [][][]int // the rows beyond taken that were used out of order
 }
 
@@ -76,6 +79,7 @@ func (s *streamPlan) progressAt(epoch, completedSteps, extraBatches int) lanePro
 // bookmarks encodes the bookmarks of this rank's lanes. otherBytes is the size of the rest of the cursor, which
 // limits how detailed they can be.
 func (s *streamPlan) bookmarks(progress laneProgress, otherBytes int) string {
+	// Start with the saved lists of the streams that have changed (Changed), or may have (Allowed).
 	marks := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
 	var choices []streamstate.Choice
 	hasNewMarks := map[int]bool{} // by source ID
@@ -121,8 +125,9 @@ func (s *streamPlan) carriedOverMarks(hasNewMarks map[int]bool) (marks []streams
 		}
 		first, end := s.rank.LanesOf(mark.ID)
 		isOwnLane := first <= mark.Lane && mark.Lane < end
-		// Deal is the number of lane changes before the bookmark was made. Older lanes belong to no current rank.
-		predatesLaneChange := mark.Deal < len(s.Sources[mark.ID].EarlierLanes)
+		// If the number of lanes has changed since a bookmark was made, no rank owns its lane, so every rank keeps it.
+		laneChangesThen, laneChangesNow := mark.Deal, len(s.Sources[mark.ID].EarlierLanes)
+		predatesLaneChange := laneChangesThen < laneChangesNow
 		if isOwnLane || predatesLaneChange {
 			marks = append(marks, mark)
 		}

@@ -57,23 +57,25 @@ func (d *openData) bufferedRows(p *plan, sourceID, weight int) int {
 	stepsInFlight := p.splitter.stepsOf(batchesInFlight) // in optimizer steps
 	rowsInFlight := stepsInFlight * p.sampler.Global * weight / p.stream.totalWeight()
 
-	slotDrift := p.stream.slotDrift(sourceID, p.stream.starts[sourceID])
+	slotDrift := p.stream.slotDrift(sourceID, p.stream.starts[sourceID]) // includes marginPerSlot rows for each slot
 	if hasLargeRows && len(p.stream.Components) == 1 {
-		// Without a mixture, no slot gets far ahead, so save memory by leaving a margin of only 1 row per slot.
+		// Without a mixture, no slot gets far ahead, so save memory by reducing the margin to 1 row per slot. With 4
+		// slots per lane, that is 4 rows instead of 16.
 		slotDrift -= (marginPerSlot - 1) * p.stream.Slots / lanes
 	}
 	return rowsInFlight/lanes + slotDrift
 }
 
-// marginPerSlot is the number of rows by which slotDrift lets each slot get further ahead.
+// marginPerSlot is the number of rows that a lane buffers for each of its slots, in case they drift further apart.
 const marginPerSlot = 4
 
 // slotDrift returns how many rows of a lane may lie between the slowest and the fastest of its slots. That is their
-// distance at the start, which changes of the global batch size may have increased, plus a margin.
+// distance where the run starts or resumes, plus a margin. Changing the global batch size can increase the distance.
 func (s *streamPlan) slotDrift(sourceID int, start bookmark.Start) int {
 	distance := 0
-	for lane, slowest := range start.Passed {
-		fastest := start.Reached[lane]
+	for lane := range start.Passed {
+		// If rows 0 to 5 and 7 of the lane were used, the slowest slot is at row 6, and the fastest at row 8.
+		slowest, fastest := start.Passed[lane], start.Reached[lane]
 		distance = max(distance, fastest-slowest)
 	}
 	margin := marginPerSlot*s.Slots/s.Sources[sourceID].Lanes + 2

@@ -14,15 +14,21 @@ import (
 //
 // A stream has "changed" if its transform, files, packed length or number of lanes differ from earlier in the run.
 // An unchanged stream needs no bookmarks, because it can be replayed from the beginning. A changed one does.
+//
+// Each rank saves only the bookmarks of its own lanes, and notices only the changes in those. A cursor may be from one
+// rank, or joined from several. Besides the bookmarks, it has two lists of source IDs:
+//
+//   - Changed has the streams that are known to have changed.
+//   - Allowed has the streams that may have changed unnoticed, in the lanes of other ranks.
 
-// restoreStarts sets s.starts from a saved cursor. at is the step at which the run continues. Without
-// Config.AllowChanges, it fails if a changed stream lacks bookmarks.
+// restoreStarts sets s.starts from a saved cursor, and keeps the cursor's bookmarks and lists in s.loaded. at is the
+// step at which the run continues. Without Config.AllowChanges, it fails if a changed stream lacks bookmarks.
 func (s *streamPlan) restoreStarts(saved streamCursor, at sampler.Cursor, cfg Config) error {
 	s.loaded = saved.marks
-	// Allowed lists the streams that may have changed unnoticed, in the lanes of other ranks.
-	if saved.coversAllRanks() { // every rank has reported its changes, so no doubt remains
+	if saved.coversAllRanks() { // every rank has reported its changes, so none can be unnoticed
 		s.loaded.Allowed = nil
 	}
+	// By source ID and lane, the rows used so far. After rows 0 to 5 and 7, a lane has passed 6 rows and reached 8.
 	passed := s.rank.Passed(at.Epoch, at.Step)
 	reached := s.rank.Reached(at.Epoch, at.Step)
 	ownOnly := saved.needsOnlyOwnBookmarks(cfg)
@@ -42,7 +48,7 @@ func (s *streamPlan) restoreStarts(saved streamCursor, at sampler.Cursor, cfg Co
 		if err := start.Validate(slices.Max(s.Sources[id].AllLanes())); err != nil {
 			return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
-		start = start.RewindToBookmarks() // matters if steps were skipped after the state was saved
+		start = start.RewindToBookmarks() // if the program has raised the cursor's step, go back to the saved rows
 		start = s.markChanges(id, start)
 		s.starts[id] = start
 		if err := s.checkBookmarks(id, start); err != nil {
@@ -55,7 +61,7 @@ func (s *streamPlan) restoreStarts(saved streamCursor, at sampler.Cursor, cfg Co
 // changedEarlier reports whether the stream with the given ID changed at an earlier resume.
 func (s *streamPlan) changedEarlier(id int) bool { return slices.Contains(s.loaded.Changed, id) }
 
-// markChanges returns start, adjusted for any changes to the stream with the given ID.
+// markChanges returns start, marked as changed if the stream with the given ID has changed now or earlier.
 func (s *streamPlan) markChanges(id int, start bookmark.Start) bookmark.Start {
 	start.Changed = s.changedEarlier(id) || s.Sources[id].HasChanged()
 	if s.changedEarlier(id) {
@@ -66,7 +72,9 @@ func (s *streamPlan) markChanges(id int, start bookmark.Start) bookmark.Start {
 	return start
 }
 
-// checkBookmarks fails if bookmarks that the stream with the given ID requires are missing.
+// checkBookmarks fails if bookmarks that the stream with the given ID requires are missing. It chooses between two
+// checks. start.CanGoOn requires a bookmark for each lane that was read. start.CanChange is stricter: the bookmarks must
+// account for every delivered row.
 func (s *streamPlan) checkBookmarks(id int, start bookmark.Start) error {
 	if start.OwnOnly || start.AllowChanges { // missing bookmarks are acceptable
 		return nil
@@ -75,12 +83,12 @@ func (s *streamPlan) checkBookmarks(id int, start bookmark.Start) error {
 	var reason string // why the bookmarks are required
 	var err error
 	switch {
-	case s.changedEarlier(id):
+	case s.changedEarlier(id): // a lane cannot replay its rows across that change
 		reason = hasChanged
-		err = start.CanGoOn() // a lane cannot replay across a change, so each one that was read needs a bookmark
-	case start.Changed: // the lanes have yet to switch to the changed stream
+		err = start.CanGoOn()
+	case start.Changed: // the lanes have yet to switch to the changed stream, and must do so exactly
 		reason = hasChanged
-		err = start.CanChange() // every lane must be able to switch exactly
+		err = start.CanChange()
 	case slices.Contains(s.loaded.Allowed, id):
 		reason = "the stream may have changed when the run was previously resumed"
 		start.OwnOnly = true // the bookmarks of this rank's lanes suffice
@@ -117,7 +125,8 @@ func (c streamCursor) isStale() bool {
 func (c streamCursor) coversAllRanks() bool { return c.hasCounts() && !c.lacksRank() && !c.isStale() }
 
 // needsOnlyOwnBookmarks reports whether this rank can do without the bookmarks of other ranks' lanes. Python
-// requests that when a rank continues from its own cursor in a new reader process.
+// requests that (c.marks.OwnOnly) when a rank continues from its own cursor in a new reader process. With
+// Config.AllowChanges, the request is ignored if the cursor turns out to be from other ranks.
 func (c streamCursor) needsOnlyOwnBookmarks(cfg Config) bool {
 	isThisRank := func(rank tally.RankCounts) bool { return rank.Rank == cfg.Rank && rank.World == max(1, cfg.World) }
 	isFromOtherRanks := c.lacksRank() && !slices.ContainsFunc(c.counts, isThisRank)

@@ -37,7 +37,7 @@ func TestSplitFacts(t *testing.T) {
 		"a stream, packing to length 16 by concat":               false,
 		"a stream, not shuffled":                                 false,
 	} {
-		if got := packed.DifferInPacking(SplitFacts(text)); got != want {
+		if got := packed.EqualExceptPacking(SplitFacts(text)); got != want {
 			t.Errorf("%s: got %v", text, got)
 		}
 	}

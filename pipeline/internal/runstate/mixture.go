@@ -25,6 +25,7 @@ func (c *comparison) continueMixture() error {
 	if err != nil {
 		return err
 	}
+	// Start from a copy of the saved state. It lacks the history if the run was rewound to before its last stage.
 	c.result.State = c.saved.rewoundTo(c.at)
 	if err := c.updateSources(ids); err != nil {
 		return err
@@ -130,7 +131,7 @@ func (c *comparison) updateHistory(stage Stage) {
 		for i, component := range stage.Components { // fingerprint all files, for later resumes to compare with
 			c.result.Sources[component.ID].Files = listing(c.datasets[i].Set, math.MaxInt)
 		}
-	default: // the saved history is still valid, so restore any part of it that rewoundTo has dropped
+	default: // nothing has changed, so the saved history is still valid, even if the run was rewound
 		c.result.Stages = c.saved.Stages
 		for id, source := range c.saved.Sources {
 			c.result.Sources[id].Grown = source.Grown

@@ -26,7 +26,8 @@ func (s *State) Build(data Data) (sampler.Order, error) {
 
 // buildMixture is Build for a mixture.
 func (s *State) buildMixture(data Data) (sampler.Order, error) {
-	builders := map[int]*sourceBuilder{} // by ID; sources that were removed need no order
+	// Each current source gets a builder, by its ID. Sources that were removed from the mixture need no order.
+	builders := map[int]*sourceBuilder{}
 	for i, source := range data.Sources() {
 		id := s.last().Components[i].ID
 		builders[id] = &sourceBuilder{saved: s.Sources[id], set: source.Set, data: data}
@@ -57,10 +58,12 @@ func (s *State) buildMixture(data Data) (sampler.Order, error) {
 	return sampler.Staged(stages...)
 }
 
-// sourceBuilder builds the orders that a current source had in successive stages.
+// sourceBuilder builds the orders that a current source had in successive stages. They differ if the source has grown,
+// or if its lanes (the number of shards that are read in parallel) have changed. For example, a source that grew from
+// 6 to 8 rows has an order of 6 rows in the earlier stages. The next stage has one of 8, and one of the 2 added rows.
 type sourceBuilder struct {
-	saved  Source
-	set    *view.Set
+	saved  Source    // records when the source has grown
+	set    *view.Set // the current rows
 	data   Data
 	latest sourceInStage // the last result of build; zero before the first
 }
@@ -85,8 +88,11 @@ func (b *sourceBuilder) build(stage int, lanes []int) (built sourceInStage, err 
 	isUnchanged := built.rows == previous.rows && slices.Equal(lanes, previous.lanes)
 	if isUnchanged && previous.order != nil {
 		built.order = previous.order
-	} else if built.order, err = b.data.buildRangeOrder(b.set, 0, built.rows, lanes); err != nil {
-		return built, err
+	} else {
+		built.order, err = b.data.buildRangeOrder(b.set, 0, built.rows, lanes)
+		if err != nil {
+			return built, err
+		}
 	}
 	b.latest = built
 	return built, nil

@@ -35,8 +35,8 @@ func (all Facts) DropsLong() bool { return slices.ContainsFunc(all, Fact.dropsLo
 
 func (f Fact) dropsLong() bool { return f.text == "no documents longer than a row" }
 
-// DifferInPacking reports whether both describe packed streams that are equal apart from PackedLength and DropsLong.
-func (all Facts) DifferInPacking(others Facts) bool {
+// EqualExceptPacking reports whether both describe packed streams that are equal apart from PackedLength and DropsLong.
+func (all Facts) EqualExceptPacking(others Facts) bool {
 	all = slices.DeleteFunc(slices.Clone(all), Fact.dropsLong)
 	others = slices.DeleteFunc(slices.Clone(others), Fact.dropsLong)
 	if all.PackedLength() <= 0 || others.PackedLength() <= 0 {

@@ -23,8 +23,8 @@ type Bookmark struct {
 type Bookmarks struct {
 	Marks   []Bookmark
 	Changed []int // the IDs of the sources that are known to have changed
-	// Allowed has the IDs of the sources that an earlier resume allowed to change, and that may therefore have
-	// changed in the lanes of other ranks. Only earlier releases create such entries. This one carries them forward.
+	// Allowed has the IDs of the sources that may have changed unnoticed, in the lanes of other ranks, because an
+	// earlier resume allowed changes. Only older releases add IDs to the list. The current release just saves it again.
 	Allowed []int
 	// OwnOnly means that the rank needs only the bookmarks of its own lanes, because it resumes from its own cursor
 	// in a new reader process. Python requests this by adding ownWord, which is never saved.
@@ -112,7 +112,8 @@ func (b *Bookmarks) addWord(word string, sources []Source) error {
 	if err != nil {
 		return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 	}
-	// The number of lanes may have changed during the run. mark.Deal says which number applies.
+	// The number of lanes may have changed during the run. If it went from 4 to 8, laneCounts is [4, 8], and
+	// mark.Deal is 0 for a bookmark from before the change, and 1 for a later one.
 	laneCounts := sources[id].AllLanes()
 	if mark.Deal >= len(laneCounts) || mark.Lane >= laneCounts[mark.Deal] {
 		return unknownLaneError(word)

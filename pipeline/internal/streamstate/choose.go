@@ -30,8 +30,8 @@ type Choice struct {
 // first.
 func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
 	freeBytes := stateBytes - otherBytes - len(b.String())
-	candidates := make([]candidate, len(choices))
-	cheapestFirst := make([]*candidate, len(choices))
+	candidates := make([]candidate, len(choices))     // stays in the order of choices
+	cheapestFirst := make([]*candidate, len(choices)) // points to the same candidates; upgrade sorts it
 	for i, choice := range choices {
 		candidates[i] = candidate{Choice: choice, chosen: choice.Forms[0]}
 		cheapestFirst[i] = &candidates[i]

@@ -21,12 +21,12 @@ type difference struct {
 
 // resizedFile is a file whose size has changed.
 type resizedFile struct {
-	name      string
-	then, now int64
+	name             string
+	oldSize, newSize int64
 }
 
 func (f resizedFile) String() string {
-	return fmt.Sprintf("file %s changed size from %d to %d bytes", f.name, f.then, f.now)
+	return fmt.Sprintf("file %s changed size from %d to %d bytes", f.name, f.oldSize, f.newSize)
 }
 
 // compare returns how files differs from the listing.
@@ -39,6 +39,7 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 	for i := range cells {
 		cells[i] = xor(cells[i], l.Cells[i])
 	}
+	// Each differing file is either current but not saved, or the reverse. A resized file appears once as each.
 	var added []shards.StreamFile
 	differing := peel(cells) // decodes as many files as it can, and removes them from cells
 	for _, f := range differing {
@@ -48,6 +49,7 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 			d.removed = append(d.removed, f)
 		}
 	}
+	// Undoing the changes must give the saved number of files. Check that before add merges them into resized files.
 	countsMatch := len(files)-len(added)+len(d.removed) == l.Files
 	hasUndecodedCells := slices.ContainsFunc(cells, func(cell []byte) bool { return len(cell) > 0 })
 	for _, f := range added {
@@ -83,7 +85,7 @@ func (d difference) String() string {
 	return strings.Join(append(all, d.unsupported...), "; ")
 }
 
-// withRemoved returns some files with the removed ones inserted in the order of their names.
+// withRemoved returns a copy of files with the removed ones inserted again, in the order of their names.
 func (d difference) withRemoved(files []shards.StreamFile) []shards.StreamFile {
 	files = slices.Clone(files)
 	for _, gone := range d.removed {

@@ -13,6 +13,10 @@ import (
 // This file compares the files of a resumed stream with those that its run began with. The names and sizes of the
 // files determine how they are divided among the stream's lanes (parallel readers). That division must not change, so
 // the stream is given its original file list, even if files have since been removed or replaced.
+//
+// A replaced file is recognized by its size, and Source.Resized remembers two sizes for it. If a file of 100 bytes is
+// replaced by one of 120, its original size is 100, its last seen size becomes 120, and the resume reports a change.
+// Later resumes report another only if the size is no longer 120. The stream is always told that the size is 100.
 
 // originalFiles reconstructs a stream's original file list from the current one. It records each newly replaced file
 // as a change, and in saved.Resized. It returns an error if there are new files, or more missing files than
@@ -26,11 +30,13 @@ func (n *Next) originalFiles(source view.Source, saved *Source, current []shards
 	resized := map[string]fileSizes{}
 	maps.Copy(resized, saved.Resized)
 	for _, f := range diff.resized {
-		resized[f.name] = fileSizes{f.then, f.then} // so far, the file has been seen only with its original size
+		// So far, the file has been seen only with its original size. noteNewSizes records the new one.
+		resized[f.name] = fileSizes{originalSize: f.oldSize, lastSeenSize: f.oldSize}
 	}
 	n.noteNewSizes(source, resized, current)
 	saved.Resized = resized
-	return diff.withRemoved(withOriginalSizes(current, resized)), nil
+	existing := withOriginalSizes(current, resized)
+	return diff.withRemoved(existing), nil // puts the missing files back into the list
 }
 
 // withOriginalSizes returns a copy of files in which the resized ones have their original sizes.
@@ -38,7 +44,7 @@ func withOriginalSizes(files []shards.StreamFile, resized map[string]fileSizes) 
 	files = slices.Clone(files)
 	for i, f := range files {
 		if sizes, ok := resized[f.Name]; ok {
-			files[i].Bytes = sizes.original()
+			files[i].Bytes = sizes[originalSize]
 		}
 	}
 	return files
@@ -68,11 +74,11 @@ func (n *Next) checkFileList(source view.Source, diff difference) error {
 func (n *Next) noteNewSizes(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
 	for _, f := range current {
 		sizes, ok := resized[f.Name]
-		if !ok || f.Bytes == sizes.lastSeen() {
+		if !ok || f.Bytes == sizes[lastSeenSize] {
 			continue
 		}
-		change := resizedFile{name: f.Name, then: sizes.lastSeen(), now: f.Bytes}
+		change := resizedFile{name: f.Name, oldSize: sizes[lastSeenSize], newSize: f.Bytes}
 		n.Changes = append(n.Changes, fmt.Sprintf("in %s, %v", source.Label(), change))
-		resized[f.Name] = fileSizes{sizes.original(), f.Bytes}
+		resized[f.Name] = fileSizes{originalSize: sizes[originalSize], lastSeenSize: f.Bytes}
 	}
 }

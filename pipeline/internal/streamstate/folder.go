@@ -16,13 +16,14 @@ func commonFolder(files []shards.StreamFile) string {
 	folder, _ := path.Split(files[0].Name)
 	for _, f := range files {
 		for !strings.HasPrefix(f.Name, folder) {
-			folder, _ = path.Split(folder[:len(folder)-1])
+			folder, _ = path.Split(folder[:len(folder)-1]) // go up one level: d/a/ becomes d/
 		}
 	}
 	return folder
 }
 
-// relativeTo returns a copy of files with the names made relative to a directory.
+// relativeTo returns a copy of files with the names made relative to a directory. Relative to d/a/, the name d/a/1
+// becomes 1, and d/b/2 becomes ../../d/b/2.
 func relativeTo(folder string, files []shards.StreamFile) []shards.StreamFile {
 	files = slices.Clone(files)
 	for i, f := range files {

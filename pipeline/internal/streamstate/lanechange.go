@@ -9,16 +9,17 @@ import (
 // This file changes the number of lanes of a stream when a run resumes. A lane is one of the independent sequences of
 // rows that a stream is divided into. A slot is a fixed part of the global batch, which takes its rows from the lanes.
 //
-// A change takes effect in a new stage of the run. That stage restarts the stream's row numbers, and may split each
-// slot into several.
+// A change takes two steps, which both modify n, the state with which the run resumes. updateLanes records the new
+// number in n.Sources. applyLaneChanges then describes the change in a new stage (a period with fixed settings). That
+// stage restarts the stream's row numbers, and may split each slot into several.
 
 // updateLanes applies an explicit number of lanes to a resumed stream. If the number cannot be changed now, it
 // warns and keeps the saved number.
 func (n *Next) updateLanes(d Data, component Component) {
 	saved := &n.Sources[component.ID]
 	asked := component.Stream().Lanes
-	lanes := min(asked, len(component.Files))
-	if lanes == 0 || lanes == saved.Lanes { // unspecified or unchanged
+	lanes := min(asked, len(component.Files)) // each lane needs a file
+	if lanes == 0 || lanes == saved.Lanes {   // unspecified or unchanged
 		return
 	}
 	advice := d.LaneChangeAdvice(component.ID) // "" if the number may change now
@@ -31,8 +32,8 @@ func (n *Next) updateLanes(d Data, component Component) {
 	saved.Lanes = lanes
 }
 
-// applyLaneChanges returns stage with the restarts and the split that the changes by updateLanes require, and updates
-// n.Slots to match. saved has the sources as they were before those changes.
+// applyLaneChanges returns stage with its Restarts and Split set for any streams whose number of lanes has changed. It
+// also updates n.Slots. saved has the sources as they were before updateLanes.
 func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
 	var changedIDs []int
 	for id := range saved {
@@ -43,8 +44,9 @@ func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessSta
 	factor := n.splitFactor(d, changedIDs)
 	newSlots := n.Slots * factor
 	stage.Restarts = changedIDs
-	if newSlots > n.firstSlots() {
-		// Restart the newly added streams too, so that they use the current slots rather than the initial ones.
+	if slotsWereEverSplit := newSlots > n.firstSlots(); slotsWereEverSplit {
+		// A stream uses the run's initial slots until it is restarted. So also restart the streams that this resume
+		// adds, whose IDs follow the saved ones.
 		for id := len(saved); id < len(n.Sources); id++ {
 			if isStream := n.Sources[id].Lanes > 0; isStream {
 				stage.Restarts = append(stage.Restarts, id)

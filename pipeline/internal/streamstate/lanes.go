@@ -45,14 +45,17 @@ func (d Data) chooseLanes(source view.Source, slots int) int {
 	for _, other := range d.Sources() {
 		totalWeight += other.Weight
 	}
-	mixtureLimit := d.laneLimit() * mixtureLanes / usualLanes // grows and shrinks with the per-stream limit
+	// With the usual limits, a stream with an eighth of the weight gets at most 256/8 = 32 lanes.
+	mixtureLimit := d.laneLimit() * mixtureLanes / usualLanes // 4 times the limit for one stream
 	share := max(fewLanes, mixtureLimit*source.Weight/totalWeight)
 	return stream.ChooseLanes(s.Files(), slots, min(d.laneLimit(), share))
 }
 
-// chooseSlots returns State.Slots: the largest divisor of the global batch up to laneLimit, or 1
-// for the order "sequential". If that many slots cannot be distributed evenly among the lanes that some
-// stream prefers, it returns the maximum instead: one slot per row of the global batch.
+// chooseSlots returns the number of slots for a new run. That is the largest divisor of the global batch up to
+// laneLimit, such as 48 for a batch of 96. For the order "sequential", it is 1.
+//
+// The slots must also divide evenly among the lanes that each stream prefers. If they don't, as with 48 slots and 32
+// lanes, it returns the maximum instead: one slot per row of the global batch.
 func chooseSlots(d Data) int {
 	slots := min(d.Global, d.laneLimit())
 	if d.Order == "sequential" {

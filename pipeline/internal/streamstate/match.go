@@ -111,7 +111,7 @@ func (n *Next) updateFacts(source view.Source, saved *Source, facts string) erro
 		return nil
 	}
 	savedFacts, currentFacts := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(facts)
-	onlyPackingDiffers := savedFacts.DifferInPacking(currentFacts)
+	onlyPackingDiffers := savedFacts.EqualExceptPacking(currentFacts)
 	if !onlyPackingDiffers {
 		return fault.Optionf("the settings of %s have changed since the state was saved (saved: [%s], current: [%s]); "+
 			"restore the original settings. %s", source.Label(), saved.Facts, facts, newSourceAdvice)

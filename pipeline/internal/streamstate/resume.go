@@ -15,6 +15,9 @@ import (
 //
 // The history of a run is a list of stages: periods with fixed weights and epoch length. Continue describes the
 // current settings as a new stage, and stages.go decides whether the history needs that stage.
+//
+// The global batch is divided into slots, which are fixed shares of it. Most stages work with any batch size that is a
+// multiple of the number of slots, and their Global is 0. The others work only with the size in their Global.
 
 // Next is the result of [State.Continue].
 type Next struct {
@@ -62,12 +65,13 @@ func (p position) before(other position) bool { return slices.Compare(p[:], othe
 // positionOf converts the step of a cursor to a position. The end of an epoch becomes row 0 of the next epoch.
 func (s State) positionOf(c sampler.Cursor) (position, error) {
 	last := s.last()
-	at := position(last.Position(cmp.Or(last.Global, c.Global), c.Epoch, c.Step))
+	rowsPerStep := cmp.Or(last.Global, c.Global)
+	at := position(last.Position(rowsPerStep, c.Epoch, c.Step))
 	stageStart := position(last.From)
 	switch {
 	case !s.allowsBatchSize(c.Global) && c.Step > 0:
-		return at, fault.OtherBatchf("the saved state is inconsistent: its global batch size is %d, but it was saved "+
-			"with a different one; do not edit this field, even to resume with a different batch size", c.Global)
+		return at, fault.OtherBatchf("the saved state is inconsistent: its global batch size (%d) does not match "+
+			"its sampling order; do not edit this field, even to resume with a different batch size", c.Global)
 	case s.Length == 0 && at.epoch() > 0:
 		return at, fmt.Errorf("the saved state is in epoch %d, but a stream without an epoch length only has epoch 0", at.epoch())
 	case at.before(stageStart):
@@ -77,8 +81,7 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 	return at, nil
 }
 
-// allowsBatchSize reports whether the last stage can be read with a global batch size. A stage either specifies that
-// size, or allows any size that divides evenly into the run's slots (fixed shares of the batch).
+// allowsBatchSize reports whether the last stage can be read with a global batch size.
 func (s State) allowsBatchSize(global int) bool {
 	last := s.last()
 	fillsSlotsEvenly := last.Global == 0 && global%s.Slots == 0
@@ -86,7 +89,7 @@ func (s State) allowsBatchSize(global int) bool {
 }
 
 // noteMixChanges adds to n.Changes how the weights of newStage and the new epoch length differ from the saved ones.
-// It reports whether they differ at all. That includes weights with the same ratios, which n.Changes does not list.
+// It reports whether they differ at all. Weights that go from [1, 2] to [2, 4] differ, but are not listed as a change.
 func (n *Next) noteMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
 	saved := n.mix(n.last(), n.Length)
 	current := n.mix(newStage, newLength)

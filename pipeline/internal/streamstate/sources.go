@@ -42,8 +42,11 @@ type Source struct {
 // assigned to lanes by the original size, so that no file moves to a different lane. It is stored as a JSON array.
 type fileSizes [2]int64
 
-func (s fileSizes) original() int64 { return s[0] }
-func (s fileSizes) lastSeen() int64 { return s[1] }
+// The indexes in a fileSizes.
+const (
+	originalSize = 0
+	lastSeenSize = 1
+)
 
 // HasChanged reports whether the packing or the lanes of a stream have changed, or a file was replaced.
 // A changed transform is not visible here. It is only detected by running the transform.

@@ -8,26 +8,31 @@ import (
 )
 
 // This file decides whether a resumed run needs a new stage, which is a period with fixed weights and epoch length.
-// A stage records the positions at which it began (From) and ended (To).
+// A stage records the positions at which it began (From) and ended (To). A position is an epoch and a row in it.
 //
 // The global batch is divided into a fixed number of slots. Normally, a step takes the same number of rows from each
 // slot, so the stage suits any batch size that is a multiple of the number of slots. Otherwise the stage is "tied" to
-// one batch size.
+// one batch size. With 4 slots, one stage can serve the batch sizes 4, 8 and 12, but 6 needs a tied stage.
 //
 // A stage "renumbers" if it changes the number of slots or restarts the row numbers of a stream: see lanechange.go.
 
-// isTied reports whether a stage works with only one global batch size, which it then stores in Global.
-func isTied(stage sampler.EndlessStage) bool { return stage.Global > 0 }
+// isTiedToBatchSize reports whether a stage works with only one global batch size, which it then stores in Global.
+func isTiedToBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 0 }
 
 // updateStages appends newStage to n.Stages, unless the last stage can simply continue from position at. It returns
 // the position of the next step. mixChanged means that the weights or the epoch length differ from the last stage's.
+//
+// The last stage continues if the settings are the same, and it suits the current batch size. That is so in two cases:
+//
+//  1. It is tied to this batch size.
+//  2. It is not tied, and a new stage would not have to be either.
 func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessStage, at position, mixChanged bool) position {
 	last := n.last()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
-	startsAtSameRow := d.firstRow(tail, at.row()) == at.row()
-	tiedToSameBatch := last.Global == d.Global && startsAtSameRow
+	needsNoRounding := d.firstRow(tail, at.row()) == at.row() // rounding up to a whole step takes a new stage
+	tiedToSameBatch := last.Global == d.Global && needsNoRounding
 	if sameSettings && tiedToSameBatch {
-		return at // the last stage continues
+		return at // case 1
 	}
 	if n.lastStageIsUnused(at) {
 		// For example, a run was resumed with a new batch size, and saved again before its first step. Undo
@@ -37,9 +42,9 @@ func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessS
 		return n.updateStages(d, tail, newStage, previousEnd, weightsChanged)
 	}
 	newStage = n.placeStage(d, tail, newStage, at)
-	bothSuitAnyBatch := !isTied(last) && !isTied(newStage)
-	if sameSettings && bothSuitAnyBatch {
-		return at // the last stage continues
+	neitherIsTied := !isTiedToBatchSize(last) && !isTiedToBatchSize(newStage)
+	if sameSettings && neitherIsTied {
+		return at // case 2
 	}
 	n.appendStage(newStage, at)
 	return newStage.From
@@ -55,7 +60,7 @@ func (n *Next) lastStageIsUnused(at position) bool {
 	previous := n.Stages[len(n.Stages)-2]
 	addedInThisEpoch := position(previous.To).epoch() == at.epoch()
 	isEmpty := last.From == at
-	return isTied(last) && isEmpty && addedInThisEpoch
+	return isTiedToBatchSize(last) && isEmpty && addedInThisEpoch
 }
 
 // removeLastStage removes the last stage, and reopens the one before it. It returns where that one had ended.
@@ -94,7 +99,7 @@ func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, newStage sampler.Endles
 	// stage can start a step there. If the epoch has no rows left, however, the next step starts at row 0 of the
 	// next epoch, so the stage is tied only if it splits the slots.
 	epochEnd := newStage.Length
-	if tail == sampler.Drop && !isTied(n.last()) {
+	if tail == sampler.Drop && !isTiedToBatchSize(n.last()) {
 		lastStepRows := newStage.Length % d.Global
 		epochEnd -= lastStepRows % max(1, d.World) // the rows that do not divide among the ranks are dropped
 	}
@@ -113,7 +118,8 @@ func (d Data) firstRow(tail sampler.Tail, row int) int {
 	return intmath.CeilDiv(row, d.Global) * d.Global
 }
 
-// appendStage ends the last stage at lastEnd, and appends newStage. A last stage without effect is replaced instead.
+// appendStage ends the last stage at lastEnd, and appends newStage. If the last stage has neither read a row nor
+// renumbered, newStage replaces it instead.
 func (n *Next) appendStage(newStage sampler.EndlessStage, lastEnd position) {
 	last := &n.Stages[len(n.Stages)-1]
 	hasEffect := lastEnd != last.From || last.Renumbers()

@@ -64,7 +64,6 @@ func (s State) prefix() string {
 	if lanesChanged || slices.ContainsFunc(s.Sources, isRepacked) {
 		return format3
 	}
-	isTiedToBatchSize := func(stage sampler.EndlessStage) bool { return stage.Global > 0 }
 	if slices.ContainsFunc(s.Sources, Source.needsFormat2) || slices.ContainsFunc(s.Stages, isTiedToBatchSize) {
 		return format2
 	}
