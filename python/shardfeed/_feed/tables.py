@@ -37,10 +37,11 @@ class _SharedProcess:
             try:
                 calls = self.idle.pop()  # Checking the length first would race with other threads.
             except IndexError:
-                return connect(self.socket, set(), _SOCKET)
+                break
             if calls.usable():
                 return calls
             calls.socket.close()  # Its last call was interrupted, or it belongs to the parent process.
+        return connect(self.socket, set(), _SOCKET)
 
     def retire(self) -> None:
         """Stop assigning new Datasets to this process."""
