@@ -105,7 +105,8 @@ if __name__ == "__main__":
     print("started", flush=True)
     input()
     for loader in loaders:
-        loader._runner._running[0]._last_liveness_check = 0  # so that the pool looks at its processes
+        dealer, _, _ = loader._runner._running
+        dealer.pool._check_liveness()  # the remaining batches may arrive before the next periodic check
     counts = [sum(1 for _ in batches) for batches in passes]
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     print(*counts, flush=True)
