@@ -15,7 +15,7 @@ from .._feed.calls import Ended
 from .._imaging import causes
 from .._imaging.engine import Unavailable
 from .._imaging.interception import Diversion, diverting, recording_into, thread
-from .._imaging.report import NO_CALLS, Report, Verdict
+from .._imaging.report import CHEAP_CALLS, FEW_CALLS, NO_CALLS, NO_GAIN, ON_TRIAL, SMALL_FILES, Report, Verdict
 from .._imaging.runner import NativeRunner
 from . import check, handlers, rounding
 from .recording import Recording
@@ -28,16 +28,6 @@ _LONGEST_PAUSE = 32  # batches
 # decodes small files until the loader has made enough samples to suggest that the start will pay off.
 _SMALL_FILE_PIXELS = 80 * 80
 _SAMPLES_BEFORE_SMALL_FILES = 2048
-
-# Why a batch has gained nothing.
-_FEW_CALLS = "only some batches call a Pillow or torchvision function that has a native implementation"
-_CHEAP_CALLS = "the Pillow calls are too cheap to benefit from native execution, or are not supported for these images"
-_NO_GAIN = (
-    "native execution would not be faster, because the images are small, must be copied, or have their pixels "
-    "accessed too early"
-)
-_SMALL_FILES = "the images are so small that native execution only pays off after a few thousand samples"
-_ON_TRIAL = "a few batches run in Python to measure whether native execution is faster"
 
 
 @dataclass
@@ -135,7 +125,7 @@ class Recorder:
     @contextmanager
     def _measure(self) -> Iterator[None]:
         """Make a batch without recording, and count its time."""
-        self._last.reason = _ON_TRIAL if self._trials.recording_wins else _NO_GAIN
+        self._last.reason = ON_TRIAL if self._trials.recording_wins else NO_GAIN
         began = cpu_time(self._runner)
         yield
         self._trials.add(cpu_time(self._runner) - began, self._last.rows, has_gained=False)
@@ -201,13 +191,13 @@ class Recorder:
     def _reason_of(self, recording: Recording) -> str:
         """Say why a batch has gained nothing, if it hasn't."""
         if not recording.was_called:
-            return self._runner.known_obstacle() or (_FEW_CALLS if self._has_seen_calls else NO_CALLS)
+            return self._runner.known_obstacle() or (FEW_CALLS if self._has_seen_calls else NO_CALLS)
         obstacle = recording.obstacle or self._lasting_obstacle or self._runner.known_obstacle()
         if obstacle:
             return obstacle
         if recording.has_computed:
-            return _NO_GAIN
-        return _SMALL_FILES if recording.has_skipped_small_file else _CHEAP_CALLS
+            return NO_GAIN
+        return SMALL_FILES if recording.has_skipped_small_file else CHEAP_CALLS
 
 
 def all_diversions(in_worker: bool) -> tuple[list[Diversion], str]:

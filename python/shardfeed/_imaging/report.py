@@ -19,9 +19,20 @@ from .._base.warning import warn
 
 _Value = TypeVar("_Value")
 
+# The values of Report.reason for which native execution is possible, but has little or nothing to gain.
 NO_CALLS = (
     "the thread that loads batches does not call any Pillow or torchvision function that has a native implementation"
 )
+FEW_CALLS = "only some batches call a Pillow or torchvision function that has a native implementation"
+CHEAP_CALLS = "the Pillow calls are too cheap to benefit from native execution, or are not supported for these images"
+NO_GAIN = (
+    "native execution would not be faster, because the images are small, must be copied, or have their pixels "
+    "accessed too early"
+)
+SMALL_FILES = "the images are so small that native execution only pays off after a few thousand samples"
+ON_TRIAL = "a few batches run in Python to measure whether native execution is faster"
+_NOTHING_TO_GAIN = frozenset({NO_CALLS, FEW_CALLS, CHEAP_CALLS, NO_GAIN, SMALL_FILES, ON_TRIAL})
+
 _MOST_REMEMBERED = 256  # entries of a cache. A schedule may change the transforms for each batch.
 
 
@@ -155,6 +166,10 @@ class Tally:
         if cause and cause not in self._warned:
             self._warned.add(cause)
             warn(report.warning)
+
+    def native_could_help(self) -> bool:
+        """Report whether the loader processes images, and native execution has not been found useless for them."""
+        return self.total is not None and self.total.has_images and self.total.reason not in _NOTHING_TO_GAIN
 
     def summary(self) -> dict[str, Any] | None:
         """Return the value of native in a loader's stats."""

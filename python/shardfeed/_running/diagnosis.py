@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING
 
 from .._base.hints import Json
 from .._base.system import is_linux
-from .._imaging.report import NO_CALLS
 from .._pace.advice import Report, Setup, diagnose, suggest_fix
 from .._pace.meter import Sums
 from .._pace.usage import tells_demand
@@ -32,16 +31,6 @@ STAGES = "download", "decode", "gather", "user_code"
 
 _FEW_BATCHES = 3  # the minimum number of batches for diagnosing a cause
 _MEASURED_IN_GO = "workers", "prefetch", "blocked", "shortfall", "fetch", "computing"  # fields of a Report
-# Images are processed natively (in Go) where possible. If the reason for processing them in Python contains one of
-# these phrases from _deferred, then nothing is in the way: native processing just has nothing to gain.
-_NATIVE_WOULD_NOT_HELP = (
-    NO_CALLS,
-    "only some batches call",
-    "too cheap to benefit",
-    "would not be faster",
-    "only pays off after",
-    "to measure whether native",
-)
 
 
 class Diagnosis:
@@ -113,14 +102,12 @@ class Diagnosis:
         return "store smaller images" if decodes_in_workers else ""
 
     def _fix_for_images_in_python(self) -> str:
+        """Suggest how more of the image processing could run natively (in Go), if that would be faster."""
         tally = self._times.native
         native = tally.summary()
-        has_images = tally.total is not None and tally.total.has_images
-        if native is None or not has_images:
+        if native is None or not tally.native_could_help():
             return ""
         reason = native["reason"]  # why images are processed in Python
-        if any(phrase in reason for phrase in _NATIVE_WOULD_NOT_HELP):
-            return ""
         if reason:
             return f"let more of the image processing run natively ({reason})"
         return "store the images as plain JPEG files, which can be decoded natively" if native["refused"] else ""
