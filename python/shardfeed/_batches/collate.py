@@ -159,7 +159,8 @@ class Columns:
                 "option."
             )
         lengths = numpy.array([len(row[: self.max_length]) for row in rows])
-        items = numpy.concatenate([row[: self.max_length] for row in rows if len(row)] or rows[:1])
+        nonempty_rows = [row[: self.max_length] for row in rows if len(row)]
+        items = numpy.concatenate(nonempty_rows or rows[:1])  # concatenate needs at least one array.
         pad_value = self.pad[name]
         if pad_value is None:
             offsets = numpy.cumsum([0, *lengths], dtype="int32")
@@ -198,8 +199,8 @@ def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Bat
     for name, value in rows[0].items():
         if numpy.ndim(_as_numeric_array(value)) == 0:  # Scalars and non-numeric values are not padded.
             continue
-        if isinstance(value, list) or len(value) == len(rows[0][column]):
-            default_pad[name] = -100 if name == "labels" else 0
+        if isinstance(value, list) or len(value) == len(rows[0][column]):  # An array needs one item per token.
+            default_pad[name] = -100 if name == "labels" else 0  # PyTorch's cross-entropy loss ignores -100.
     join_padded = replace(join, pad={**default_pad, **join.pad}, types={})
     return join_padded(rows, stack)
 
@@ -225,12 +226,16 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
         batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(boundaries)
         batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(boundaries).max())
 
+    # Multi-dimensional positions, such as (time, height, width) for images, need a layout of their own.
     axes_first = _positions_by_axis(batch) if has_own_positions else None
     if flatten:
         _flatten(join, batch, starts)
     if axes_first is not None:
-        batch["position_ids"] = join._convert(axes_first.reshape(len(axes_first), 1, -1) if flatten else axes_first)
+        if flatten:
+            axes_first = axes_first.reshape(len(axes_first), 1, -1)
+        batch["position_ids"] = join._convert(axes_first)
 
+    # Add the kept columns, which were left out above.
     for name in dict.fromkeys(kept):
         values = [row[name] for row in rows if name in concatenated and row.get(name) is not None]
         if values:

@@ -50,7 +50,10 @@ def is_minor(size: int, largest: int) -> bool:
 
 
 def size_class(tensor: torch.Tensor) -> int:
-    """Return a key for grouping tensors by size. Above _SMALL, each class spans a factor of four."""
+    """Return a key for grouping tensors by size. Above _SMALL, each class spans a factor of four.
+
+    For example, tensors of 20 KiB and 60 KiB have the same class, and one of 100 KiB has the next.
+    """
     size: int = tensor.numel() * tensor.element_size()
     return math.ceil(math.log2(max(size, _SMALL)) / 2)
 

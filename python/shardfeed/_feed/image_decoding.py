@@ -117,8 +117,8 @@ def read_header(file: bytes, where: str, rgb: bool, turning: Turning) -> Header:
         orientation = 1
         info = dict(image.info)
     else:
-        orientation = image_info.plain_orientation(image.info) if is_from_go else image_info.orientation_of(image)
-        info = image_info.as_given(image, orientation, mode)
+        orientation = image_info.go_orientation(image.info) if is_from_go else image_info.orientation_of(image)
+        info = image_info.info_for_transform(image, orientation, mode)
     if mode != image.mode:
         info.pop("transparency", None)
     size = (image.height, image.width) if orientation in _SIDEWAYS else image.size

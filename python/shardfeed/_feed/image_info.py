@@ -114,7 +114,7 @@ def orientation_of(image: Image) -> int:
     return int(orientation) if orientation in range(2, 9) else 1
 
 
-def plain_orientation(info: Info) -> int:
+def go_orientation(info: Info) -> int:
     """Return the orientation that the Go decoders apply. Unlike Pillow, they read only binary EXIF data, not XMP.
 
     This mirrors orientationIn in the Go package images.
@@ -152,14 +152,16 @@ def _exif_with(data: Any, orientation: int) -> bytes:
         data = data.tobytes() if hasattr(data, "tobytes") else as_bytes(data)  # It may be an Exif object.
     exif = _parsed({"exif": data})
     if exif is not None:
+        # Keep the data as it is if both Pillow and Go already read this orientation from it.
         pillow_agrees = bool(data) and exif.get(ORIENTATION, 1) == orientation
-        if pillow_agrees and plain_orientation({"exif": data}) == orientation:
+        if pillow_agrees and go_orientation({"exif": data}) == orientation:
             return bytes(data)
         exif.pop(ORIENTATION, None)
         if orientation != 1:
             exif[ORIENTATION] = orientation
         with suppress(Exception):  # a tag that Pillow can't write
             return bytes(exif.tobytes())
+    # Pillow can't read or write the tags, so start again without them.
     return _NO_TAGS if orientation == 1 else _exif_with(None, orientation)
 
 
@@ -184,7 +186,7 @@ def upright(info: Info, orientation: int) -> Info:
     return result
 
 
-def as_given(image: Image, orientation: int, mode: str) -> Info:
+def info_for_transform(image: Image, orientation: int, mode: str) -> Info:
     """Return the info that a transform sees after the image is rotated by orientation and converted to mode.
 
     The color profile is dropped if it does not match that mode, as after a conversion from CMYK to RGB.
@@ -215,7 +217,7 @@ def with_edits(image: Any) -> Info:
     transform has deleted would still be stored.
     """
     info: Info = dict(image.info)
-    exif = getattr(image, "_exif", None)
+    exif = getattr(image, "_exif", None)  # the object that getexif returned, if the program has called it
     if exif is None:
         return info
     if hasattr(image, "tag_v2"):
@@ -227,7 +229,8 @@ def with_edits(image: Any) -> Info:
     if before is None or before._loaded_exif != exif._loaded_exif:
         return info
     tags = _tags(exif, before)
-    if repr(tags) == repr(_tags(before, before)):  # Compare by repr, because a tag may be NaN.
+    unedited_tags = _tags(before, before)
+    if repr(tags) == repr(unedited_tags):  # Compare by repr, because a tag may be NaN.
         return info
     info = without(info, "exif")
     if tags:

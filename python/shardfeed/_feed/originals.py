@@ -123,6 +123,7 @@ class Original:
             if header.format != "TIFF":
                 image._exif = None
         elif lazy_pixels.knows_version() and header.mode not in ("P", "PA"):
+            # Create a lazy image. _new reads only mode and size from self, and the first use of the pixels calls get.
             image = pillow().Image.Image()._new(self)
             lazy_pixels.make_lazy(image, self)
         else:
@@ -348,10 +349,10 @@ def info_of(image: Image) -> Info:
     if link is None or not link.is_bare:
         return info
     removed = _removed(image, link)
-    unseen = {} if ALL_METADATA in removed else dict(link.original.header().info)
+    from_file = {} if ALL_METADATA in removed else dict(link.original.header().info)
     for name in removed:
-        unseen = image_info.without(unseen, name)
-    return {**unseen, **info}
+        from_file = image_info.without(from_file, name)
+    return {**from_file, **info}
 
 
 # Finding an image's file, and checking whether the image still matches it.

@@ -1,4 +1,8 @@
-"""Diagnose why training waits for data, and suggest a fix. Together, these form the advice of stats()."""
+"""Diagnose why training waits for data, and suggest a fix. Together, these form the advice of stats().
+
+diagnose finds the cause in a Report of measurements. suggest_fix then chooses the fix, which also depends on the
+slowest loading stage: "download", "decode", "gather" (reading rows into batches) or "user code".
+"""
 
 from __future__ import annotations
 
@@ -37,14 +41,14 @@ class Report:
     sampling: float = 0  # the part of wait spent in a custom sampler
     ended: int = 0  # the number of workers that had exhausted their copy of an IterableDataset
     has_bursts: bool = False  # whether the training loop requests batches in bursts
-    hides_demand: bool = False  # whether the system does not report the time that workers wait for a CPU
-    is_short: bool = False  # whether there are too few batches to determine a cause
+    hides_cpu_waits: bool = False  # whether the system does not report the time that workers wait for a CPU
+    has_too_few_batches: bool = False  # whether there are too few batches to determine a cause
     read_threads: int = 0  # the read_ahead threads per worker, or 0 if read_ahead is not used
     read_batch_size: int = 0  # the rows per batch that those threads read
     prefetch_factor: int = 0
     read_ahead_is_ineffective: bool = False  # whether the user was warned that read_ahead rarely takes effect
 
-    def is_in_loop(self) -> bool:
+    def main_process_is_busy(self) -> bool:
         """Report whether most of the wait is work in the main process, even though there are workers."""
         return self.workers > 0 and self.blocked < self.wait / 2
 
@@ -71,13 +75,14 @@ def diagnose(report: Report) -> tuple[str, str]:
     )
     if report.wait + report.gaps < 0.05:
         return "", f"{text}: data loading is not the bottleneck"
-    if report.is_short:
+    if report.has_too_few_batches:
         return "", f"{text}: there are too few batches to determine the cause"
     cause = _main_cause(report)
     return cause, f"{text}, because {cause}"
 
 
 def _main_cause(report: Report) -> str:
+    """Return the first cause whose test applies."""
     gaps_dominate = report.gaps > report.wait and min(report.shortfall, report.wait) < report.gaps / 2
     # For batches that take under a millisecond, the wait is just the cost of handing them over.
     deeper_queue_helps = report.shortfall < report.wait / 2 and report.fetch > 0.001
@@ -85,14 +90,14 @@ def _main_cause(report: Report) -> str:
         return SAMPLER
     if report.workers and gaps_dominate:
         return GAPS
-    if report.is_in_loop():
+    if report.main_process_is_busy():
         return COMPUTING
     if report.ended and report.ended >= report.workers / 4:
         return NO_DATA
     if report.workers and deeper_queue_helps:
         return BURSTS if report.has_bursts else SLOW_SAMPLES
     if report.computing < 0.5:
-        return UNKNOWN if report.hides_demand else WAITING
+        return UNKNOWN if report.hides_cpu_waits else WAITING
     return COMPUTING
 
 
@@ -107,7 +112,7 @@ def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
         return f"only {active} of {report.workers} workers are reading, so provide at least one shard per worker"
     if stage == "download" and not setup.streams:
         return 'increase SHARDFEED_CACHE_SIZE until the dataset fits, and make sure that order is "streaming:auto"'
-    if report.is_in_loop():
+    if report.main_process_is_busy():
         return _for_busy_main_process(setup)
     if cause in (SLOW_SAMPLES, BURSTS):
         return _for_short_queue(cause, report, setup)

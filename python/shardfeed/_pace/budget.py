@@ -26,7 +26,7 @@ class WorkerUsage:
     later: float = 0  # the total time for all later batches
     age: float = 0  # the time since the worker started
     size: int = 0  # the worker's private memory, in bytes
-    is_over: bool = False  # whether the worker has exceeded its share and paused
+    is_over_limit: bool = False  # whether the worker has exceeded its share and paused
 
     def add(self, seconds: float, age: float, size: int) -> None:
         """Record a finished batch, along with the worker's current age and memory."""
@@ -38,7 +38,7 @@ class WorkerUsage:
         self.age = age
         self.size = size
 
-    def lost(self) -> float:
+    def startup_loss(self) -> float:
         """Return the time lost to starting this worker, including the extra time for its first batch."""
         mean_batch_time = self.later / max(1, self.batches - 1)
         return self.start + max(0, self.first - mean_batch_time)
@@ -50,12 +50,12 @@ class WorkerBudget:
     def __init__(self) -> None:
         self.bytes = 0  # the limit for all workers together, or 0 for no limit
         self.replacements = 0  # the number of workers replaced so far
-        self.of_new_worker = 0  # a worker's memory after its first batch, in bytes
+        self.new_worker_bytes = 0  # a worker's memory after its first batch, in bytes
         self._replaced: list[WorkerUsage] = []  # the workers replaced since the last decision
 
-    def room(self, batch_bytes: int) -> int:
+    def workers_that_fit(self, batch_bytes: int) -> int:
         """Return how many new workers fit, if each also needs batch_bytes for its batches."""
-        return int(self.bytes // (_ROOM_TO_GROW * self.of_new_worker + batch_bytes))
+        return int(self.bytes // (_ROOM_TO_GROW * self.new_worker_bytes + batch_bytes))
 
     def workers_after(self, usage: WorkerUsage, workers: int) -> int:
         """Record that a worker exceeded its share. Return the new number of workers, or 0 if not even one fits."""
@@ -65,5 +65,6 @@ class WorkerBudget:
         if len(self._replaced) < max(4, workers):  # too few replacements to estimate their cost
             return workers
         replaced, self._replaced = self._replaced, []
-        is_costly = sum(each.lost() for each in replaced) > _MAX_LOSS * sum(each.age for each in replaced)
+        lost_seconds = sum(each.startup_loss() for each in replaced)
+        is_costly = lost_seconds > _MAX_LOSS * sum(each.age for each in replaced)
         return workers * 3 // 4 if is_costly else workers

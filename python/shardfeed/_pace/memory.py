@@ -31,9 +31,10 @@ class MemoryWatch:
     """
 
     def __init__(self, is_fork: bool) -> None:
-        self._inherited = _peak_and_faults()[0] if is_fork else 0
+        self._inherited = _peak_and_faults()[0] if is_fork else 0  # the part of the peak RSS that the parent caused
         self._bytes = self._faults = 0  # the values at the last measurement
-        self._bytes_per_fault = self._next_measurement = 0.0
+        self._bytes_per_fault = 0.0  # the growth between the last two measurements
+        self._next_measurement = 0.0  # the time at which a new measurement is due
 
     def own_bytes(self, limit: int) -> int:
         """Return the private memory in bytes. Reuse a recent measurement, unless the limit may have been exceeded."""
@@ -43,15 +44,20 @@ class MemoryWatch:
         may_exceed_limit = 0 < limit < estimate
         if began < self._next_measurement and not may_exceed_limit:
             return self._bytes
-        size = 1024 * procfs.field("/proc/self/smaps_rollup", "Private_Dirty")
-        if 0 < _EXACT_SHARE * limit < size:  # the exact value is slower to read, so small workers skip it
-            size = _private_bytes_without_files()
-        size = size or max(_MIN_BYTES, peak - self._inherited)
+        size = _private_bytes(limit) or max(_MIN_BYTES, peak - self._inherited)
         self._bytes_per_fault = max(0, size - self._bytes) / max(1, faults - self._faults)
         self._bytes = size
         self._faults = faults
         self._next_measurement = began + _SPACING * (perf_counter() - began)
         return size
+
+
+def _private_bytes(limit: int) -> int:
+    """Return this process's private memory, or 0 if unknown. Far below the limit, a quick upper bound is enough."""
+    upper_bound = 1024 * procfs.field("/proc/self/smaps_rollup", "Private_Dirty")
+    if 0 < _EXACT_SHARE * limit < upper_bound:
+        return _private_bytes_without_files()
+    return upper_bound
 
 
 def _private_bytes_without_files() -> int:

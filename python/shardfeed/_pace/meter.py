@@ -44,6 +44,7 @@ class Sums:
 
     def has_bursts(self, workers: int) -> bool:
         """Report whether training time varies more between steps than loading time, as with gradient accumulation."""
+        # Both values are sums of squared deviations from the mean. workers * need is the time to build one batch.
         steps = max(1, self.steps)
         work_variation = self.work_squares - self.work**2 / steps
         loading_variation = workers**2 * (self.need_squares - self.need**2 / steps)
@@ -51,7 +52,8 @@ class Sums:
 
     def has_idled(self) -> bool:
         """Report whether the workers' idle time exceeds half of the time that training was blocked on them."""
-        return self.elapsed() - self.need > self.blocked / 2
+        idle_seconds = self.elapsed() - self.need  # per worker
+        return idle_seconds > self.blocked / 2
 
 
 class Meter:
@@ -73,7 +75,10 @@ class Meter:
             self.gaps += step
 
     def shortfall(self, steps: Sums) -> float:
-        """Return how long these new steps would have waited even with the maximum prefetch depth."""
+        """Return how long these new steps would have waited even with the maximum prefetch depth.
+
+        For example, if loading took 5 s and training 3 s, and the workers had a lead of 0.5 s, the result is 1.5 s.
+        """
         return max(0, steps.need - steps.work - self._lead)
 
     def add(self, steps: Sums, workers: int) -> None:
@@ -88,7 +93,8 @@ class Meter:
         greatest_lead = MOST_AHEAD * workers * self.others.work / max(1, self.others.steps)
         self._lead = min(max(0, self._lead + steps.work - steps.need), greatest_lead)
 
-        older_is_outdated = self._newer.steps == self.others.steps  # _newer contains every step since outdate()
+        # outdate() resets `others`. If _newer has all steps since then, _older is from before workers were added.
+        older_is_outdated = self._newer.steps == self.others.steps
         if older_is_outdated and self._newer.steps >= 2 * workers:
             self._older = Sums()
 

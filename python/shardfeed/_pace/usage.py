@@ -1,6 +1,9 @@
 """Measure the CPU use of processes. Only Linux reports all the values; other systems get estimates.
 
-The CPU demand of a process is the time that it ran plus the time that it waited for a free core.
+The CPU demand of a process is the time that it ran plus the time that it waited for a free core. Divided by the
+elapsed time, it is a number of cores: a 2 s task that ran for 1 s and waited 0.5 s for a core has a demand of 0.75.
+
+The reader process is the Go process that reads files for all workers.
 """
 
 from __future__ import annotations
@@ -29,8 +32,8 @@ class Cost(NamedTuple):
 
     seconds: float
     computing: float  # the CPU demand of the process that built the batch, in cores
-    in_feed: float = 0  # the CPU demand of the reader process, in cores, on behalf of all workers
-    served: float = 1  # the fraction of the demand spent running rather than waiting for a core
+    reader_computing: float = 0  # the CPU demand of the reader process, in cores, on behalf of all workers
+    running_share: float = 1  # the fraction of the demand spent running rather than waiting for a core
 
 
 class Stopwatch:
@@ -58,8 +61,9 @@ class Stopwatch:
         if self._began >= self._next_measurement:
             self._before = self._measure()
             now = perf_counter()
-            self._next_measurement = now + min(1, _SPACING * (now - self._began))
-            self._began = now
+            measuring_seconds = now - self._began
+            self._next_measurement = now + min(1, _SPACING * measuring_seconds)
+            self._began = now  # the measurement is not part of the task
         if self._reading_threads or self._before is not None:
             self._cpu_at_start = time.process_time()
 
@@ -70,23 +74,23 @@ class Stopwatch:
             self._finish_measurement(self._before, seconds)
             self._before = None
             return self._measured
-        _, computing, in_feed, served = self._measured
+        _, computing, reader_computing, running_share = self._measured
         if self._reading_threads:
             cpu_seconds = time.process_time() - self._cpu_at_start
             computing = self._demand_per_cpu * cpu_seconds / seconds
-        return Cost(seconds, computing, in_feed, served)
+        return Cost(seconds, computing, reader_computing, running_share)
 
     def _finish_measurement(self, before: Array, seconds: float) -> None:
         """Record the demand during a measured task, given the result of _measure at its start."""
         cpu_seconds = time.process_time() - self._cpu_at_start
-        spent = (self._measure() - before).clip(1e-12)
-        own_demand, feed_demand = spent.sum(axis=1).tolist()
+        spent = (self._measure() - before).clip(1e-12)  # rows: this process, reader process; columns: running, queued
+        own_demand, reader_demand = spent.sum(axis=1).tolist()
         running = float(spent[:, 0].sum())  # of both processes
         self._measured = Cost(
             seconds,
             computing=own_demand / seconds,
-            in_feed=feed_demand / seconds,
-            served=running / (own_demand + feed_demand),
+            reader_computing=reader_demand / seconds,
+            running_share=running / (own_demand + reader_demand),
         )
         self._demand_per_cpu = own_demand / (cpu_seconds + 1e-9)
 
@@ -118,7 +122,7 @@ def _demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, floa
     return sum(part[0] for part in parts), sum(part[1] for part in parts)
 
 
-def tells_demand() -> bool:
+def reports_cpu_waits() -> bool:
     """Return False on Linux systems, such as gVisor, that do not report how long processes wait for a core."""
     return not is_linux() or bool(procfs.text(f"/proc/{os.getpid()}/task/{os.getpid()}/schedstat"))
 
@@ -129,10 +133,9 @@ def cpu_quota() -> float:
     for directory in procfs.cgroups("cpu"):
         quota_and_period = procfs.text(f"{directory}/cpu.max")
         if not quota_and_period:  # cgroup v1
-            quota_and_period = procfs.text(f"{directory}/cpu.cfs_quota_us") + procfs.text(
-                f"{directory}/cpu.cfs_period_us"
-            )
-        words = quota_and_period.split()
+            quota_line = procfs.text(f"{directory}/cpu.cfs_quota_us")
+            quota_and_period = quota_line + procfs.text(f"{directory}/cpu.cfs_period_us")
+        words = quota_and_period.split()  # "200000 100000" means 2 cores; a quota of "max" or -1 means no limit
         if len(words) == 2 and words[0].isdigit():
             cores = min(cores, int(words[0]) / int(words[1]))
     return cores

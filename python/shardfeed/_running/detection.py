@@ -21,12 +21,13 @@ def of_torch() -> tuple[int, int] | None:
 
 def of_accelerate() -> tuple[int, int] | None:
     """Return the data-parallel rank and world size if Accelerate has a device mesh."""
-    state = getattr(getattr(sys.modules.get("accelerate.state"), "AcceleratorState", None), "_shared_state", {})
+    state_class = getattr(sys.modules.get("accelerate.state"), "AcceleratorState", None)
+    state = getattr(state_class, "_shared_state", {})
     mesh = state.get("ds_device_mesh", state.get("device_mesh"))
     if mesh is None:
         return None
     sizes = dict(zip(mesh.mesh_dim_names or (), mesh.shape))
-    sharing = sizes.get("tp", 1) * sizes.get("cp", 1)  # the number of processes that read the same rows
+    sharing = sizes.get("tp", 1) * sizes.get("cp", 1)  # tensor- and context-parallel processes read the same rows
     return state["process_index"] // sharing, state["num_processes"] // sharing
 
 
@@ -49,9 +50,9 @@ def of_jax() -> tuple[int, int] | None:
     # Avoid jax.process_count until JAX's backends have started. It would start them, which claims the GPUs and makes a
     # later jax.distributed.initialize fail.
     state: Any = getattr(sys.modules.get("jax._src.distributed"), "global_state", None)
-    started = getattr(sys.modules.get("jax._src.xla_bridge"), "backends_are_initialized", lambda: False)
-    if not started():
-        if getattr(state, "client", None) is None:
+    backends_have_started = getattr(sys.modules.get("jax._src.xla_bridge"), "backends_are_initialized", lambda: False)
+    if not backends_have_started():
+        if getattr(state, "client", None) is None:  # jax.distributed.initialize has not been called
             return None
         # Only the TPU backend assigns its own process numbers. The others use the numbers in this state.
         may_be_tpu = getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True)

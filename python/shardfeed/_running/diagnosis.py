@@ -22,7 +22,7 @@ from .._base.hints import Json
 from .._base.system import is_linux
 from .._pace.advice import Report, Setup, diagnose, suggest_fix
 from .._pace.meter import Sums
-from .._pace.usage import tells_demand
+from .._pace.usage import reports_cpu_waits
 
 if TYPE_CHECKING:
     from .stats import Times
@@ -136,8 +136,8 @@ def _python_report(times: Times, stall: Sums) -> Report:
         sampling=recent.share(recent.sampling) + sampling_in_gaps,
         ended=round(recent.ended / max(1, recent.steps)),  # the mean number of workers with no data left
         has_bursts=times.runs_code and recent.has_bursts(pacer.workers),
-        hides_demand=not tells_demand(),  # the system does not report time spent waiting for a CPU
-        is_short=times.runs_code and has_little_data,  # Go measures its own stages, even for few batches
+        hides_cpu_waits=not reports_cpu_waits(),
+        has_too_few_batches=times.runs_code and has_little_data,  # Go measures its own stages, even for few batches
         read_threads=read_ahead.threads,
         read_batch_size=read_ahead.batch_rows,
         prefetch_factor=pacer.settings.factor,

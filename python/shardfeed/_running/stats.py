@@ -65,10 +65,10 @@ class Stats(dict[str, Any]):
     def __str__(self) -> str:
         stages = ", ".join(f"{name.replace('_', ' ')} {self[name]:.2f} s" for name in STAGES)
         native = f"\n{describe(self['native'])}" if self.get("native") else ""
-        pace = f"; workers {self['workers']}, prefetch {self['prefetch']}" if self.get("workers") else ""
-        pace += f", replacements {self['replacements']}" if self.get("replacements") else ""
+        workers = f"; workers {self['workers']}, prefetch {self['prefetch']}" if self.get("workers") else ""
+        workers += f", replacements {self['replacements']}" if self.get("replacements") else ""
         read_ahead = _READ_AHEAD_LINE.format(**self["read_ahead"]) if self.get("read_ahead") else ""
-        return f"{self['advice']}\n{self['batches']} batches: {stages}{pace}{read_ahead}{native}".rstrip()
+        return f"{self['advice']}\n{self['batches']} batches: {stages}{workers}{read_ahead}{native}".rstrip()
 
 
 def are_shown() -> bool:
@@ -77,7 +77,7 @@ def are_shown() -> bool:
 
 
 def show(loader: str, after: str, stats: object) -> None:
-    """Print statistics to standard error."""
+    """Print statistics to standard error. loader is a class name, and after is a phrase such as "its first batch"."""
     print(f"shardfeed: the {loader}, after {after}:\n{stats}", file=sys.stderr)
 
 
@@ -132,7 +132,10 @@ class Times:
         return self.ask(given=None)
 
     def ask(self, given: float | None) -> float:
-        """Record a batch request, and return the current time. given is when the previous batch was delivered."""
+        """Record a batch request, and return the current time.
+
+        given is the time at which this iteration's previous batch was delivered, or None for its first batch.
+        """
         now = self._asked = perf_counter()
         if given is not None:
             self.work += now - given
@@ -212,7 +215,8 @@ class Times:
         One is printed after a minute, and the other when owner is garbage collected or the process exits.
         """
         self._shown_rank = rank
-        if rank == 0 and (native := self.native.summary()) and describe(native):
+        native = self.native.summary() if rank == 0 else None
+        if native and describe(native):  # after one batch, only the use of native transforms is worth reporting
             show(loader, "its first batch", describe(native))
         pid = os.getpid()
 

@@ -104,13 +104,14 @@ def _copy_image(image: Any) -> Any:
     original = originals.untouched(image)  # None if the image has no original, or has been decoded or edited
     if original is not None:
         return original.image()  # a new image from the same encoded bytes
-    if getattr(image, "tile", None) and not getattr(image, "is_animated", False):
-        return image  # Pillow hasn't loaded any pixels yet
+    is_unloaded = getattr(image, "tile", None)  # Pillow empties this list when it loads the pixels
+    if is_unloaded and not getattr(image, "is_animated", False):
+        return image
     lazy_content = lazy_images.content_of(image)  # None unless this is an unmodified lazy image
-    # Capture the link to the source file first, because image.copy() closes the image's in-memory file.
-    info, attributes = originals.memory_of(image)
+    # Capture the user's metadata edits and the link to the source file first, because image.copy() closes that file.
+    edited_info, link_attributes = originals.memory_of(image)
     other = image.copy() if lazy_content is None else lazy_images.lazy(lazy_content)
-    originals.with_memory(other, info, attributes)  # gives the copy the same link
+    originals.with_memory(other, edited_info, link_attributes)  # gives both to the copy
     other.copy_of = getattr(image, "copy_of", type(image))  # write() needs the original class, which copy() loses
     if not getattr(image, "is_animated", False):
         other.format = image.format

@@ -33,7 +33,7 @@ WARNING = (
 )
 # How many bytes of an earlier copy's output has_advanced searches for a generator's next output.
 _SEARCH_BYTES = 1 << 22
-_COMPARED_BYTES = 16  # two generators count as equal if this many bytes of their output are
+_COMPARED_BYTES = 16  # the length of the output that is compared to tell whether two generators are equal
 
 
 class Snapshot(NamedTuple):
@@ -68,6 +68,8 @@ class Snapshot(NamedTuple):
 
 class GeneratorWatch:
     """Watches the generators that are reachable from the objects in `code`, during batches 1, 2, 4, 8 and so on.
+
+    The caller calls begin_batch before it builds a batch, and look to check what has happened since.
 
     in_loop is true if the code runs in the training process, which may use the same generators between batches.
     """
@@ -111,13 +113,13 @@ class GeneratorWatch:
         advanced = [each.generator for each in self._watched if not each.is_unchanged() and each.has_advanced()]
         new_suspects = []
         for generator in advanced:
-            has_no_seed_method = hasattr(generator, "bit_generator")  # true for numpy.random.Generator
-            if has_no_seed_method or id(generator) in self._suspects:
-                public_module = type(generator).__module__.split("._")[0]
-                self.unseeded = f"{public_module}.{type(generator).__name__}"
-            else:
+            has_seed_method = not hasattr(generator, "bit_generator")  # only numpy.random.Generator lacks one
+            if has_seed_method and id(generator) not in self._suspects:
                 self._suspects.add(id(generator))
                 new_suspects.append(Snapshot.of(generator))
+            else:
+                public_module = type(generator).__module__.split("._")[0]
+                self.unseeded = f"{public_module}.{type(generator).__name__}"
         self._watched = unused + new_suspects
 
     def _watch_new_generators(self) -> None:
@@ -134,12 +136,12 @@ class GeneratorWatch:
 def drawn_from(before: States, but: Collection[str]) -> list[str]:
     """Return the names of the global generators that have advanced since `before`, except those listed in `but`."""
     now = get_states()
-    moved = [name for name, old, new in zip(States._fields, before, now) if old != new and name not in but]
-    if not moved:
+    changed = [name for name, old, new in zip(States._fields, before, now) if old != new and name not in but]
+    if not changed:
         return []
     # Rebuild generators from both sets of states, by name. If one cannot be rebuilt, assume that it has advanced.
     earlier, later = copies(before), copies(now)
-    return [name for name in moved if name not in later or Snapshot(later[name], earlier[name]).has_advanced()]
+    return [name for name in changed if name not in later or Snapshot(later[name], earlier[name]).has_advanced()]
 
 
 def is_non_global_generator(value: Any) -> bool:

@@ -59,10 +59,15 @@ class InitGenerators:
 
     @contextmanager
     def finding(self, worker_seed: int) -> Iterator[None]:
-        """Wrap the call of worker_init_fn, and record which generators it creates or seeds."""
+        """Wrap the call of worker_init_fn, and record which generators it creates or seeds.
+
+        Each existing generator first gets a mark, which is a harmless change to its state that any seeding erases.
+        """
         snapshots = [Snapshot.of(each) for each in self._reachable_generators()]
         marked = [_MarkedGenerator(snapshot) for snapshot in snapshots]
         yield  # worker_init_fn runs here
+
+        # Record all generators, except those that existed before and that it has left untouched.
         untouched = [each for each in marked if each.is_untouched()]
         for each in untouched:
             each.remove_mark()
@@ -121,9 +126,9 @@ def _is_legacy_with_another_algorithm(generator: Any) -> bool:
 class _MarkedGenerator:
     """Detects whether a generator gets used or seeded, even with the seed that it already had.
 
-    That happens in worker 0 if worker_init_fn sets seed + worker_id, and comparing outputs would miss it. So the
-    generator first gets a mark: a change to its state that doesn't affect its output, and that any seeding erases.
-    A torch.Generator can't be marked, so in this situation GeneratorWatch reports it as unseeded.
+    For example, a Dataset creates Random(42), and worker_init_fn calls seed(42 + worker_id). In worker 0, the output
+    stays the same, so only the erased mark reveals the seeding. A torch.Generator can't be marked. In this example, it
+    would get the warning about unseeded generators (generators.py).
     """
 
     def __init__(self, unmarked: Snapshot) -> None:
@@ -148,7 +153,8 @@ def _mark(generator: Any) -> object:
             generator.set_state(state)
     elif isinstance(generator, random.Random):
         version, words_and_position, next_normal = generator.getstate()
-        if words_and_position[_WORDS] == _WORDS:
+        position = words_and_position[_WORDS]
+        if position == _WORDS:
             # Seeding leaves the position at the end, so that the next call computes new words. Compute them now and
             # rewind to the first one. The output is the same, and the position 0 serves as the mark.
             generator.getrandbits(32)

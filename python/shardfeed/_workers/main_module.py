@@ -27,7 +27,7 @@ def _main_file() -> str | None:
 
 
 def obstacle() -> str:
-    """Return the unmet requirement for re-importing the main module, as part of an error message, or "" if none."""
+    """Return "" if workers can re-import the main module, or else a phrase that completes "... requires"."""
     file = _main_file()
     if file is None:
         return ""

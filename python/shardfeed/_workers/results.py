@@ -126,7 +126,7 @@ def inputs_of(rows: list[Sample], input_numbers: list[int], *, strict: bool) -> 
     if set(map(type, rows)) == {dict}:  # fast path for plain dicts
         if not any(_INPUT_KEY in row for row in rows):
             return [default] * len(rows)
-        with suppress(KeyError, IndexError):
+        with suppress(KeyError, IndexError):  # the general path below handles missing and invalid indices
             indices = list(map(_get_input, rows))
             if set(map(type, indices)) == {int} and min(indices) >= 0:
                 return [input_numbers[index] for index in indices]
@@ -156,6 +156,9 @@ def _checked_index(value: Sample, count: int) -> int:
     return index
 
 
+# The rest of this file is used only by write().
+
+
 class WriteTransform(NamedTuple):
     """A transform that write() applies, with its options."""
 
@@ -174,8 +177,8 @@ class WriteTransform(NamedTuple):
             advise_column(error, row)
             raise
         if type(result) is dict or not isinstance(result, (list, Iterator)):
-            return result  # the usual case: a single row, or None
-        if self.has_one_column and isinstance(result, list):
+            return result  # the usual case: a single row, or None. The test for dict only saves time.
+        if self.has_one_column and isinstance(result, list):  # the list may be a value, such as token IDs
             if not result:
                 return []
             first_item = next((item for item in result if item is not None), None)
@@ -194,7 +197,8 @@ class WriteTransform(NamedTuple):
         if not rows:
             return []
         output = rows_of_batch(call_with_rows(self.function, rows))
-        if set(map(type, output)) == {dict} and not any(_INPUT_KEY in row for row in output):
+        are_plain_dicts = set(map(type, output)) == {dict}
+        if are_plain_dicts and not any(_INPUT_KEY in row for row in output):  # a fast path
             return output
         return list(map(without_input, output))
 
@@ -202,8 +206,8 @@ class WriteTransform(NamedTuple):
 def _is_numeric(item: object) -> bool:
     """Report whether a list item could be part of a tensor, rather than a row of its own.
 
-    Anything but None, a mapping, a string or bytes qualifies, and a tuple is judged by its parts. The numbers
-    themselves are ignored, so that all rows are treated alike.
+    True for 7, [1, 2], (1, 2) or an array. False for None, "text", {"id": 7} or ([1, 2], 7). Only types and nesting
+    matter, never the values, so that all rows are treated alike.
     """
     if isinstance(item, tuple):
         if not all(map(_is_numeric, item)):

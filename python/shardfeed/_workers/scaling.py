@@ -59,7 +59,7 @@ class Scaler:
         return WorkerConfig(
             number=worker.number,
             workers=max(initial_workers, settings.most_workers()),
-            queue=None,
+            queue=None,  # set later, by the WorkerGroup or the template
             prefetch_bytes=self._pacer.prefetch_bytes if settings.grows else 0,
             prefetch_factor=settings.factor,
             reader_pid=self._reader_pid,
@@ -110,17 +110,21 @@ class Scaler:
     def handle_usage(self, worker: Worker, usage: WorkerUsage) -> None:
         """Handle the memory usage that a worker reports with each batch in auto mode."""
         if usage.batches == 1:  # the first report shows how much memory a new worker needs
-            self._pacer.memory.of_new_worker = usage.size
-        if usage.is_over:
+            self._pacer.memory.new_worker_bytes = usage.size
+        if usage.is_over_limit:
             self._dismiss_or_resume(worker, usage)
 
     def _dismiss_or_resume(self, worker: Worker, usage: WorkerUsage) -> None:
         """Deal with a worker that has paused because it exceeded its memory limit."""
+        # First let the Pacer react. It may use fewer workers, which raises this worker's limit or makes it surplus.
         if self._needs_replacement(worker, usage.size):
-            # The Pacer may respond by using fewer workers, which raises this worker's limit or makes it surplus.
             self._pacer.note_outgrown(usage)
+
+        # If the worker is still needed, and still over its limit, start its replacement.
         if self._needs_replacement(worker, usage.size):
             self._start_replacement(worker)  # lifts the limits if it fails
+
+        # Either step may have changed the limits. The worker continues only if it is within its new limit.
         self._publish_memory_limits()
         if self._exceeds_limit(worker, usage.size):
             self._dismiss(worker)
@@ -138,7 +142,8 @@ class Scaler:
         self._add_worker(worker.number)
         if self._start_has_failed:
             return
-        if any(other.has_started() for other in self._group.workers if other is not worker):
+        has_other_worker = any(other.has_started() for other in self._group.workers if other is not worker)
+        if has_other_worker:
             self._pacer.memory.replacements += 1
         else:  # the replacement failed to start, so `worker` is the only one left and must be kept
             replacement = self._group.workers[-1]

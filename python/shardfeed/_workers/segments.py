@@ -6,6 +6,8 @@ A segment is a range of such a file whose size is a power of two. It is in one o
   - In use: some buffer or array refers to it.
   - Warm: it is free, but still has its physical pages, so it is preferred for reuse.
   - Cold: it is free, and its pages have been released. A warm segment becomes cold after _WARM_BATCHES batches.
+
+An Allocator hands out segments as arrays. It learns that one is free again when that array is garbage collected.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ class MappedFiles:
 
     def __init__(self) -> None:
         self._maps: list[mmap.mmap] = []
-        # Tracks this process's buffers, lent or not. A buffer's "lease" ends when the buffer is garbage collected.
+        # Tracks the buffers that _buffer has returned. A buffer's "lease" ends when the buffer is garbage collected.
         self._leases = Leases()
 
     def _buffer(self, segment: Segment, label: object) -> Any:
@@ -59,7 +61,7 @@ class Allocator(MappedFiles):
     def __init__(self) -> None:
         super().__init__()
         self._descriptors: list[int] = []  # the descriptor of each file
-        self.new_files: list[int] = []  # the descriptors that haven't been sent to the training process yet
+        self.new_files: list[int] = []  # those of them that a worker has yet to send to the training process
         self._end = 0  # the offset of the unallocated space in the last file
         # Outside Linux, the files are on disk. This records how many bytes are reserved there for each segment.
         self._reserved: dict[Segment, int] | None = None if is_linux() else {}
@@ -69,8 +71,8 @@ class Allocator(MappedFiles):
         self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)
         self._cold: dict[int, list[Segment]] = defaultdict(list)
 
-        # The buffers of the current batch, by address. The subclass Outbox removes those that it lends out.
-        self._unlent: dict[int, tuple[weakref.ref[object], Segment]] = {}
+        # The buffers that were allocated for the current batch, and their segments, keyed by memory address.
+        self._batch_buffers: dict[int, tuple[weakref.ref[object], Segment]] = {}
         self._last_was_cold = True  # whether the most recently allocated segment had no pages
 
     def allocate(self, size: int) -> Array:
@@ -87,31 +89,36 @@ class Allocator(MappedFiles):
         else:
             segment = self._grow(segment_size)
         buffer = self._buffer(segment, label=segment)
-        if self._reserved is not None:  # the file is on disk, so reserve space for the bytes that have none yet
-            reserved_bytes = self._reserved.get(segment, 0)
-            if size > reserved_bytes:
-                file, offset, _ = segment
-                reserve(self._descriptors[file], offset + reserved_bytes, offset + size)
-                self._reserved[segment] = size
-        self._unlent[ctypes.addressof(buffer)] = weakref.ref(buffer), segment
+        if self._reserved is not None:
+            self._reserve_disk_space(self._reserved, segment, size)
+        self._batch_buffers[ctypes.addressof(buffer)] = weakref.ref(buffer), segment
         return numpy.frombuffer(buffer, numpy.uint8, size)
+
+    def _reserve_disk_space(self, reserved: dict[Segment, int], segment: Segment, size: int) -> None:
+        """Make sure that the first `size` bytes of a segment have space on disk."""
+        reserved_bytes = reserved.get(segment, 0)
+        if size > reserved_bytes:
+            file, offset, _ = segment
+            reserve(self._descriptors[file], offset + reserved_bytes, offset + size)
+            reserved[segment] = size
 
     def locate(self, array: Array) -> Location:
         """Return where a Go process can write into an array, which must be the most recently allocated one."""
-        _, segment = self._unlent[array.ctypes.data]
+        _, segment = self._batch_buffers[array.ctypes.data]
         file, offset, _ = segment
         return Location(file, self._descriptors[file], offset, self._last_was_cold)
 
     def end_batch(self) -> None:
-        """Note that a batch is complete. This does nothing in an Outbox, whose batches end when they are packed."""
+        """Do nothing. A subclass must call _finish_batch once per batch, either here or when it sends the batch."""
 
     def trim(self) -> None:
         """Release the pages of all free segments."""
         self._collect()
         self._cool(freed_before=self._batches + 1)  # includes the current batch
 
-    def _count_batch_and_cool(self) -> None:
-        self._unlent.clear()
+    def _finish_batch(self) -> None:
+        """Count a batch, and release the pages of the segments that have been free for _WARM_BATCHES batches."""
+        self._batch_buffers.clear()
         self._batches += 1
         self._cool(freed_before=self._batches - _WARM_BATCHES)
 

@@ -11,6 +11,9 @@ The worker has an Outbox, and the training process has a matching Inbox. A segme
     to Outbox.take_back. The segment is reused once neither process refers to it.
 
 A packed value is a pair (pickle, loans). If the pickle itself is large, it becomes the last loan, and b"" replaces it.
+
+The base classes map the files (_maps), and watch the buffers in them (_leases). Each buffer has a label, which
+_leases.ended() returns once the buffer has been garbage collected. _leases.labels() lists the remaining labels.
 """
 
 from __future__ import annotations
@@ -59,15 +62,16 @@ class Outbox(Allocator):
             large.append(memoryview(data))
             data = b""
         loans = [self.lend(numpy.frombuffer(memory, numpy.uint8)) for memory in large]
-        self._count_batch_and_cool()
+        self._finish_batch()
         return data, loans
 
     def lend(self, array: Array) -> Loan:
         """Lend an array's bytes until take_back is called. They are copied unless the array came from allocate."""
-        if array.ctypes.data not in self._unlent:
+        is_in_shared_memory = array.ctypes.data in self._batch_buffers  # these are keyed by memory address
+        if not is_in_shared_memory:
             original, array = array, self.allocate(array.nbytes)
             array[:] = original
-        weak_buffer, segment = self._unlent.pop(array.ctypes.data)
+        weak_buffer, segment = self._batch_buffers.pop(array.ctypes.data)
         self._last_loan += 1
         self._lent[self._last_loan] = weak_buffer()
         return self._last_loan, segment, array.nbytes
@@ -108,8 +112,8 @@ class Inbox(MappedFiles):
             )
         pickled = data or buffers.pop()  # a large pickle is sent as the last loan
         if len(buffers) > 1:
-            # Copy the relatively small arrays. Programs often keep labels, which would otherwise keep one file open
-            # for every worker that has ever run.
+            # Copy the relatively small arrays. Programs often collect a batch's class labels, which would otherwise
+            # keep one file open for every worker that has ever run.
             largest = max(map(len, buffers))
             buffers = [bytearray(buffer) if is_minor(len(buffer), largest) else buffer for buffer in buffers]
         return pickle.loads(pickled, buffers=buffers)
@@ -141,7 +145,7 @@ class OwnMemory(Allocator):
 
     def end_batch(self) -> None:
         """Note that a batch is complete."""
-        self._count_batch_and_cool()
+        self._finish_batch()
 
 
 def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:

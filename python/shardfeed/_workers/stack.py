@@ -13,6 +13,8 @@ from .._batches.memory import is_dense
 from .shared_memory import LARGE
 from .tensor_pickling import explain_numpy
 
+_MIN_EARLY_BYTES = 2 * LARGE  # the size from which stack_early moves a sample's array into the batch
+
 
 class _PartialStack:
     """The stacked tensor or array of a batch, while its rows are being filled."""
@@ -61,7 +63,7 @@ class Stacker:
         if kind in (tuple, list) and len(value) <= 32:  # a longer list is probably data, such as token IDs
             return kind([self.stack_early(item, row, rows, (*path, i)) for i, item in enumerate(value)])
         # The first sample decides which of its arrays get a stack. Later samples only fill their rows.
-        if row == 0 and _is_plain(value) and value.nbytes >= 2 * LARGE:
+        if row == 0 and _is_plain(value) and value.nbytes >= _MIN_EARLY_BYTES:
             with suppress(TypeError):  # numpy has no bfloat16
                 self.partial_stacks[path] = _PartialStack(self.empty(rows, value))
         partial = self.partial_stacks.get(path)
