@@ -136,16 +136,16 @@ func TestMistakes(t *testing.T) {
 	table, _ := numbers(t, 2)
 	type shares = map[string]float64
 	for want, opts := range map[string]Options{
-		"Rows -1":                     {Rows: -1},
-		"Size -1":                     {Size: -1},
-		"Part 1/0":                    {Part: 1},
-		"Part 0/-1":                   {Parts: -1},
-		"Split =0.5":                  {Split: shares{"": 0.5}},
-		"Split /=0.5":                 {Split: shares{"/": 0.5}},
-		"../a=0.5":                    {Split: shares{"../a": 0.5}},
-		"a=NaN":                       {Split: shares{"a": math.NaN()}},
-		"b=0.5":                       {Split: shares{"a": 0.5, "b": 0.5}},
-		`"c" has no columns, because`: {Split: shares{"a": 0.3, "b": 0.3, "c": 0.3}},
+		"Rows -1":            {Rows: -1},
+		"Size -1":            {Size: -1},
+		"Part 1/0":           {Part: 1},
+		"Part 0/-1":          {Parts: -1},
+		"Split =0.5":         {Split: shares{"": 0.5}},
+		"Split /=0.5":        {Split: shares{"/": 0.5}},
+		"../a=0.5":           {Split: shares{"../a": 0.5}},
+		"a=NaN":              {Split: shares{"a": math.NaN()}},
+		"b=0.5":              {Split: shares{"a": 0.5, "b": 0.5}},
+		`"c" would be empty`: {Split: shares{"a": 0.3, "b": 0.3, "c": 0.3}},
 	} {
 		out := filepath.Join(t.TempDir(), "out")
 		if _, err := Write(t.Context(), table, out, opts); err == nil || !strings.Contains(err.Error(), want) || exists(out) {
