@@ -45,11 +45,7 @@ func (m *member) addFields(t reflect.Type, in scope) error {
 	if err != nil {
 		return err
 	}
-	usedColumns := slices.Clone(in.shadowed)
 	for _, field := range fields {
-		if !field.isFlattened() {
-			usedColumns = append(usedColumns, field.column)
-		}
 		if !slices.Contains(in.shadowed, field.column) {
 			m.members = append(m.members, field)
 		}
@@ -60,6 +56,8 @@ func (m *member) addFields(t reflect.Type, in scope) error {
 		return fmt.Errorf("batch: %s has no exported fields", m.path)
 	}
 
+	// Descend into the fields that are structs themselves. The names used so far shadow those in embedded structs.
+	usedColumns := slices.Concat(in.shadowed, columnNames(fields))
 	for i := range m.members {
 		field := &m.members[i]
 		inner := scope{prefix: field.column + ".", enclosing: in.enclosing}
@@ -107,6 +105,16 @@ func (m *member) skipsField(tag reflect.StructTag) bool {
 		return tag.Get("json") == "-"
 	}
 	return cmp.Or(tag.Get("json"), tag.Get("parquet"), tag.Get("csv")) == "-"
+}
+
+// columnNames returns the column names of the fields, other than embedded structs, which have none.
+func columnNames(fields []member) (names []string) {
+	for _, field := range fields {
+		if !field.isFlattened() {
+			names = append(names, field.column)
+		}
+	}
+	return names
 }
 
 // addFieldsIfStruct calls addFields if m is a struct, a pointer to one or a slice of them.

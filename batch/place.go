@@ -20,6 +20,7 @@ func (b *Batch) Place(step Step) (ok bool) {
 	b.Epoch = step.Epoch
 	b.Index = step.Index
 
+	// Without sample indices, FromStructs fills Samples with the placeholders 0, 1, 2, ..., and sets Unnumbered.
 	if b.Traits.Unnumbered && !arePlaceholders(b.Samples) {
 		b.Traits.Unnumbered = false // user code has set Samples since FromStructs created the batch
 	}
@@ -47,8 +48,7 @@ func (b *Batch) Place(step Step) (ok bool) {
 	return b.recountPadding(step)
 }
 
-// arePlaceholders reports whether samples is 0, 1, 2 and so on. FromStructs uses these numbers, and sets
-// Traits.Unnumbered, if it is called without sample indices.
+// arePlaceholders reports whether samples is 0, 1, 2 and so on.
 func arePlaceholders(samples []int) bool {
 	for row, sample := range samples {
 		if sample != row {
@@ -65,7 +65,7 @@ func (b *Batch) recountPadding(step Step) (ok bool) {
 	if slices.Contains(stepRows, -1) {
 		return true // b has samples from elsewhere, so the step's padding does not apply
 	}
-	isReal := func(stepRow int) bool { return stepRow < step.Rows() }
+	isReal := func(stepRow int) bool { return stepRow < step.Rows() } // Rows excludes the padding
 	isPadding := func(stepRow int) bool { return !isReal(stepRow) }
 	b.Padded = 0
 	firstPadding := slices.IndexFunc(stepRows, isPadding)

@@ -71,7 +71,8 @@ func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
 func (r *replacer) replaceWithinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
 	candidates := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
 	isGood := func(sample int) bool { return !r.isBad(sample) }
-	for g := range step.Groups[1:] { // Groups has the boundaries of the groups in Samples
+	groupCount := len(step.Groups[1:]) // Groups has the boundaries in Samples: [0 2 5] for groups of 2 and 3 samples
+	for g := range groupCount {
 		group := step.Samples[step.Groups[g]:step.Groups[g+1]]
 		limit.Replace(group, r.isBad, candidates) // leaves a bad sample in place if no candidate is short enough
 		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
@@ -96,10 +97,11 @@ func (r *replacer) dropBad(step Step) (Step, error) {
 	}
 	paddingStart := step.Rows()
 	kept.Padded = len(kept.Samples) - goodBefore[paddingStart]
+	// Move the boundaries of the groups. If a group has become empty, its two boundaries are equal.
 	for _, boundary := range step.Groups {
 		kept.Groups = append(kept.Groups, goodBefore[boundary])
 	}
-	kept.Groups = slices.Compact(kept.Groups) // removes the groups that became empty
+	kept.Groups = slices.Compact(kept.Groups) // removes the empty groups
 	if len(kept.Samples) > 0 {
 		return kept, nil
 	}

@@ -155,17 +155,15 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 func (f *finder) matches(m member, prefix string, candidate candidateName) (columns, groups []string) {
 	wanted := prefix + candidate.name
 	nameInFormatTag := prefix + tagName(m.tag, f.batch.Traits.Tag)
-	isRejected := func(match string) bool {
-		match = strings.TrimSuffix(match, ".")
-		if candidate.isCaseSensitive && match != wanted {
+	// lookUp ignores case, so it may find too much. As in encoding/json, a field must not take a name that
+	// another field spells exactly: with the fields ID and Id, the column "Id" belongs to Id.
+	isRejected := func(found string) bool {
+		name := strings.TrimSuffix(found, ".") // a group prefix ends with a dot
+		if candidate.isCaseSensitive && name != wanted {
 			return true
 		}
-		if namedByThisField := match == m.column || match == nameInFormatTag; namedByThisField {
-			return false
-		}
-		// Reject the exact name of a different field, as encoding/json does: with the fields ID and Id,
-		// the column "Id" belongs to Id. f.tree.columns holds the names of all fields.
-		return f.tree.columns[match]
+		isOwnName := name == m.column || name == nameInFormatTag
+		return !isOwnName && f.tree.columns[name] // f.tree.columns has the names of all fields
 	}
 	columns = slices.DeleteFunc(f.lookUp(wanted), isRejected)
 	groups = slices.DeleteFunc(f.lookUp(wanted+"."), isRejected)
@@ -182,9 +180,10 @@ func (f *finder) lookUp(name string) []string {
 }
 
 // isAlwaysNull reports whether a field without a column should be treated as null instead of as an error.
-// This only applies to JSON files, where a key that is null or absent in every row gets no column.
+// This only applies to JSON files, where a key that is null or absent in every row gets no column. For other
+// data, Traits.HasKey is nil.
 func (f *finder) isAlwaysNull(m member, prefix string) bool {
-	hasKey := f.batch.Traits.HasKey // reports whether the first JSON rows contain a key; nil if this rule does not apply
+	hasKey := f.batch.Traits.HasKey // reports whether a key occurs in the first rows of the JSON files
 	if hasKey == nil || !m.acceptsNull() {
 		return false
 	}

@@ -11,14 +11,15 @@ import (
 
 // This file builds the scanners (see scanner.go) for groups of columns. Nested data is stored in flat columns with
 // dotted names, such as "author.name" and "author.age". A group is all columns with a prefix such as "author.".
+//
+// A member describes a field of the user's struct. If the field's type has Unmarshal methods, the file format
+// decides whether Scan calls one or ignores them all. decodingOf returns that decision.
 
 // groupScanner returns a scanner that assembles field m from all columns that start with prefix.
 // The field is usually a struct or a list of structs. It may also be a map, an any, or a type with UnmarshalJSON.
 func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	t := indirect(m.typ)
-	// The file format of the group's first column stands for the whole group.
-	first := slices.IndexFunc(f.fields, func(column Field) bool { return strings.HasPrefix(column.Name, prefix) })
-	format := f.formatOf(f.fields[first].Name)
+	format := f.formatOfGroup(prefix)
 	item, _ := innermostItemFor(t, format) // the innermost element type if t is a list, otherwise t
 	// isPlain reports whether a type is filled in directly, without calling an Unmarshal method.
 	isPlain := func(t reflect.Type) bool { return !hasOwnEncoding(t) || decodingOf(t, format) == byIgnoringMethods }
@@ -29,17 +30,21 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 		return f.mapScanner(m, t, prefix)
 	case t == reflect.TypeFor[any]():
 		return f.mapScanner(m, reflect.TypeFor[map[string]any](), prefix)
-	case item.Kind() == reflect.Struct && methodsOf(item).json && format == traits.Unknown:
+	}
+
+	// Any other field must be a struct, or a list of structs, that can be filled in field by field.
+	isStruct := item.Kind() == reflect.Struct
+	if isStruct && methodsOf(item).json && format == traits.Unknown {
 		return nil, fmt.Errorf("batch: cannot scan field %s: type %v implements UnmarshalJSON, which applies only to JSON files, "+
 			"but the original file format of the columns with prefix %q is unknown; "+
 			"regenerate the shards, or use a struct without that method", m.path, m.typ, prefix)
-	case item.Kind() != reflect.Struct || !isPlain(item):
+	}
+	if !isStruct || !isPlain(item) {
 		return nil, fmt.Errorf("batch: field %s of type %v is incompatible with the nested columns with prefix %q; "+
 			"use a struct type", m.path, m.typ, prefix)
 	}
-	// The field is a struct or a list of structs.
 	if len(m.members) == 0 {
-		// The tree omits the fields of structs inside maps, nested lists and recursive types. Add them now.
+		// The fields of a struct inside a map, a nested list or a recursive type are only listed on demand.
 		if err := m.addFields(item, scope{prefix: prefix}); err != nil {
 			return nil, err
 		}
@@ -47,8 +52,21 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	return f.structScanner(m, prefix)
 }
 
+// formatOfGroup returns the file format of a group's first column, which stands for the whole group.
+func (f *finder) formatOfGroup(prefix string) traits.Format {
+	first := slices.IndexFunc(f.fields, func(column Field) bool { return strings.HasPrefix(column.Name, prefix) })
+	return f.formatOf(f.fields[first].Name)
+}
+
+// An entry is one key of a map or a JSON object. Its value is stored in one column, or in a group of columns.
+type entry struct {
+	key     string
+	isGroup bool
+}
+
 // mapScanner returns the scanner for a map of type t. The keys are taken from the column names:
-// with the prefix "scores.", the column "scores.math" becomes the entry "math".
+// with the prefix "scores.", the column "scores.math" becomes the entry "math". With the prefix "users.",
+// the columns "users.ann.age" and "users.ann.city" become the single entry "ann", if the values are structs.
 func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, error) {
 	s := &scanner{member: m, finder: f, mapType: t}
 	item, _ := innermostItem(t.Elem())
@@ -78,14 +96,8 @@ func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, 
 	return s, nil
 }
 
-// An entry is one key of a map or a JSON object. Its value is stored in one column, or in a group of columns.
-type entry struct {
-	key     string
-	isGroup bool
-}
-
 // entries returns the distinct entries that the columns with a prefix belong to. entryOf receives each column's
-// name without the prefix. For example, "ann.age" and "ann.city" may both belong to the entry "ann".
+// name without the prefix.
 func (f *finder) entries(prefix string, entryOf func(path string) entry) (all []entry) {
 	seen := map[entry]bool{}
 	for _, column := range f.fields {
@@ -125,7 +137,7 @@ func (f *finder) objectScanner(m member, prefix string) (*scanner, error) {
 	s := &scanner{member: m, finder: f, format: traits.JSON, isObject: true, fields: []*scanner{}}
 	entryOf := func(path string) entry {
 		key, _, isGroup := strings.Cut(path, ".")
-		return entry{key, isGroup}
+		return entry{key: key, isGroup: isGroup}
 	}
 	for _, e := range f.entries(prefix, entryOf) {
 		value := member{typ: reflect.TypeFor[any](), path: m.path, column: prefix + e.key}

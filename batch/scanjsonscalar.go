@@ -14,6 +14,9 @@ import (
 //
 // Nested Parquet and Arrow values are converted to JSON when a file is read. Binary data then becomes a base64 string,
 // and a decimal becomes a number. The encoding of such a value records its original type. Other values have none ("").
+//
+// The parser's tokenizer provides Peek, which returns the first byte of the next value. Raw consumes that value and
+// returns its JSON text. Unquote consumes a string and returns its content.
 
 // decodeScalar decodes a string, a number or a bool. It sets plain strings, numbers, times and binary data itself,
 // and leaves other values to encoding/json. If dst has Unmarshal methods, the file format decides whether
@@ -24,7 +27,8 @@ func (p *parser) decodeScalar(dst reflect.Value) error {
 	hasMethods := hasOwnEncoding(t)
 	ignoresMethods := hasMethods && decodingOf(t, p.format) == byIgnoringMethods
 	if ignoresMethods {
-		if done, err := p.copyScalar(dst, encoding); done {
+		// This handles strings and bools. A number continues below, as if its type had no methods.
+		if done, err := p.decodeIgnoringMethods(dst, encoding); done {
 			return err
 		}
 	}
@@ -35,7 +39,7 @@ func (p *parser) decodeScalar(dst reflect.Value) error {
 		dst.Set(reflect.ValueOf(json.Number(p.Raw())))
 		return nil
 	case p.Peek() == '"': // the next value is a string
-		if encoding != "" && acceptsBinary(t) {
+		if wasBinary := encoding != ""; wasBinary && acceptsBinary(t) {
 			return setBase64(dst, p.Unquote(), encoding)
 		}
 		isTime := t == timeType || t == durationType
@@ -45,20 +49,23 @@ func (p *parser) decodeScalar(dst reflect.Value) error {
 		}
 	case isNumberType && !usesMethods:
 		text := p.Raw()
-		return retryWithSQLScanner(dst, text, p.setNumber(dst, text, encoding))
+		err := p.setNumber(dst, text, encoding)
+		return retryWithSQLScanner(dst, text, err)
 	}
+	// Leave the remaining cases, including other strings, to encoding/json.
 	text := p.Raw()
-	return retryWithSQLScanner(dst, text, unmarshal(dst, text))
+	err := unmarshal(dst, text)
+	return retryWithSQLScanner(dst, text, err)
 }
 
-// copyScalar decodes a string, binary data or a bool without calling dst's methods.
+// decodeIgnoringMethods decodes a string, binary data or a bool without calling dst's methods.
 // If dst cannot store the next value in this way, it consumes nothing and returns false.
-func (p *parser) copyScalar(dst reflect.Value, encoding traits.Encoding) (done bool, err error) {
+func (p *parser) decodeIgnoringMethods(dst reflect.Value, encoding traits.Encoding) (done bool, err error) {
 	isString := dst.Kind() == reflect.String
 	switch p.Peek() {
 	case '"':
 		if encoding == traits.Base64 && (isString || isByteList(dst.Type())) {
-			return true, copyBase64(dst, p.Unquote())
+			return true, setBase64IgnoringMethods(dst, p.Unquote())
 		}
 		if encoding == "" && isString {
 			dst.SetString(p.Unquote())
@@ -73,8 +80,8 @@ func (p *parser) copyScalar(dst reflect.Value, encoding traits.Encoding) (done b
 	return false, nil
 }
 
-// copyBase64 decodes base64 text into a string, byte slice or byte array, without calling dst's methods.
-func copyBase64(dst reflect.Value, text string) error {
+// setBase64IgnoringMethods decodes base64 text into a string, a byte slice or a byte array.
+func setBase64IgnoringMethods(dst reflect.Value, text string) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	switch {
 	case dst.Kind() == reflect.String:
@@ -113,10 +120,11 @@ func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 }
 
 // setNumber parses text into an integer or a float. An integer field that is tagged decimal receives the
-// unscaled value of a decimal.
+// unscaled value of a decimal: 12.34 becomes 1234 if the tag has two decimal places.
 func (p *parser) setNumber(dst reflect.Value, text string, encoding traits.Encoding) error {
-	isDecimal := p.scale != 0 && encoding != ""
-	if isDecimal && !dst.CanFloat() {
+	isTaggedDecimal := p.scale != 0 // scale is the number of decimal places in the tag
+	wasDecimal := encoding != ""
+	if isTaggedDecimal && wasDecimal && !dst.CanFloat() {
 		x, _ := strconv.ParseFloat(text, 64)
 		return setDecimal(dst, x, p.scale, encoding)
 	}

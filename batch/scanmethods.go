@@ -15,6 +15,7 @@ import (
 // Parquet and Arrow (traits.Binary). parquet-go ignores the methods.
 //
 // A scanner decodes one field, of type s.typ. A setter is the function that it calls for each row of its column.
+// A column contains either numbers or byte strings, which may be text, JSON or binary data (see s.columnKind).
 
 // A decoding is a strategy for setting a value whose type has Unmarshal methods.
 type decoding byte
@@ -70,16 +71,18 @@ func (s *scanner) formatSetter() setter {
 // setterIgnoringMethods returns a setter that bypasses the methods of t or of its elements. It returns nil if there
 // are no methods to bypass, or if the value cannot be copied, as with a text column and an integer type.
 func (s *scanner) setterIgnoringMethods(t reflect.Type) setter {
-	methodOwner, _ := innermostItem(t) // for []net.IP: net.IP
+	// Take t = []net.IP, where net.IP is a []byte with UnmarshalText. The methods belong to net.IP, but the
+	// values to copy are bytes, inside two levels of lists.
+	methodOwner, _ := innermostItem(t) // net.IP
 	if decodingOf(methodOwner, s.format) != byIgnoringMethods {
 		return nil
 	}
 	if s.isByteStringColumn() {
 		return s.bytesSetterIgnoringMethods(t)
 	}
-	item, depth := innermostItemFor(t, s.format) // for []net.IP: byte and 2
+	item, depth := innermostItemFor(t, s.format) // byte and 2
 	isNumber := numberTypes[item.Kind()] != 0 && item != durationType
-	if isNumber && s.matchesDepth(depth) {
+	if isNumber && s.matchesDepth(depth) { // the column has enough dimensions for the lists
 		return s.setFromNumbers
 	}
 	return nil
@@ -108,13 +111,15 @@ func (s *scanner) bytesSetterIgnoringMethods(t reflect.Type) setter {
 	return nil
 }
 
-// innermostItemFor is like innermostItem, but also looks inside list types whose Unmarshal methods the format ignores.
+// innermostItemFor returns the innermost element type of t, and the number of lists around it. Unlike
+// innermostItem, it also looks inside a list type with Unmarshal methods, if the format ignores those.
 // For []net.IP, it returns byte and 2 for Parquet, but net.IP and 1 for JSON.
 func innermostItemFor(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
 	item, depth = innermostItem(t)
 	for isListType(item) && decodingOf(item, format) == byIgnoringMethods && depth < maxDimensions {
 		inner, innerDepth := innermostItem(item.Elem())
-		item, depth = inner, depth+1+innerDepth
+		item = inner
+		depth += 1 + innerDepth // the list with the methods, and the lists inside it
 	}
 	return item, depth
 }

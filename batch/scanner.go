@@ -27,9 +27,12 @@ func (s *scanner) isLeaf() bool { return s.fields == nil }
 
 // scan decodes the member's value in a row into dst, which must hold the zero value.
 //
-// Options.Fill can replace the nulls of a column with a fill value. A pointer or an interface ignores the fill
-// value, and stays nil. A slice, a map or a field with omitempty receives the fill value, or else stays zero. For
-// other fields, scanNull passes the null to one of the field's methods, or fails if there is none.
+// Options.Fill can replace the nulls of a column with a fill value. A null follows the first rule that applies:
+//
+//  1. A pointer or an interface stays nil, even if there is a fill value.
+//  2. A slice, a map or a field with omitempty receives the fill value, or else stays zero. This does not apply
+//     to a CSV field whose Unmarshal method expects to see empty cells (passesEmptyCell).
+//  3. scanNull passes the null to one of the field's methods, or fails if there is none.
 func (s *scanner) scan(dst reflect.Value, row int) error {
 	if s.directCopySize > 0 && s.nulls == nil { // fast path for plain numbers
 		fieldBytes := unsafe.Slice((*byte)(unsafe.Pointer(dst.UnsafeAddr())), s.directCopySize)
@@ -38,12 +41,12 @@ func (s *scanner) scan(dst reflect.Value, row int) error {
 	}
 	kind := dst.Kind()
 	ignoresFill := kind == reflect.Pointer || kind == reflect.Interface
-	if ignoresFill && s.isNull(row) {
+	if ignoresFill && s.isNull(row) { // rule 1
 		return nil
 	}
 	isOptional := s.omitsEmpty || canBeNil(dst.Type())
-	mayBeZero := isOptional && !s.passesEmptyCell // an Unmarshal method may expect to see empty CSV cells
-	if mayBeZero && s.isUnfilledNull(row) {
+	mayBeZero := isOptional && !s.passesEmptyCell
+	if mayBeZero && s.isUnfilledNull(row) { // rule 2, without a fill value
 		return nil
 	}
 	if kind == reflect.Pointer {
@@ -52,10 +55,10 @@ func (s *scanner) scan(dst reflect.Value, row int) error {
 	switch {
 	case !s.isLeaf():
 		return s.scanChildren(dst, row)
-	case !mayBeZero && s.isNull(row):
+	case !mayBeZero && s.isNull(row): // rule 3
 		return s.rowError(row, s.scanNull(dst, row))
 	}
-	return s.rowError(row, s.scanColumn(dst, row)) // an ordinary value or a fill value
+	return s.rowError(row, s.scanColumn(dst, row)) // an ordinary value, or the fill value of rule 2
 }
 
 // scanChildren assembles a value that is stored in several columns.

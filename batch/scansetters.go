@@ -10,11 +10,15 @@ import (
 
 // This file has the setters of Scan. A setter decodes one row of a column into a struct field. Each scanner (see
 // scancolumn.go) chooses its setter once, from the Go type of its field (s.typ) and the type of its column.
+//
+// A column contains either numbers or byte strings. s.columnKind says what they represent, such as "string", "json",
+// "binary" or "bool". A Go type has its "own encoding" if it is stored as text or JSON, as time.Time is.
 
 // A setter decodes one row of a column into dst.
 type setter func(dst reflect.Value, row int) error
 
-// chooseSetter sets s.set and s.directCopySize from the types of the field and the column.
+// chooseSetter sets s.set from the types of the field and the column. It also sets s.directCopySize, which
+// lets the scanner skip the setter and copy a number's bytes.
 func (s *scanner) chooseSetter() {
 	if s.set = s.formatSetter(); s.set != nil {
 		return // the field has Unmarshal methods, and the file format decides how to use them
@@ -91,7 +95,8 @@ func (s *scanner) sizeIfSameType() int {
 func isPlainNumber(t reflect.Type) bool { return numberTypes[t.Kind()] != 0 && !hasOwnEncoding(t) }
 
 // matchesDepth reports whether a Go type with depth levels of nested lists can store a row.
-// A type with fewer levels than the column receives the inner dimensions flattened.
+// A type with fewer levels than the column receives the inner dimensions flattened. For example, a row of shape
+// [28 28] fits a [][]uint8 (depth 2) or a []uint8 (depth 1), but not a uint8 (depth 0).
 func (s *scanner) matchesDepth(depth int) bool {
 	dimensions := len(s.values.Shape)
 	if depth == 0 {
@@ -129,10 +134,10 @@ func (s *scanner) wasJSONText(row int) bool {
 	if s.format != traits.Binary { // Binary means Parquet or Arrow
 		return s.format == traits.CSV
 	}
+	// The conversion only produces arrays and objects, in columns of the kind "json". Anything else was text.
 	data := s.rowOf(row).Data
 	isArrayOrObject := len(data) > 0 && (data[0] == '[' || data[0] == '{')
-	mayBeConverted := s.columnKind == "json" && isArrayOrObject
-	return !mayBeConverted
+	return s.columnKind != "json" || !isArrayOrObject
 }
 
 // setThroughJSON encodes a row as JSON and parses that into dst, for types that cannot store numbers directly.
