@@ -28,8 +28,8 @@ type conversion struct {
 
 // run writes this process's share of the shards. It reports whether the output is complete.
 //
-// Package output stores the identity twice: as the job's "plan" while the parts are running, and as the
-// "receipt" in the finished output.
+// The identity is stored so that other runs can compare theirs with it. While parts are running, it is the job's
+// Plan. In the finished output, it is the receipt.
 func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	identityJSON, err := json.Marshal(c.identity)
 	if err != nil {
@@ -55,30 +55,37 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	})
 }
 
-// writePart writes this part's output tables, skipping those that an earlier attempt has recorded as finished. An output
-// table is a range of one split's rows, written as one or more shards.
-//
-// Package output calls a finished output table a "segment". recorded.Segments has a JSON note for each, which lists
-// the column types seen up to then.
+// writePart writes this part's output tables. An output table is a range of one split's rows, written as one
+// or more shards. It skips the tables that an earlier attempt has recorded as finished.
 func (c *conversion) writePart(ctx context.Context, a output.Attempt, recorded output.Part) error {
 	tables := c.outputTables()
 	if recorded.Done {
 		tables = nil
 	}
-	if segments := len(recorded.Segments); segments > 0 && c.identity.Typed {
-		// Continue with the column types that the earlier attempt had reached.
-		var lastNote output.Keys // package output calls columns "keys"
-		if err := json.Unmarshal(recorded.Segments[segments-1], &lastNote); err != nil {
-			return fmt.Errorf("the progress records in %s are corrupt: %w; "+
-				"remove that path and run this part of the conversion again", recorded.Name, err)
-		}
-		c.columnTypes = lastNote.Keys
+	if err := c.restoreColumnTypes(recorded); err != nil {
+		return err
 	}
-	finished := min(len(tables), len(recorded.Segments))
+	finished := min(len(tables), len(recorded.Segments)) // Segments has an entry for each finished table
 	if err := c.writeTables(ctx, a, tables[finished:]); err != nil {
 		return err
 	}
 	return a.Done(nil)
+}
+
+// restoreColumnTypes continues with the column types that an earlier attempt had reached. The entry for each
+// finished table is a JSON note, which lists the types seen up to then.
+func (c *conversion) restoreColumnTypes(recorded output.Part) error {
+	notes := recorded.Segments
+	if len(notes) == 0 || !c.identity.Typed {
+		return nil
+	}
+	var lastNote output.Keys // its Keys are the column types
+	if err := json.Unmarshal(notes[len(notes)-1], &lastNote); err != nil {
+		return fmt.Errorf("the progress records in %s are corrupt: %w; "+
+			"remove that path and run this part of the conversion again", recorded.Name, err)
+	}
+	c.columnTypes = lastNote.Keys
+	return nil
 }
 
 // writeTables writes the output tables, and records each as finished.

@@ -9,8 +9,11 @@ import (
 
 // This file decides which shards this process writes. The rows are divided into splits, such as test and train.
 // The shards of all splits are numbered, and each process (a "part" of the job) takes an equal range of them.
+//
+// For example, test has 1 shard and train has 3. Of 2 parts, part 0 writes the test shard and the first train shard.
+// Part 1 writes the other two.
 
-// outputTable is a table that one process writes: the rows from first to end-1 of a split.
+// outputTable is a directory of consecutive shards that one process writes: the rows from first to end-1 of a split.
 type outputTable struct {
 	split      *split
 	segment    int // its index among the tables of this part
@@ -36,19 +39,20 @@ func (c *conversion) outputTables() (all []outputTable) {
 			shardsPerTable = 1
 		}
 		// Find this process's shards within s. The range is empty if it has none.
-		first := max(partFirst-earlierShards, 0)
-		end := min(partEnd-earlierShards, splitShards)
-		for shard := first; shard < end; shard += shardsPerTable {
-			endShard := min(shard+shardsPerTable, end)
-			endRow := min(endShard*c.layout.shardRows, s.rows)
-			all = append(all, outputTable{split: s, segment: len(all), first: shard * c.layout.shardRows, end: endRow})
+		firstShard := max(partFirst-earlierShards, 0)
+		endShard := min(partEnd-earlierShards, splitShards)
+		for shard := firstShard; shard < endShard; shard += shardsPerTable {
+			tableShards := min(shardsPerTable, endShard-shard)
+			firstRow := shard * c.layout.shardRows
+			endRow := min(firstRow+tableShards*c.layout.shardRows, s.rows)
+			all = append(all, outputTable{split: s, segment: len(all), first: firstRow, end: endRow})
 		}
 		earlierShards += splitShards
 	}
 	return all
 }
 
-// shardCount returns the number of shards of a split. Even an empty table has one.
+// shardCount returns the number of shards of a split. Even an empty split has one.
 func (c *conversion) shardCount(s split) int {
 	return max(1, (s.rows+c.layout.shardRows-1)/c.layout.shardRows)
 }

@@ -23,8 +23,10 @@ type tableWriter struct {
 	flat  *shards.Writer // writes the columns as batches have them; used otherwise
 }
 
-// copy appends the rows of a step. If the table turns out to exist already, it discards this process's output, and
-// later calls write nothing. They still read typed rows, because the progress record must list their column types.
+// copy appends the rows of a step.
+//
+// If another process has finished the table, copy discards this process's output, and later calls write nothing.
+// They still read typed rows, because the column types of those rows are saved with the progress.
 func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	if w.c.identity.Typed {
 		err = w.c.reader.Read(ctx, step, func(rows typed.Rows) error { return w.writeTyped(ctx, rows) })
@@ -38,10 +40,11 @@ func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	return err
 }
 
-// storesTensors is the tensors argument of coltype.Fields and output.Fit, which must agree on the column types.
+// storesTensors is passed to both coltype.Fields and output.Fit, so that they derive the same column types.
 const storesTensors = false
 
-// writeTyped appends typed rows, widening the conversion's column types if the rows require it.
+// writeTyped appends typed rows. It widens the conversion's column types if the rows require it, as when a
+// JSON column that had only integers so far contains a float.
 func (w *tableWriter) writeTyped(ctx context.Context, rows typed.Rows) error {
 	types, err := rows.Types(0, rows.Len)
 	if err != nil {

@@ -10,10 +10,12 @@ import (
 // This file sorts pieces of documents in linear time. Saved states depend on the exact order, including that of ties.
 
 // A countingSort sorts pieces by a small integer key, and keeps the order of pieces with equal keys.
+// The number of pieces with each key must be known in advance.
+//
+// For example, with 2 pieces of key 0 and 3 of key 1, ends starts as [0 2]. Once all are added, it is [2 5].
 type countingSort struct {
 	pieces []piece // sorted, once all have been added
-	// ends[key] is the index in pieces after the last piece that was added with that key, and so the place of the next.
-	ends []int
+	ends   []int   // for each key, the index in pieces at which its next piece goes
 }
 
 // newCountingSort returns a sort with space for counts[key] pieces of each key. It takes ownership of counts.

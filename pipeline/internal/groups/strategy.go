@@ -93,19 +93,21 @@ func concat(lengths []int, size int) (g grouping) {
 
 // bestFit implements the BestFit strategy, which is best-fit-decreasing bin packing.
 func bestFit(lengths []int, size int) grouping {
-	byLength := longestFirst(lengths, size) // the key of a piece is size minus its length
+	// Split the long documents, and sort the pieces. The sort key of a piece is size minus its length.
+	byLength := longestFirst(lengths, size)
 
 	// Assign each piece to a row. Empty documents come last, and get no row.
 	rows := bestfit.NewRows(size)
 	rowOf := make([]uint32, 0, len(byLength.pieces)) // rowOf[i] is the row of byLength.pieces[i]
 	for length := size; length >= 1; length-- {
-		for range byLength.count(size - length) {
+		piecesOfLength := byLength.count(size - length)
+		for range piecesOfLength {
 			row := rows.Add(length) // the fullest row that has enough space, or a new one
 			rowOf = append(rowOf, uint32(row))
 		}
 	}
 
-	// Order the pieces by row.
+	// Sort the pieces again, with the row as the key.
 	piecesPerRow := make([]int, rows.Len())
 	for _, row := range rowOf {
 		piecesPerRow[row]++

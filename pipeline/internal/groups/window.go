@@ -48,6 +48,7 @@ func (c Config) windows() (all []*window) {
 }
 
 // windowLimits returns the size up to which shards are joined, and the size above which a shard is split, in documents.
+// With 1,024,000 documents and rows of 2,048 tokens, shards are joined up to min(8,192, 2,000) = 2,000 documents.
 func (c Config) windowLimits() (joinUpTo, splitAbove int) {
 	if c.Strategy == Buckets || c.Strategy == GivenLengths { // buckets sort all documents in a single window
 		return math.MaxInt32, math.MaxInt32
@@ -57,9 +58,10 @@ func (c Config) windowLimits() (joinUpTo, splitAbove int) {
 		documents += shardSize
 	}
 	splitAbove = 1 << 21
-	fillFourRows := 4 * c.Size // even if each document has only one token
-	const minWindows = 512     // so that there are enough to distribute among machines
-	return min(fillFourRows, documents/minWindows, splitAbove), splitAbove
+	enoughForFourRows := 4 * c.Size // this many documents fill four rows, even if each has only one token
+	const minWindows = 512          // joining must leave enough windows to distribute among machines
+	joinUpTo = min(enoughForFourRows, documents/minWindows, splitAbove)
+	return joinUpTo, splitAbove
 }
 
 // absolute converts pieces from document numbers within the window to global ones.

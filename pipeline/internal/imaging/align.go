@@ -49,7 +49,8 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 }
 
 // sharedCropKeys maps each randomly cropped column to a key made from its Scale and Ratio. Columns with equal keys
-// share a crop. A column is omitted if there is no other image to share its crop with.
+// share a crop. A column is omitted if there is no other image to share its crop with. A column in mode "labels"
+// is a segmentation mask.
 func (a *aligner) sharedCropKeys(all Options, columns []shards.Column) map[string]string {
 	keys := map[string]string{}
 	imagesPerKey := map[string]int{}
@@ -79,17 +80,20 @@ func (a *aligner) frames(files *batch.Batch, row int) Frames {
 		return Frames{}
 	}
 	f := Frames{aligner: a, rowImages: a.rowImages(files, row)}
-	const inspectedRows = 1000 // after this many rows, only the first row of each batch is inspected
-	inspect := row == 0 || a.inspected.Add(1) <= inspectedRows
-	needsSizes := len(f.rowImages) > 1 || inspect || len(a.cropKeys) > 0
-	if !needsSizes {
+	// Searching the values for masks and coordinates is slow. After this many rows, only the first row of each
+	// batch is searched.
+	const inspectedRows = 1000
+	searchesValues := row == 0 || a.inspected.Add(1) <= inspectedRows
+	comparesImages := len(f.rowImages) > 1
+	sharesCrops := len(a.cropKeys) > 0
+	if needsSizes := searchesValues || comparesImages || sharesCrops; !needsSizes {
 		return f
 	}
 	for i, each := range f.rowImages {
 		f.rowImages[i].size = uprightSize(each.file)
 	}
 	a.warnIfImagesMisaligned(f, files.Samples[row])
-	if inspect {
+	if searchesValues {
 		a.warnOfSpatialValues(files, row, f.primaryImage().size)
 	}
 	return f
@@ -105,25 +109,29 @@ func (a *aligner) rowImages(files *batch.Batch, row int) (all []rowImage) {
 		}
 		data := files.Column(c.Name).Row(row).Data
 		isDeclaredImage := c.Kind == "image" && len(data) > 0
-		if a.whole {
+		switch {
+		case a.whole:
 			all = appendImages(all, c.Name, data, 0)
-		} else if isDeclaredImage || uprightSize(data).X > 0 {
+		case isDeclaredImage || hasImageHeader(data):
 			all = append(all, rowImage{column: c.Name, file: data})
 		}
 	}
 	return all
 }
 
+func hasImageHeader(file []byte) bool { return uprightSize(file).X > 0 }
+
 // appendImages appends the images in values, a sequence of nested values in the encoding of package value.
 // depth is their nesting level, and 0 for the value of a whole column.
 func appendImages(all []rowImage, column string, values []byte, depth int) []rowImage {
 	for len(values) > 0 && depth < value.MaxDepth {
-		tag, body, rest, _ := value.Next(values) // a malformed value has no tag and no rest
+		// Split off the first value. tag is its type. A malformed value has no tag and no rest.
+		tag, body, rest, _ := value.Next(values)
 		switch tag {
 		case value.Image, value.Photo:
 			all = append(all, rowImage{column: column, file: body})
 		case value.Bytes: // undeclared bytes count only if they are the whole column, and have an image header
-			if depth == 0 && uprightSize(body).X > 0 {
+			if depth == 0 && hasImageHeader(body) {
 				all = append(all, rowImage{column: column, file: body})
 			}
 		case value.List, value.Fixed, value.Struct, value.Pair:

@@ -67,12 +67,12 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 	all := map[string]images.Decoder{}
 	primary := o.primaryColumn(columns)
 	primaryOptions, _ := o.forColumn(primary) // the top-level options, if there is no primary image
-	// Masks inherit the size, crop and flip from primaryOptions. Validate those first, so that an error names
-	// the column that sets them.
-	masksInherit := primary != "" || primaryOptions.moves()
+	// Validate primaryOptions before the masks inherit them, so that an error names the column that sets them.
 	if _, err := primaryOptions.decoder(seed); err != nil {
 		return nil, fmt.Errorf("pipeline: column %q: %w", primary, err)
 	}
+	// Masks inherit the size, crop and flip. Without a primary image, they do so only if the options resize or flip.
+	masksInherit := primary != "" || primaryOptions.moves()
 	for _, c := range columns {
 		options, hasOwnOptions := o.forColumn(c.Name)
 		applies := hasOwnOptions || mayHaveImages(c)

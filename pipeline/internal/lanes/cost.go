@@ -14,12 +14,13 @@ type cost struct {
 	rankBytes   int64 // the bytes that a single rank fetches
 }
 
-// costOf returns the source's cost in the worst case, where the lanes begin with its largest units.
+// costOf returns the cost of giving a source that many lanes, on world ranks. It assumes the worst case, in which the
+// lanes begin with the largest units. c.rowSums and c.byteSums are the cumulativeSizes of the units.
 func (c *sourceLanes) costOf(lanes, world int) cost {
-	if c.Share == 0 {
+	if c.Share == 0 { // the source is never read
 		return cost{}
 	}
-	lanesPerRank := (lanes + world - 1) / world
+	lanesPerRank := (lanes + world - 1) / world // rounded up
 	linesUp := lanes%world == 0 || world%lanes == 0
 	if !linesUp {
 		// A rank's part of the batch may start in the middle of a lane. With 5 lanes on 3 ranks, the second rank

@@ -6,9 +6,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A source's turn begins when all earlier sources are open. This file delays the calls of its hooks (callbacks for
-// warnings and progress) until then. If the source is part of another source, a call travels outward: it waits for
-// its turn in the inner group of sources, and then for the enclosing source's turn.
+// Each opens a group of data sources in parallel. This file makes their hooks (callbacks for warnings and progress)
+// run in source order anyway. A source's turn begins when all earlier sources of its group are open. Until then,
+// its hook calls are queued. group.current is the first source that is not open yet.
+//
+// A source may itself consist of a group of sources. A call then travels outward: it waits for its turn in the inner
+// group, and then for the turn of the enclosing source (group.parent).
 
 // Hooks wraps the hooks of opts so that they wait for their turn. It does nothing unless opts.Context comes from Each.
 func Hooks(opts shards.Options) shards.Options {
@@ -16,28 +19,34 @@ func Hooks(opts shards.Options) shards.Options {
 	if source == nil {
 		return opts
 	}
-	const isMessage, isProgress = false, true
-	opts.Warn = inTurn(source, opts.Warn, isMessage)
-	opts.Skipped = inTurn(source, opts.Skipped, isMessage)
-	opts.Unread = inTurn(source, opts.Unread, isMessage)
-	opts.Progress = inTurn(source, opts.Progress, isProgress)
+	opts.Warn = inTurn(source, opts.Warn, message)
+	opts.Skipped = inTurn(source, opts.Skipped, message)
+	opts.Unread = inTurn(source, opts.Unread, message)
+	opts.Progress = inTurn(source, opts.Progress, progressReport)
 	return opts
-}
-
-// inTurn wraps a hook so that its calls go through source.submit.
-func inTurn[T any](source *sourceState, hook func(T), isProgress bool) func(T) {
-	if hook == nil {
-		return nil
-	}
-	return func(argument T) {
-		source.submit(call{run: func() { hook(argument) }, isProgress: isProgress})
-	}
 }
 
 // call is a call of a hook.
 type call struct {
-	run        func()
-	isProgress bool // whether this is a progress report, which a newer report may replace in the queue
+	run  func()
+	kind callKind
+}
+
+type callKind byte
+
+const (
+	message        callKind = iota // stays in the queue until it runs
+	progressReport                 // may be replaced in the queue by a newer report
+)
+
+// inTurn wraps a hook so that its calls go through source.submit.
+func inTurn[T any](source *sourceState, hook func(T), kind callKind) func(T) {
+	if hook == nil {
+		return nil
+	}
+	return func(argument T) {
+		source.submit(call{run: func() { hook(argument) }, kind: kind})
+	}
 }
 
 // submit passes a call outward if the source's turn has begun, and otherwise queues it.
@@ -54,7 +63,9 @@ func (source *sourceState) submit(c call) {
 		g.passOutward(c)
 		return
 	}
-	if last := len(source.queue) - 1; last >= 0 && c.isProgress && source.queue[last].isProgress {
+	last := len(source.queue) - 1
+	endsWithProgress := last >= 0 && source.queue[last].kind == progressReport
+	if endsWithProgress && c.kind == progressReport {
 		source.queue[last] = c // only the latest progress matters
 		return
 	}
@@ -70,8 +81,8 @@ func (g *group) passOutward(c call) {
 	g.parent.submit(c)
 }
 
-// WithoutTurn returns ctx without its turn. Pass it to Each if Hooks has already wrapped the hooks for
-// that turn, so that their calls don't wait for it twice.
+// WithoutTurn returns a context in which Each starts an outermost group, even if ctx belongs to a source. Use it if
+// Hooks has already wrapped the hooks for that source, so that their calls don't wait for its turn twice.
 func WithoutTurn(ctx context.Context) context.Context {
 	return context.WithValue(ctx, sourceKey{}, nil)
 }

@@ -18,6 +18,9 @@ import (
 //
 // Count.All, the rows delivered to all ranks together, needs no records. It is computed from Plan.Taken, which
 // returns the rows of each source that lie before a position, whether they were delivered or skipped.
+//
+// A subtotal is the counts at one position. Each streak has two: start, at its first step, and compacted, at a later
+// step. To bound its memory, History adds old records to the compacted subtotal, and then deletes them.
 
 // History provides the counts of a rank at each recent position. It is safe for concurrent use.
 type History struct {
@@ -64,7 +67,8 @@ func (h *History) compact(keepFrom int) {
 	last := &h.streaks[len(h.streaks)-1]
 	isOld := func(r record) bool { return r.serial < keepFrom }
 	last.compacted = h.addRecords(last.compacted, func(_ Position, r record) bool { return isOld(r) })
-	// Old records after the compacted position stay a little longer, since workers finish out of order.
+	// An old record is not added if an earlier step has none yet, since workers finish out of order. Such a record
+	// is kept until Plan.Ahead more steps have been read.
 	maps.DeleteFunc(h.records, func(at Position, r record) bool {
 		isCompacted := at.Before(last.compacted.at) && isOld(r)
 		isExpired := r.serial < keepFrom-h.Ahead
@@ -109,7 +113,7 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 	}
 	sum := h.addRecords(base, func(step Position, _ record) bool { return step.Before(at) })
 	taken := h.Taken(at)
-	for id, rows := range taken {
+	for id, rows := range taken { // the streak's offset corrects for skipped steps
 		sum.counts[id].All = max(0, rows+current.offset[id])
 	}
 	if isRecordMissing := sum.at.Before(at); isRecordMissing {
@@ -119,15 +123,16 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 	return sum.counts, true
 }
 
-// markLostSince marks the sources in counts as lost that may have been read since the start of a streak: those for
-// which Count.All or Plan.Taken has grown. taken is Plan.Taken at the position of counts.
+// markLostSince handles a missing record. It sets Lost in counts for each source that may have been read since the
+// start of the streak. taken is Plan.Taken at the position of counts.
 func (h *History) markLostSince(start subtotal, counts Counts, taken []int) {
-	// Taken counts an optimizer step in full once it has begun. So go back to the beginning of the streak's first
-	// optimizer step, or else that step's rows would be overlooked.
+	// Taken only grows at the beginning of an optimizer step, by all of its rows. So compare with the position before
+	// the streak's first optimizer step. With an Accumulation of 4, a streak that starts at step 6 uses step 4.
 	optimizerStep := start.at
 	optimizerStep.Step -= optimizerStep.Step % h.Accumulation
 	for id, takenAtStart := range h.Taken(optimizerStep) {
-		if taken[id] > takenAtStart || counts[id].All > start.counts[id].All {
+		mayHaveBeenRead := taken[id] > takenAtStart || counts[id].All > start.counts[id].All
+		if mayHaveBeenRead {
 			counts[id].Lost = true
 		}
 	}

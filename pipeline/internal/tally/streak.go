@@ -4,12 +4,16 @@ import "slices"
 
 // This file tracks the streaks of a History: runs of steps that the training loop received consecutively. A resume
 // or a skipped step begins a new streak. Each streak stores the row and token counts before its first step.
+//
+// History also has a record with the counts of each recent step. countsAt adds these records to a streak's counts,
+// and reports whether it found a record for every step.
 
 // streak is a run of steps that were delivered consecutively.
 type streak struct {
 	start     subtotal // the counts before the first step
 	compacted subtotal // start plus the old records that were freed to save memory
-	// offset is Count.All minus Plan.Taken for each source. After 10 skipped steps of 8 rows each, it is -80.
+	// offset is, for each source, the rows delivered to all ranks (Count.All) minus the rows that lie before the
+	// streak (Plan.Taken). After 10 skipped steps of 8 rows each, it is -80.
 	offset []int
 }
 
@@ -74,15 +78,20 @@ func (h *History) beginStreak(at Position, counts Counts) {
 	for id := range taken {
 		offset[id] = start.counts[id].All - taken[id]
 	}
-	kept := 1 // the number of streaks that remain
-	for kept < len(h.streaks) && h.streaks[kept].start.at.Before(at) {
-		kept++
-	}
-	h.streaks = append(h.streaks[:kept], streak{start: start, compacted: start, offset: offset})
+	h.streaks = append(h.streaksBefore(at), streak{start: start, compacted: start, offset: offset})
 	if len(h.streaks) > keptStreaks {
 		h.streaks = slices.Delete(h.streaks, 1, 2) // drop the oldest streak other than the first
 	}
 	h.reached = at
+}
+
+// streaksBefore returns the streaks that start before a position. It always includes the first streak.
+func (h *History) streaksBefore(at Position) []streak {
+	n := 1
+	for n < len(h.streaks) && h.streaks[n].start.at.Before(at) {
+		n++
+	}
+	return h.streaks[:n]
 }
 
 // streakAt returns the last streak that starts at or before a position.
