@@ -74,8 +74,9 @@ const (
 // chooseRestartMethods returns a method for each lane. The lanes of other ranks get noRestart. isApproximate says
 // that the saved state lacks bookmarks that this resume needs.
 func chooseRestartMethods(start bookmark.Start, compared comparison, isApproximate bool) []restartMethod {
-	// Unless the coverage is exact, a lane may have delivered rows beyond its last bookmark, and a change in those
-	// cannot be seen. If such a lane has no records, it restarts whenever a lane that all ranks compare differs.
+	// A lane may have delivered rows beyond its last bookmark, unless Coverage.Exact rules that out. A change in those
+	// rows cannot be seen. So if such a lane has no records, it restarts whenever one of the common lanes differs.
+	// Every rank compares the same common lanes, so all ranks decide alike.
 	distrustUncomparedRows := !start.Coverage.Exact && slices.ContainsFunc(compared.commonLanes, compared.differs)
 
 	methods := make([]restartMethod, len(compared.marks))

@@ -28,13 +28,16 @@ type contents struct {
 	records []*bookmark.Record // caches the latest result of Records
 }
 
-// pieceSource says where a piece comes from.
-type pieceSource struct {
-	// isWholeRow says that the piece is the entire output of one input row.
-	isWholeRow       bool
-	window, position int32 // if isWholeRow: the row's window in contents.windows, and its position there
-	part             int32 // otherwise: an index in contents.parts
-}
+// pieceSource says where a piece comes from. There is one for every buffered piece, so it is kept to 8 bytes.
+//
+// A piece that is the entire output of one input row is described by that row: {window: 0, index: 5} is position 5 of
+// contents.windows[0]. Any other piece has an inputPart: {window: noWindow, index: 5} refers to contents.parts[5].
+type pieceSource struct{ window, index int32 }
+
+const noWindow = -1
+
+// isWholeRow reports whether the piece is the entire output of one input row.
+func (source pieceSource) isWholeRow() bool { return source.window != noWindow }
 
 // inputPart describes one of the pieces of a trackedInput.
 type inputPart struct {
@@ -60,7 +63,7 @@ func (s *Stream) contentsOf(sec *section) *contents {
 		isWholeDocument := s.packing == nil || !p.isPart()
 		if isWholeDocument && input.hasOneDocument() { // the usual case
 			position := p.result.origins[input.index].position
-			c.sources[i] = pieceSource{isWholeRow: true, window: int32(p.result.windowIndex), position: int32(position)}
+			c.sources[i] = pieceSource{window: int32(p.result.windowIndex), index: int32(position)}
 			continue
 		}
 		index, ok := indexOf[input]
@@ -78,7 +81,7 @@ func (s *Stream) contentsOf(sec *section) *contents {
 		if !isWholeDocument {
 			part.piece.Offset, part.piece.Length = p.offset, p.length
 		}
-		c.sources[i] = pieceSource{part: int32(len(c.parts))}
+		c.sources[i] = pieceSource{window: noWindow, index: int32(len(c.parts))}
 		c.parts = append(c.parts, part)
 	}
 	return c
@@ -103,13 +106,13 @@ func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 	partial := make([][]bookmark.PartialInput, len(c.windows)) // for each window, the partly delivered inputs
 
 	for i, source := range c.sources {
-		if !source.isWholeRow {
+		if !source.isWholeRow() {
 			continue
 		}
 		if isPending[i] {
 			record.Documents++
 		} else {
-			delivered[source.window] = append(delivered[source.window], int(source.position))
+			delivered[source.window] = append(delivered[source.window], int(source.index))
 		}
 	}
 	for i, pending := range c.pendingOutputOfInputs(isPending) {
@@ -156,10 +159,10 @@ func (c *contents) pendingOutputOfInputs(isPending []bool) []bookmark.PartialInp
 	wholeDocuments := make([][]int, len(c.inputs))
 	pieces := make([][]bookmark.Piece, len(c.inputs))
 	for i, source := range c.sources {
-		if source.isWholeRow || !isPending[i] {
+		if source.isWholeRow() || !isPending[i] {
 			continue
 		}
-		part := c.parts[source.part]
+		part := c.parts[source.index]
 		if part.piece.Length == 0 {
 			wholeDocuments[part.input] = append(wholeDocuments[part.input], part.piece.Document)
 		} else {

@@ -25,8 +25,9 @@ import (
 // to smallest, and adds each to the group with the fewest bytes.
 func groupFiles(order Order, numLanes int) [][]string {
 	bySize := largestFirst(order)
-	members := make([][]int, numLanes) // for each group, the indexes of its files
-	assignToSmallest(descendingSizes(order.Files), numLanes, func(i, group int) {
+	members := make([][]int, numLanes)    // for each group, the indexes of its files
+	sizes := descendingSizes(order.Files) // sizes[i] is the size of file bySize[i]
+	assignToSmallest(sizes, numLanes, func(i, group int) {
 		members[group] = append(members[group], bySize[i])
 	})
 	names := make([][]string, numLanes)

@@ -111,7 +111,8 @@ func (saved savedLane) usedNumbers() bookmark.IntSet {
 	return used
 }
 
-// omittedDocuments counts the pending documents that are lost, because no record lists their input rows.
+// omittedDocuments counts the pending documents that are lost, because no record lists their input rows. A section
+// without a record loses all its remaining rows, since it is unknown which of them were delivered.
 func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
 	previousEnd := saved.passed
 	for _, mark := range saved.unfinished {
