@@ -10,19 +10,19 @@ import "github.com/shardfeed/shardfeed/internal/base/fault"
 
 // Coverage says whether the saved bookmarks account for all rows that were delivered to training.
 //
-// It is derived from the row counts that each rank saves beside its bookmarks: see package tally. A state without
-// counts has no flag set. Each lane's bookmarks are then compared with Start.Passed, its number of used rows.
+// It is derived from the row counts that each rank saves beside its bookmarks: see package tally. If the state has no
+// such counts, all three flags are false. A lane then counts as up to date if its bookmarks extend to Start.Passed,
+// which is the number of its rows that training has used.
 type Coverage struct {
-	// Exact means that no delivered row lies beyond the bookmarks. It excludes LacksRank and Stale.
+	// Exact means that no delivered row lies beyond the bookmarks. LacksRank and Stale are then false.
 	Exact bool
 	// LacksRank means that the bookmarks of some rank are missing.
 	LacksRank bool
 	// Stale means that the bookmarks are from an earlier step than the state, because the process that
 	// had the later ones has ended.
 	Stale bool
-	// Tolerance is how many rows Start.Passed may lie beyond a lane's bookmarks in that comparison. It is 0
-	// unless the stream has changed before. A change can leave row numbers that are never requested, and so
-	// never bookmarked.
+	// Tolerance is how many rows a lane's bookmarks may fall short of Start.Passed, and still count as up to date. It is
+	// 0 unless the stream has changed before, since a change can leave row numbers that never get a bookmark.
 	Tolerance int
 }
 
@@ -65,7 +65,7 @@ func (st Start) CanGoOn() error {
 	}
 	for lane, marks := range st.ByLane(len(st.Passed)) {
 		isMissing := st.needsBookmarksOf(lane) && len(marks) == 0
-		if isMissing && st.Reached[lane] > 0 {
+		if isMissing && st.Reached[lane] > 0 { // the lane has delivered rows
 			return errMissingBookmarks
 		}
 	}
@@ -75,7 +75,8 @@ func (st Start) CanGoOn() error {
 // LacksNeededRank reports whether this rank needs the bookmarks of all ranks, and some are missing.
 func (st Start) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
 
-// needsBookmarksOf reports whether this rank must have the bookmarks of a lane after a change.
+// needsBookmarksOf reports whether this rank must have the bookmarks of a lane after a change. It needs those of all
+// lanes, unless OwnOnly limits that to the lanes that it reads.
 func (st Start) needsBookmarksOf(lane int) bool { return !st.OwnOnly || st.Owns(lane) }
 
 // IsUpToDate reports whether marks, the bookmarks of a lane, show where it was reading when the state was saved.

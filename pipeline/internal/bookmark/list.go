@@ -68,10 +68,10 @@ func (marks List) Cover(delivered, tolerance int) bool {
 //
 // Later sections are omitted, because whether they exist yet depends on timing.
 func (marks List) Current(passed, reached int, streamHasChanged bool) List {
-	first, _ := marks.Search(passed)
-	end, _ := marks.Search(reached)
+	first, _ := marks.Search(passed) // in the example, the bookmark at 20
+	end, _ := marks.Search(reached)  // the one at 30
 	if first > 0 {
-		first-- // the section that contains row passed-1
+		first-- // step back to the section that contains row passed-1
 	} else if streamHasChanged && marks.beginsAt(passed) {
 		// A change restarted the lane at row passed, and discarded the earlier bookmarks. Include the first new
 		// one, even if none of its rows was used.
@@ -95,10 +95,11 @@ func (marks List) Essential() (essential List) {
 }
 
 // A lane reads ahead of the training loop, which may therefore save its state in a section that the lane has
-// finished. So the lane keeps the bookmarks of finished sections, up to these limits.
+// finished. So the lane keeps the bookmarks of finished sections, up to these limits. Most of their memory is in
+// Bookmark.Contents, which describes each piece (document, or part of one) of the section.
 const (
 	maxFinishedBookmarks = 64
-	maxFinishedPieces    = 1 << 14 // the documents, or parts of them, that their Contents may describe in total
+	maxFinishedPieces    = 1 << 14 // the total for the Contents of those bookmarks
 )
 
 // Trim applies the limits above to the finished sections, which are those that begin before row. It frees the oldest
@@ -106,6 +107,7 @@ const (
 func (marks List) Trim(row int) List {
 	numFinished, _ := marks.Search(row)
 	older := marks[:max(0, numFinished-1)] // the newest finished section always keeps its Contents
+	// Sum the pieces from the newest section to the oldest, and stop where an earlier call has freed the Contents.
 	pieces := 0
 	for i := len(older) - 1; i >= 0 && older[i].Contents != nil; i-- {
 		pieces += older[i].Contents.Pieces()
@@ -113,5 +115,6 @@ func (marks List) Trim(row int) List {
 			older[i].Contents = nil
 		}
 	}
-	return slices.Delete(marks, 0, max(0, numFinished-maxFinishedBookmarks))
+	numExcess := max(0, numFinished-maxFinishedBookmarks)
+	return slices.Delete(marks, 0, numExcess)
 }

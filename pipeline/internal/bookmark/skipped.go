@@ -10,6 +10,8 @@ import "slices"
 //
 // For example, a lane was saved at row 15, and the raised step puts it at row 50. No bookmark says where row 50 is in
 // the files. So the changed lane must restart at row 15, and the skipped steps then drop its new rows 15 to 49.
+//
+// A bookmark is a lane's saved read position. It stores the value that Passed had at that time, 15 in the example.
 
 // RewindToBookmarks handles steps that were skipped after the state was saved. It returns a copy with Passed and
 // Reached as they were when the bookmarks were saved, and sets its SkippedSteps if they were lower then.
@@ -27,11 +29,12 @@ func (st Start) RewindToBookmarks() Start {
 			continue
 		}
 		last := marks[len(marks)-1]
-		if !last.hasPassed() || st.Passed[lane] <= last.Passed {
+		stepWasRaised := last.storesPassed() && st.Passed[lane] > last.Passed
+		if !stepWasRaised {
 			continue
 		}
 		st.SkippedSteps = true
-		if !last.HasWindowEnd() { // the bookmark has no rows, because the lane has just restarted
+		if !last.HasWindowEnd() { // the lane has just restarted, so its bookmark has no rows yet, and isn't rewound
 			continue
 		}
 		st.Passed[lane] = last.Passed
@@ -41,11 +44,13 @@ func (st Start) RewindToBookmarks() Start {
 	return st
 }
 
-// hasPassed reports whether b.Passed is set. v0.2.0 saved neither that field nor WindowEnd.
-func (b Bookmark) hasPassed() bool { return b.IsRecent || b.HasWindowEnd() }
+// storesPassed reports whether b.Passed is set. The current format (IsRecent) always has it. In older formats it comes
+// together with WindowEnd, since v0.3.0 added both.
+func (b Bookmark) storesPassed() bool { return b.IsRecent || b.HasWindowEnd() }
 
 // Delivered handles steps that were skipped before the state was saved. It returns a lane's Passed and Reached
-// without the rows of those steps, as far as they are known. marks are the lane's bookmarks.
+// without the rows of those steps. That requires exact coverage; otherwise it returns the two numbers unchanged. marks
+// are the lane's bookmarks.
 func (st Start) Delivered(lane int, marks List) (passed, reached int) {
 	if !st.Coverage.Exact || len(marks) == 0 {
 		return st.Passed[lane], st.Reached[lane]

@@ -10,6 +10,10 @@ import (
 //
 // A stream is read by parallel readers, called lanes. Each produces numbered rows in chunks called sections, and a
 // bookmark says where in the files a section comes from. Several ranks may read the same lane.
+//
+// A run may resume with a change, such as a new transform or a different number of lanes. A lane then restarts, and
+// first reads its Backlog of leftover input rows. Bookmark.Deal counts the changes of the number of lanes: if a run went
+// from 8 lanes to 4, it is 0 in the bookmarks of the 8 lanes, and 1 in those of the 4.
 
 // Start holds everything from a saved state that one rank needs to resume one stream. The zero Start is the
 // beginning of a run.
@@ -44,7 +48,7 @@ func (st Start) LaneCountChanged() bool { return st.LaneChangesWhenSaved() < st.
 // LaneChangesWhenSaved returns how often the number of lanes had changed when the oldest bookmark was made.
 func (st Start) LaneChangesWhenSaved() int { return min(st.Deals, fewestLaneChanges(st.Marks)) }
 
-// fewestLaneChanges returns the lowest Deal of the bookmarks, which is their count of changes of the number of lanes.
+// fewestLaneChanges returns the lowest Deal of the bookmarks, or math.MaxInt if there are none.
 func fewestLaneChanges(marks []Bookmark) int {
 	fewest := math.MaxInt
 	for _, mark := range marks {
@@ -53,8 +57,8 @@ func fewestLaneChanges(marks []Bookmark) int {
 	return fewest
 }
 
-// ByLane merges the bookmarks of all ranks into one list for each lane. If they were made with different numbers of
-// lanes, it uses only those of the oldest number.
+// ByLane merges the bookmarks of all ranks into one list for each lane. If some are from before a change of the
+// number of lanes and some from after it, it uses only the earlier ones.
 func (st Start) ByLane(numLanes int) []List {
 	oldest := fewestLaneChanges(st.Marks)
 	unmerged := make([][]Bookmark, numLanes)
@@ -90,7 +94,7 @@ func merge(marks []Bookmark) (merged List) {
 }
 
 // supersedes reports whether b should replace a bookmark that starts at the same row. It does if it has rows, and
-// its Record is at least as good.
+// its Record (its list of undelivered input rows) is at least as recent and detailed.
 func (b Bookmark) supersedes(other Bookmark) bool {
 	return b.HasRows() && !other.Record.isBetterThan(b.Record)
 }

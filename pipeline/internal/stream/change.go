@@ -17,11 +17,13 @@ import (
 // The saved state has bookmarks for each lane, with the position and the hash of its current rows. A lane that still
 // produces those rows continues exactly. Any other lane must restart: it reads on from a position near its bookmarks,
 // and produces new rows. To make that exact, a bookmark has a record of the input rows that were not delivered yet.
+//
+// A rank compares its own lanes with their bookmarks, and also a few common lanes, which are the same on every rank.
 
 // runCheck compares the lanes with their bookmarks, and restarts those that need it. It fails if they differ and
 // may not restart.
 func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck) error {
-	start := check.start
+	start := check.start // the loaded state
 	if start.LaneCountChanged() {
 		return s.rebalanceLanes(ctx, set, check)
 	}
@@ -42,8 +44,8 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 		}
 		outcome.isApproximate = coverageErr != nil
 	case start.Changed:
-		// The stream changed at an earlier resume, so each lane needs some bookmark. The exception is a rank that
-		// resumes from its own state.
+		// Nothing differs now, but the stream changed at an earlier resume. CanGoOn checks that each lane that was read
+		// has a bookmark. A rank that resumes from its own state (OwnOnly) doesn't need that check.
 		outcome.isApproximate = !start.OwnOnly && start.CanGoOn() != nil
 	default: // the stream has never changed
 		return nil
@@ -76,15 +78,17 @@ const (
 func chooseRestartMethods(start bookmark.Start, compared comparison, isApproximate bool) []restartMethod {
 	// A lane may have delivered rows beyond its last bookmark, unless Coverage.Exact rules that out. A change in those
 	// rows cannot be seen. So if such a lane has no records, it restarts whenever one of the common lanes differs.
-	// Every rank compares the same common lanes, so all ranks decide alike.
+	// That makes all ranks decide alike.
 	distrustUncomparedRows := !start.Coverage.Exact && slices.ContainsFunc(compared.commonLanes, compared.differs)
 
 	methods := make([]restartMethod, len(compared.marks))
 	for lane := start.FirstLane; lane < start.EndLane; lane++ {
 		marks := compared.marks[lane]
-		bookmarksMissing := len(marks) == 0 && start.Reached[lane] > 0
+		deliveredEnd := start.Reached[lane] // the row after the highest delivered one
+		bookmarksMissing := len(marks) == 0 && deliveredEnd > 0
 		hasRecords := savedWithRecords(marks, start.Marks)
-		assumedToDiffer := distrustUncomparedRows && !marks.Cover(start.Reached[lane], 0)
+		hasUncomparedRows := !marks.Cover(deliveredEnd, 0)
+		assumedToDiffer := distrustUncomparedRows && hasUncomparedRows
 		switch {
 		case bookmarksMissing && isApproximate:
 			methods[lane] = fromEstimate

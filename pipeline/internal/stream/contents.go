@@ -13,17 +13,18 @@ import (
 // turns them into documents. Packing may cut a document into several pieces; otherwise it is a single piece. The
 // pieces form the output rows, which are produced in chunks called sections.
 //
-// Most input rows yield one piece, so they are either delivered or pending. An input with several pieces may be
-// partly delivered, so its pieces are tracked one by one.
+// Most input rows yield one piece, so they are either delivered or pending. A row that yields several pieces may be
+// partly delivered, so its pieces are tracked one by one. For example, row A yields a short document, and row B yields
+// one that packing cuts in two. A is described by its position alone. B becomes a trackedInput with two inputParts.
 
 // contents maps the output rows of a section back to its input rows. It holds no column data, so it is small enough
 // to keep after the section is evicted. The mutex of the section's lane guards it.
 type contents struct {
-	rowLayout
-	windows []sectionWindow
-	sources []pieceSource // one for each piece of the section
-	parts   []inputPart
-	inputs  []trackedInput
+	rowLayout                 // says which pieces each output row has
+	windows   []sectionWindow // the shuffle windows that the input rows come from
+	sources   []pieceSource   // one for each piece of the section
+	inputs    []trackedInput
+	parts     []inputPart // the pieces of all tracked inputs
 
 	records []*bookmark.Record // caches the latest result of Records
 }
@@ -39,12 +40,6 @@ const noWindow = -1
 // isWholeRow reports whether the piece is the entire output of one input row.
 func (source pieceSource) isWholeRow() bool { return source.window != noWindow }
 
-// inputPart describes one of the pieces of a trackedInput.
-type inputPart struct {
-	input int            // an index in contents.inputs
-	piece bookmark.Piece // Length is 0 for a whole document
-}
-
 // trackedInput is an input whose pieces are tracked one by one. It is one input row, or all rows of one call if the
 // transform does not report which row produced each document.
 type trackedInput struct {
@@ -52,6 +47,12 @@ type trackedInput struct {
 	window             int                   // an index in contents.windows
 	numParts           int                   // how many of the input's pieces the section has
 	wasPartlyDelivered bool                  // whether other pieces were delivered before the run resumed
+}
+
+// inputPart describes one of the pieces of a trackedInput.
+type inputPart struct {
+	input int            // an index in contents.inputs
+	piece bookmark.Piece // Length is 0 for a whole document
 }
 
 // contentsOf describes a finished section.
@@ -66,6 +67,7 @@ func (s *Stream) contentsOf(sec *section) *contents {
 			c.sources[i] = pieceSource{window: int32(p.result.windowIndex), index: int32(position)}
 			continue
 		}
+		// Track the input, unless an earlier piece has done so, and add this piece as one of its parts.
 		index, ok := indexOf[input]
 		if !ok {
 			index = len(c.inputs)
@@ -87,10 +89,10 @@ func (s *Stream) contentsOf(sec *section) *contents {
 	return c
 }
 
-// Pieces implements [bookmark.Contents].
+// Pieces returns the number of pieces in the section. It implements [bookmark.Contents].
 func (c *contents) Pieces() int { return len(c.sources) }
 
-// Records implements [bookmark.Contents].
+// Records returns the result of recordOf at each level of detail. It implements [bookmark.Contents].
 func (c *contents) Records(pendingRows bookmark.IntSet) []*bookmark.Record {
 	if c.records == nil || !slices.Equal(c.records[0].Pending, pendingRows) {
 		c.records = c.recordOf(pendingRows).DetailLevels()
@@ -98,13 +100,15 @@ func (c *contents) Records(pendingRows bookmark.IntSet) []*bookmark.Record {
 	return c.records
 }
 
-// recordOf lists the input rows behind the given pending output rows.
+// recordOf lists the input rows behind the given pending output rows. An input row is listed as a whole if none of its
+// output was delivered, with its pending pieces if some was, and not at all if everything was.
 func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 	record := bookmark.Record{Pending: pendingRows}
 	isPending := c.pendingPieces(pendingRows)
 	delivered := make([][]int, len(c.windows))                 // for each window, the positions with any delivered output
 	partial := make([][]bookmark.PartialInput, len(c.windows)) // for each window, the partly delivered inputs
 
+	// First handle the input rows that yield one piece.
 	for i, source := range c.sources {
 		if !source.isWholeRow() {
 			continue
@@ -115,6 +119,7 @@ func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 			delivered[source.window] = append(delivered[source.window], int(source.index))
 		}
 	}
+	// Then handle the tracked inputs.
 	for i, pending := range c.pendingOutputOfInputs(isPending) {
 		input := c.inputs[i]
 		nothingDelivered := pending.Size() == input.numParts && !input.wasPartlyDelivered
@@ -130,7 +135,7 @@ func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 
 	if len(pendingRows) > 0 {
 		for i, w := range c.windows {
-			// This includes the rows that the transform has dropped, so a new transform gets them again.
+			// The rows that the transform has dropped count as undelivered, so that a new transform gets them again.
 			undelivered := w.taken.Without(bookmark.SetOf(delivered[i]))
 			selection := bookmark.Selection{Spans: w.spans, WholeRows: undelivered, Partial: partial[i]}
 			record.Windows = bookmark.AppendSelection(record.Windows, selection)

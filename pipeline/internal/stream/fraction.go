@@ -13,7 +13,8 @@ import (
 // fraction is a range within a whole, from first/of to end/of. For example, {2, 3, 3} is the last third.
 type fraction struct{ first, end, of int }
 
-// overlap returns the fraction of [start, start+size) that lies in [first, end).
+// overlap returns the fraction of [start, start+size) that lies in [first, end). For example, the part of [10, 20) that
+// lies in [0, 14) is {0, 4, 10}.
 func overlap(start, size, first, end int) fraction {
 	return fraction{first: max(0, first-start), end: min(size, end-start), of: size}
 }
@@ -21,7 +22,7 @@ func overlap(start, size, first, end int) fraction {
 func (f fraction) isEmpty() bool { return f.first >= f.end }
 func (f fraction) isWhole() bool { return f.end-f.first == f.of }
 
-// apply returns the fraction's part of the numbers from 0 to n-1. The last third of 9 numbers is 6 to 9-1.
+// apply returns the fraction's part of the numbers from 0 to n-1. For the last third of 9, it returns 6 and 9.
 func (f fraction) apply(n int) (first, end int) {
 	return mulDiv(n, f.first, f.of), mulDiv(n, f.end, f.of)
 }
@@ -36,11 +37,11 @@ func mulDiv(a, b, d int) int {
 // partOfRange returns the ranges that make up a fraction of r.
 func (set *laneSet) partOfRange(r bookmark.FileRange, f fraction) (parts []bookmark.FileRange) {
 	switch {
-	case r.From.File >= r.EndFile:
+	case r.From.File >= r.EndFile: // r is empty
 		return nil
 	case f.isWhole():
 		return []bookmark.FileRange{r}
-	case r.SelectsRows():
+	case r.SelectsRows(): // r lists individual rows rather than whole files
 		return partOfSelectedRows(r, f)
 	}
 	if r.From.Row > 0 { // the remaining bytes of a partly read file are unknown, so divide it separately

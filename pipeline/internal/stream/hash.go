@@ -10,12 +10,15 @@ import (
 
 // This file hashes the output of the transform. A saved position (a bookmark) stores the hash of the current
 // chunk of rows (a section), so that a resumed run can detect that the transform or the data has changed.
+//
+// A hash has 32 bits. The lowest two store one of four kinds of rows, such as bookmark.PackedRows. bookmark.RowKinds
+// is 4, so hash%bookmark.RowKinds is the kind.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // hash returns the checksum of a section, given the result of each call of the transform. It covers the random
 // seeds of the input rows, which identify those rows, and the output values. It omits floats, which other
-// processors may round differently. Its lowest two bits say whether the rows are transformed, packed or neither.
+// processors may round differently.
 func (s *Stream) hash(results []*result) int {
 	h := crc32.New(castagnoli)
 	var numbers []byte
@@ -47,7 +50,7 @@ func combineHashes(first, second int) int {
 	return withRowKind(crc32.Checksum(both, castagnoli), kind)
 }
 
-// addToHash returns a 32-bit hash that also depends on n. It preserves the lowest two bits.
+// addToHash returns a 32-bit hash that also depends on n. It adds a multiple of 4, which preserves the kind.
 func addToHash(hash, n int) int { return (hash + n*bookmark.RowKinds) % (1 << 32) }
 
 // withRowKind replaces the lowest two bits of a checksum with kind, a result of rowKind.

@@ -15,8 +15,9 @@ import (
 // consecutive rows of the files that are loaded and shuffled together. They are passed to the user's transform in
 // batches, and each call returns a result with any number of documents.
 
-// makeSection transforms the selected rows of a window from index first to end-1, in shuffled order. It returns their
-// documents as a section that is not packed yet.
+// makeSection transforms some rows of a window, and returns their documents as a section that is not packed yet.
+// w.selected lists the rows that need transforming, normally all, in shuffled order. This section takes its elements
+// first to end-1.
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*section, error) {
 	taken := w.selected.Slice(first, end)
 	batches := slices.Collect(slices.Chunk(w.rowsAt(taken), s.transformBatchRows(w)))
@@ -42,7 +43,7 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*s
 		inputBytes: w.Size * int64(end-first) / int64(w.Len()),
 		hash:       s.hash(results),
 	}
-	sec.Offset = first
+	sec.Offset = first // where in the window the section begins
 	for _, r := range results[:numRegular] {
 		s.addAllDocuments(sec, r)
 	}
@@ -58,7 +59,7 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*s
 	}
 	sec.shuffle = w.shuffle
 	sec.firstWindowRows = w.Len()
-	err = s.measureDocuments(sec)
+	err = s.measureDocuments(sec)               // also counts the documents that Packing.Drop omits, in sec.tooLong
 	sec.hash = addToHash(sec.hash, sec.tooLong) // so that a resume detects a change of Packing.Drop
 	return sec, err
 }
@@ -102,7 +103,7 @@ func (s *Stream) addAllDocuments(sec *section, r *result) {
 // transforming that input again.
 func (s *Stream) addPendingDocuments(sec *section, r *result, input bookmark.PartialInput) {
 	r.wasPartlyDelivered = true
-	r.isUntraced = true // a later saved state tracks these rows together again
+	r.isUntraced = true // a later saved state must again treat the input's rows as one group
 	pieces, numMissing := s.findPending(r, input)
 	sec.pieces = append(sec.pieces, pieces...)
 	sec.leftOut += numMissing
@@ -135,7 +136,7 @@ func (s *Stream) findPending(r *result, input bookmark.PartialInput) (pieces []p
 	}
 	for _, saved := range input.Pieces {
 		p := piece{result: r, row: rowOf[saved.Document], offset: saved.Offset, length: saved.Length}
-		if p.row < 0 || p.offset+p.length > p.documentLength() {
+		if p.row < 0 || p.offset+p.length > p.documentLength() { // the document is missing, or now too short
 			missing.Pieces = append(missing.Pieces, saved)
 			continue
 		}

@@ -112,11 +112,12 @@ func (l *lane) existingBookmark(sec *section) (bookmark.Bookmark, bool) {
 	return mark, sec.rows() > 0 || mark.Position == sec.Position
 }
 
-// toleratesMismatch reports whether the lane accepts the section of task t, although it differs from the bookmark
-// expected. That requires a missing file, which explains the difference.
+// toleratesMismatch reports whether the lane accepts the section of task t, although it differs from its bookmark.
+// The lane does so if a file has gone missing, which explains the difference.
+//
+// There is one exception. Right after a resume, a check looks for mismatches (change.go). If the bookmark has a Record
+// of its undelivered rows, that check can restart the lane at exactly those rows, so the mismatch must be reported.
 func (l *lane) toleratesMismatch(expected bookmark.Bookmark, t *task) bool {
-	// The check for changes after a resume can do better if the bookmark has a Record of its undelivered rows. Given
-	// the error, it restarts the lane at exactly those rows.
 	isChecking := l.set.check.Load() != nil
 	canRestartExactly := isChecking && expected.Record != nil
 	return t.afterLostFile && !canRestartExactly

@@ -36,9 +36,9 @@ func (w *repeatWatch) count(sec *section) {
 		return
 	}
 	switch {
-	case w.offsets == nil: // the lane may have resumed in the middle of this pass
+	case w.offsets == nil: // the first section, which may lie in the middle of a pass after a resume
 		w.startPass(sec)
-	case sec.Pass != w.from.Pass:
+	case sec.Pass != w.from.Pass: // the previous pass has ended
 		w.yield.complete = w.countsWholePass
 		w.compare()
 		w.startPass(sec)
@@ -47,7 +47,8 @@ func (w *repeatWatch) count(sec *section) {
 	w.yield.rows = sec.end() - w.firstRow
 	w.yield.sampleRows += sec.rows()
 	w.yield.sampleBytes += sec.inputBytes
-	// The rows so far say nothing about unopened files, and little about a large file that was barely begun.
+	// Estimate what fraction of the group the rows so far (the sample) are typical of. They say nothing about unopened
+	// files, and little about a large file that was barely begun.
 	openedBytes := w.offsets[sec.windowEnd.File+1] - w.offsets[w.from.File]
 	coveredBytes := min(openedBytes, maxExtrapolation*w.yield.sampleBytes)
 	w.yield.coverage = float64(coveredBytes) / float64(w.yield.storedBytes)
@@ -84,7 +85,7 @@ func (w *repeatWatch) compare() {
 func (s *Stream) CompareBookmarks() {
 	var yields groupYields
 	for _, l := range s.laneSet.Load().lanes {
-		low, high, ok := l.savedYieldBounds()
+		low, high, ok := l.savedYieldBounds() // the exact yield is unknown
 		if !ok {
 			continue
 		}
@@ -102,10 +103,11 @@ func (s *Stream) CompareBookmarks() {
 }
 
 // savedYieldBounds returns bounds for the rows per byte that a lane has yielded up to its last bookmark. The bytes are
-// only known to the nearest file. So low assumes that the current file was read completely, and high that none of it was.
+// only known to the nearest file. For example, a lane has produced about 600 rows, and is in its third file of 10 MB.
+// It has read between 20 and 30 MB, so low is 600 rows in 30 MB, and high is 600 rows in 20 MB.
 //
-// Only a complete yield can count as too small. high is marked complete and low is not, so that a lane causes the
-// warning only if even its upper bound is too small.
+// A lane should cause the warning only if even its upper bound is too small. So only high is marked as complete,
+// which a yield must be to count as too small.
 func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 	l.mu.Lock()
 	mark, ok := l.marks.At(bookmark.NoLimit)

@@ -7,7 +7,8 @@ import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 //
 // The saved state has a bookmark for each chunk of output rows (a section) that training was in. A bookmark's record
 // lists the section's input rows that are pending, meaning not yet delivered. These rows become the lane's backlog,
-// which it reads before it returns to its regular files.
+// which it reads before it returns to its regular files. Input rows are shuffled in chunks called windows, so a record
+// lists them by window. A backlog is a list of file ranges, each of which may be restricted to such rows.
 //
 // For example, a section has output rows 5 to 8, of which 5 and 7 were delivered. The backlog gets the input rows
 // behind 6 and 8. The new output rows are numbered from 6 on, and skip the used number 7.
@@ -47,14 +48,15 @@ func (set *laneSet) restartFromRecords(numLanes int, marks bookmark.List) restar
 	r.losses = last.TotalLosses().Plus(r.omitted)
 	r.losses.TooLong = max(0, r.losses.TooLong-saved.tooLongToRecount())
 
-	// The lane reads the pending rows, and then continues after its last window, which may lie in an earlier backlog.
+	// The new backlog has the pending rows, followed by whatever the lane had left of an earlier backlog. The lane then
+	// continues with its regular files.
 	r.backlog = saved.backlog.After(positionAfterWindow(last))
 	r.backlog.Ranges = append(saved.pendingRanges(set, numLanes), r.backlog.Ranges...)
 	r.backlog.UsedNumbers = saved.usedNumbers().Within(r.firstRow, bookmark.NoLimit)
 
-	// Rows that training has moved past are normally used. Any that are not must belong to skipped steps.
-	passedButUnused := r.backlog.UsedNumbers.Gaps(r.firstRow, saved.passed)
-	r.skippedSteps = len(passedButUnused) > 0
+	// If training has moved past a row that was never delivered, the program must have skipped that row's step.
+	passedButUndelivered := r.backlog.UsedNumbers.Gaps(r.firstRow, saved.passed)
+	r.skippedSteps = len(passedButUndelivered) > 0
 	return r
 }
 
@@ -133,7 +135,8 @@ func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
 	return omitted
 }
 
-// tooLongToRecount returns the number of overlong documents that the lane will read, drop and count a second time.
+// tooLongToRecount returns how many documents the unfinished sections dropped for being longer than a packed row. The
+// lane will read and count them again, so the restart subtracts them.
 func (saved savedLane) tooLongToRecount() (n int) {
 	for _, mark := range saved.unfinished {
 		if mark.Record != nil && len(mark.Record.Windows) > 0 {
@@ -174,6 +177,7 @@ func (b *rangeBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection)
 	if len(windows) == 0 {
 		return
 	}
+	// RangesLeft identifies a range of the old backlog, and is 0 in a regular pass over the lane's files.
 	sameFiles := b.lastStart.RangesLeft == mark.RangesLeft && b.lastStart.Pass == mark.Pass
 	if len(b.ranges) == 0 || !sameFiles {
 		b.startRange(mark, windows[0].Start())

@@ -19,13 +19,14 @@ import (
 func (s *Stream) Resume(start bookmark.Start) {
 	set := s.laneSet.Load()
 	needsCheck := s.needsCheck(start)
-	set.loadedAllBookmarks.Store(!start.Coverage.Stale && !start.LacksNeededRank())
+	lacksBookmarks := start.Coverage.Stale || start.LacksNeededRank() // those of the latest steps, or of some rank
+	set.loadedAllBookmarks.Store(!lacksBookmarks)
 
-	// A restart renumbers the rows of a lane. So the lanes keep what they have in memory only if there has been no
-	// restart, in this process or in the saved run, and the check will not perform an exact one.
+	// A restart renumbers the rows of a lane, which invalidates what the lane has in memory. So discard that if there
+	// has been a restart, in this process or in the saved run, or if the check may perform an exact one.
 	changedInThisProcess := set.hasChanged.Swap(start.Changed)
 	hasRestarted := changedInThisProcess || start.Changed
-	mayRestart := needsCheck && start.CanChange() == nil
+	mayRestart := needsCheck && start.CanChange() == nil // nil means that the bookmarks allow an exact restart
 	for number, marks := range usableBookmarks(start, set.Lanes) {
 		if hasRestarted || mayRestart {
 			set.lanes[number].replaceBookmarks(marks)
@@ -57,7 +58,8 @@ func usableBookmarks(start bookmark.Start, numLanes int) []bookmark.List {
 		return make([]bookmark.List, numLanes)
 	}
 	byLane := start.ByLane(numLanes)
-	if !start.Changed { // a bookmark without rows then only points to the lane's start
+	// A bookmark without rows marks a restart. If the stream has never changed, it only points to the lane's start.
+	if !start.Changed {
 		for lane, marks := range byLane {
 			byLane[lane] = slices.DeleteFunc(marks, func(b bookmark.Bookmark) bool { return !b.HasRows() })
 		}

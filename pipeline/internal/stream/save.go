@@ -27,6 +27,7 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	marks := l.marks.Current(progress.Passed, progress.Reached(), streamHasChanged)
 	// An unread lane has no current section. It gets a bookmark that points to its start, so that a resume can tell
 	// it from a lane whose bookmarks are missing. That matters once the stream has begun or changed.
+	// Training has used all of the lane's rows below Passed, and none from Reached on.
 	atStartAfterChange := progress.Passed == 0 && streamHasChanged
 	unreadInBegunStream := progress.Reached() == 0 && streamHasBegun
 	if len(marks) == 0 && (atStartAfterChange || unreadInBegunStream) {
@@ -35,8 +36,10 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	for i, mark := range marks {
 		records := l.recordsOf(mark, progress)
 		mark.Passed = progress.Passed
-		mark.Contents, mark.Backlog = nil, nil
-		if i == 0 { // the rows left over from an earlier change are saved once, with the first bookmark
+		mark.Contents = nil // exists only in memory
+		// The backlog has the input rows left over from an earlier change. It is saved once, with the first bookmark.
+		mark.Backlog = nil
+		if i == 0 {
 			mark.Backlog = l.backlog.ToSave(mark)
 		}
 		forms := withEachRecord(mark, records)
@@ -71,7 +74,8 @@ func (l *lane) recordsOf(mark bookmark.Bookmark, progress bookmark.Progress) []*
 	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).DetailLevels()
 }
 
-// withEachRecord returns a copy of mark for each of the records. If there are none, every form is mark itself.
+// withEachRecord returns a form (a copy of mark) for each level of detail, with that level's record. If there are no
+// records, every form is mark itself.
 func withEachRecord(mark bookmark.Bookmark, records []*bookmark.Record) bookmark.Forms {
 	forms := bookmark.Only(mark)
 	for level, record := range records {
