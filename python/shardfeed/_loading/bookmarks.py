@@ -67,9 +67,9 @@ class Bookmarks:
     def _jump(self, feed: Feed | None, epoch: int, batch: int) -> None:
         """Move to a position, and replace the cached answers from there on with a fresh one."""
         _report_jump(feed, self._reached, (epoch, batch))
-        self._reached = epoch, batch
-        earlier = [(position, text) for position, text in self._seen if position < self._reached]
+        earlier = [(position, text) for position, text in self._seen if position < (epoch, batch)]
         self._seen = deque(earlier, maxlen=_CACHE_SIZE)
+        self._reached = epoch, batch  # set before fetch, which never looks beyond _reached
         self.fetch(feed, epoch, batch)
 
     def refresh_if_due(self, feed: Feed, epoch: int, batch: int) -> None:
