@@ -7,6 +7,9 @@ Python requests the bookmarks at each state_dict call, and about once per second
 answer with its position, an (epoch, batch) pair. Resuming with bookmarks from an earlier position still yields the
 right rows, but repeats some work.
 
+If a Stream's configuration has changed, Go normally requires the bookmarks of all ranks. The extra word "own" lifts
+that requirement, for a rank that merely continues its own run.
+
 A Feed is the connection to the reader process.
 """
 
@@ -111,16 +114,13 @@ class Bookmarks:
         return min((epoch, batch), self._reached)
 
     def for_new_process(self, epoch: int, batch: int) -> str:
-        """Return the bookmarks to send to a new reader process. Unless they were loaded, they are marked by as_own."""
+        """Return the bookmarks to send to a new reader process. Mark them as "own" unless they were loaded."""
         cached = self.cached(epoch, batch)
         return cached if cached == self._loaded else as_own(cached)
 
 
 def as_own(bookmarks: str) -> str:
-    """Mark bookmarks as belonging to a rank that continues its own run.
-
-    Without this mark, Go requires the bookmarks of all ranks if the Stream's configuration has changed.
-    """
+    """Mark bookmarks as belonging to a rank that continues its own run."""
     return f"{as_saved(bookmarks)} own".lstrip()
 
 

@@ -18,6 +18,13 @@ For example, an epoch has 100 batches, the program skips 50, and the saved posit
 The program expects 50 more batches in this epoch. It receives the last 20 batches of the Loader's epoch, followed by
 the first 30 of the next. The same shift applies to all later epochs.
 
+What a checkpoint stores is called the record. It has four entries:
+
+    "state"          the Loader's state dict
+    "batches"        the length of an epoch at that time
+    "accumulation"   the gradient accumulation steps set in Trainer or Accelerate
+    "shift"          the shift that the saved run was already using
+
 An endless Stream has no epochs to count, so its Loader simply loads the state.
 
 In this file, `position` is the Loader's own Position, and `reader` manages the Go process that samples its rows.
@@ -54,7 +61,7 @@ class Count:
         self.skip = 0  # the batch of the counted position
         self.asked = False  # whether the program has set either part of the counted position
         self.shift = 0  # how many batches the Loader is ahead of the counted position
-        self.saved: dict[str, Any] | None = saved  # the checkpoint's record (see record below), until it is used
+        self.saved: dict[str, Any] | None = saved  # the checkpoint's record, or None once it has been used
         self._accumulation = program_accumulation  # the gradient accumulation steps set in Trainer or Accelerate
         self._file = file  # the file that saved was read from
 
@@ -66,6 +73,7 @@ class Count:
             return has_streams(reader)  # without its state, a Stream would repeat its first rows
         # The usual case: a program that resumes asks for a position after the start of the run.
         is_past_start = self.epoch > 0 or self.skip > 0
+        # Otherwise, resume only if the data needs its saved state, and the program has not called set_epoch.
         return is_past_start or _needs_saved_epoch(position, reader)
 
     def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:

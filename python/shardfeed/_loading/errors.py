@@ -13,13 +13,16 @@ _NO_CUDA = " CUDA cannot be used in a forked worker. Pass num_workers=0 to run y
 
 
 def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
-    """Return the exception to raise. feed is the connection to the reader process, which knows the workers."""
-    # A Failure wraps an exception, and adds the row or batch in which it occurred.
+    """Return the exception to raise. feed is the connection to the reader process, which knows the workers.
+
+    A Failure wraps an exception, and adds the row or batch in which it occurred. A WorkerEnded reports a worker's exit,
+    and may arrive either on its own or wrapped in a Failure.
+    """
     cause = error.error if isinstance(error, Failure) else error
     if isinstance(cause, WorkerEnded) and feed.workers is not None:
         reason: BaseException = feed.workers.why_ended(str(cause))
         return reason
-    if isinstance(error, WorkerEnded):
+    if isinstance(error, WorkerEnded):  # the workers are already gone, so they cannot tell the reason
         return RuntimeError("The Loader's worker processes have exited. Call iter(loader) again to restart them.")
     # If the transform ran in this process, its original exception is still available.
     in_loop = feed.in_loop()  # None unless this process runs the transform of a Stream

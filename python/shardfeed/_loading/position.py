@@ -12,6 +12,16 @@ After the last batch of an epoch, the state is still in that epoch, with "batch"
 loads this state gets an empty iteration, so its end-of-epoch code still runs. The state moves to the next epoch only
 when the loop requests one more batch.
 
+Other terms used in this file:
+
+- Several iterations may run at once, each with a Claim. The position follows the "owner", which is the one
+  that most recently started or delivered a batch.
+- `settings` are the entries of a state that identify the run, such as "seed" and "order".
+- A Stream's state also has "bookmarks", its positions in the files. They are marked "own" if this rank merely continues
+  its own run, so that Go does not ask for those of the other ranks.
+- With a custom sampler ("own" sampler in names), "order" is a SamplerNote. It has the sampler's epoch, whether the
+  epoch's last batch was delivered (`last`), and a digest (hash) of the indices so far, which a resume verifies.
+
 Most methods receive the Reader, which manages the Go process that samples the rows. reader.table describes the data,
 and its entry "batches" is the length of an epoch. saving.py builds state dicts, and resuming.py interprets them.
 """
@@ -36,12 +46,13 @@ from .resuming import ResumePoint, apply_data_change, resume_point, saved_sample
 from .saving import build_state, run_settings, with_bookmarks, with_own_bookmarks
 from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, State, note_of
 
-_Snapshot = tuple[Optional[Step], State, State, Optional[int], Optional[int]]  # see Position._snapshot
+# (last delivered step, start of the iteration, settings, sampler's epoch, epoch that the program last set)
+_Snapshot = tuple[Optional[Step], State, State, Optional[int], Optional[int]]
 
 _HISTORY = 16  # the number of next() calls that state_dict can rewind
 _REPEAT_STRIDE = 2**40  # larger than any real epoch number; see Position.seed_epoch
 
-_UNFOLLOWED = (
+_UNTRACKED_BATCHES = (
     "state_dict() does not track batches from loader.epoch(...), so they will be repeated when you resume from this "
     "state. To skip batches, call loader.skip(n) and iterate over the Loader itself."
 )
@@ -49,15 +60,11 @@ _UNFOLLOWED = (
 
 @dataclass
 class Claim:
-    """The progress of one iteration.
-
-    Several iterations may run at once. The position follows the one that delivered the most recent batch, which is
-    called the owner. The claims of the others let the position return to them.
-    """
+    """The progress of one iteration, kept so that the position can return to it after following another one."""
 
     iteration: ActiveIteration
     settings: State  # the result of run_settings when the iteration began
-    loads: int  # the value of Position._loads when the iteration began
+    loads: int  # how many states had been loaded when the iteration began
     outer: Claim | None  # the claim of the enclosing loop, if this iteration is nested in another
     step: Step | None = None  # the last step delivered
     batches_delivered: int = 0
@@ -79,6 +86,8 @@ class Position:
 
     # The epoch of a custom sampler. Both are None if the Position counts epochs itself. That happens when no sampler
     # has set_epoch, or when a state from an older release did not record the sampler's epoch.
+    # Each loop that runs without a new set_epoch call is a "repeat". After sampler.set_epoch(3), the second loop is
+    # epoch 4 with repeat=1, while _told is still 3.
     sampler_epoch: int | None = None  # the value that the sampler last reported, which reveals its set_epoch calls
     _told: int | None = None  # the epoch that the program last set, on either the sampler or the Loader
 
@@ -127,7 +136,7 @@ class Position:
             return
         if sampler_epoch == self.sampler_epoch:
             return
-        if self._loaded and sampler_epoch < self.sampler_epoch:  # a new sampler, whose epoch hasn't been set yet
+        if self._loaded and sampler_epoch < self.sampler_epoch:  # after a restart, the program has yet to set the epoch
             return
         start = self._next_start()
         is_mid_epoch = start["batch"] and not note_of(start).last
@@ -184,7 +193,8 @@ class Position:
     ) -> Claim:
         """Make a new iteration the owner, consume the loaded state, and return the iteration's claim."""
         is_epoch_finished = note_of(self._loaded).last and first_batch > 0
-        if self.sampler_epoch is not None:
+        tracks_sampler_epoch = self.sampler_epoch is not None
+        if tracks_sampler_epoch:
             self.sampler_epoch = sampler_epoch
         self.epoch = epoch if is_endless(reader) else epoch + 1
         self.owner = owner
@@ -342,7 +352,7 @@ class Position:
         """
         if self.unfollowed > 1 and not self._has_warned:
             self._has_warned = True
-            warn(_UNFOLLOWED)
+            warn(_UNTRACKED_BATCHES)
 
     def copy(self, reader: Reader) -> Position:
         """Return the position for a copy or pickle of the Loader. The current state becomes the copy's loaded state."""
@@ -357,7 +367,8 @@ class Position:
         other._loaded = with_own_bookmarks(state)
         other._told = self._told
         other.has_skipped = self.has_skipped
-        other._copied = self._copied or not self._loaded  # a state that the user loaded keeps counting as such
+        is_loaded_by_user = bool(self._loaded) and not self._copied
+        other._copied = not is_loaded_by_user
         other._named = self._named and bool(self._loaded)
         other._go_to(other._loaded["epoch"])
         return other
@@ -366,7 +377,7 @@ class Position:
 
     def load(self, state: Mapping[str, Any], reader: Reader, has_epoch: bool) -> None:
         """Validate a state dict, and start the next iteration there. has_epoch is true if the sampler has set_epoch."""
-        loaded = self._load(state, reader)
+        loaded = self._store_loaded(state, reader)
         current = run_settings(reader)
         has_custom_sampler = current["order"] == OWN_SAMPLER  # such a run has no "global_batch" setting
         compared_keys = () if has_custom_sampler else ("order", "global_batch")
@@ -375,10 +386,11 @@ class Position:
         self._named = False
         self.has_skipped = False
 
+        # A state from epoch 4 with repeat=1 means that the program last set epoch 3.
         self.sampler_epoch = saved_sampler_epoch(loaded) if has_epoch else None
         self._told = None if self.sampler_epoch is None else loaded["epoch"] - note_of(loaded).repeat
 
-    def _load(self, state: Mapping[str, Any], reader: Reader) -> State:
+    def _store_loaded(self, state: Mapping[str, Any], reader: Reader) -> State:
         """Validate a state, store it as the loaded state, and detach any running iteration."""
         loaded = dict(state)
         for name in "epoch", "batch":
@@ -442,7 +454,8 @@ class Position:
         if epochs_ahead and is_endless(reader):
             raise ValueError(f"Cannot skip {batches} batches: an endless Stream supports at most {length} batches.")
         interrupted = self._running_claim() or self.skipper
-        self._load({**state, **run_settings(reader), "epoch": epoch + epochs_ahead, "batch": last_skipped + 1}, reader)
+        destination = {"epoch": epoch + epochs_ahead, "batch": last_skipped + 1}
+        self._store_loaded({**state, **run_settings(reader), **destination}, reader)
         self._history.clear()
         self.has_skipped = True
         self.skipper = interrupted
@@ -479,13 +492,9 @@ class Position:
         state: State = {"epoch": epoch, "batch": batch}
         if has_streams(reader):  # keep the bookmarks, which also have the counts of delivered rows
             state[BOOKMARKS] = as_own(self.state(reader)[BOOKMARKS])
-        self._load(state, reader)
+        self._store_loaded(state, reader)
 
 
 def _count_repeats(epoch: int, last_set_epoch: int | None) -> int:
-    """Return the number of earlier iterations since the program last set a custom sampler's epoch.
-
-    The Loader's epoch increases with every iteration. If a program calls sampler.set_epoch(3) once and then runs two
-    loops, the second has epoch 4 and last_set_epoch 3, so the result is 1.
-    """
+    """Return the number of earlier iterations since the program last set a custom sampler's epoch."""
     return 0 if last_set_epoch is None else max(0, epoch - last_set_epoch)

@@ -11,6 +11,7 @@ Terms used in this file:
 - A BatchQueue is a sequence of batches that Go prefetches. feed.start opens one, feed.take returns its next batch, and
   feed.end closes it. feed.streams has the open queues, and is unrelated to the Stream class.
 - `skip` is the number of the first batch to read in an epoch.
+- A Stream's transform runs in worker processes (InWorkers) or, without workers, in this process (InLoop).
 """
 
 from __future__ import annotations
@@ -53,7 +54,8 @@ class Reader:
     """Owns the reader process of a Loader. A copy of a Reader starts its own process."""
 
     table: dict[str, Any]  # the process's description of the data: see Go's feed.Table
-    adopted: dict[str, Any] | None = None  # the cursor that restores the run's history in a new process
+    # The cursor that restores the run's history in a new process. resume sets it, and _open sends it.
+    adopted: dict[str, Any] | None = None
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
     _is_new = True  # true until the current process begins an iteration over Streams
     # Without workers, an InLoop runs the Stream transforms in this process, one per reader process. This list keeps
@@ -75,6 +77,7 @@ class Reader:
 
     def __getstate__(self) -> dict[str, object]:
         copies = {"source": self.source.for_copy(), "_bookmarks": self._bookmarks and self._bookmarks.copy()}
+        # Reset everything that belongs to the running process.
         state = {
             **vars(self),
             **copies,
@@ -116,11 +119,12 @@ class Reader:
             was_resized = not self.source.files and len(self.source.data) != self.table["rows"]
             if same_place and not was_resized:
                 return
-            if was_resized:
+            if was_resized:  # the run's history describes the old rows
                 self.adopted = None
             self._stop_prefetching()
-            if not self.feed.streams:  # leave the old process running while an iteration still reads from it
-                self._close()
+            is_still_in_use = bool(self.feed.streams)  # an iteration has an open queue in the old process
+            if not is_still_in_use:
+                self._close()  # stops the old process
             self.feed = None
         self._open()
 
@@ -138,7 +142,7 @@ class Reader:
 
     def ready(self) -> Feed:
         """Return the process for an iteration. A forked child may start its own only if the parent never iterated."""
-        if self.feed is not None and self.feed.forked:
+        if self.feed is not None and self.feed.forked:  # the Feed was inherited from the parent
             if self._read:
                 raise RuntimeError(FORKED % self.feed.pid)
             self.feed = None
@@ -167,6 +171,7 @@ class Reader:
         self.table = feed.table
         self._ahead = None
         self._close = weakref.finalize(self, feed.close)  # stops the process when called, or when self is collected
+        # Register what Loader.close must release.
         self.lifetime.own(feed, release=_stop_process, wake=lambda each: each.process.kill())
         self.lifetime.own(self, Reader._forget_transforms)
         self._is_new = True
@@ -234,6 +239,7 @@ class Reader:
                 )
                 yield new_tuple(Step, fields), batch  # faster than Step(*fields)
                 del batch  # lets the batch buffer be reused
+            # The epoch is complete. Its queue is already reading the next one, unless the process or order has changed.
             is_queue_valid = self.feed is feed and self.table["order"] == order
             if reads_into_next_epoch and is_queue_valid and self._ahead is None:
                 self._ahead = queue, epoch + 1
@@ -350,7 +356,8 @@ class Reader:
         else:
             self._create_layout()
             return
-        raise errors.pop()  # raised outside the except block to avoid exception chaining
+        # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
+        raise errors.pop()
 
     def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, skip: int) -> None:
         """Send the cached bookmarks to a new process, so that it does not have to reread earlier rows."""
@@ -403,7 +410,8 @@ class Reader:
             return feed.take(queue)
         except (Failure, WorkerEnded) as error:
             errors = [explained(error, feed)]
-        raise errors.pop()  # raised outside the except block to avoid exception chaining
+        # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
+        raise errors.pop()
 
     def give(self, step: Step) -> None:
         """Record that a step is delivered to the training loop, so that a Stream's row counts include it."""

@@ -4,6 +4,9 @@ Normally the Go reader process decides, because it knows the sampling order. The
 number, for example if the batch size has changed. With a custom sampler, whose order Go does not know, this module
 compares the settings itself. The sampler must then reproduce a digest of the indices that it yielded (see sampler.py).
 
+In the state of a custom sampler, "order" is a string called the note, such as "sampler epoch=2 rank=1 batch=7
+indices=09af". Here, "09af" is the digest of the indices that rank 1 yielded in its first 7 batches.
+
 `reader` manages the Go process. reader.table describes the data, and its entry "batches" is the length of an epoch.
 """
 
@@ -50,7 +53,7 @@ def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
     if was_copied and not reader.parse_order(saved["order"]).data:
         # An older release read a copy of the selected rows, so its state does not describe the selection. Add that.
         saved["order"] = f"{saved['order']}{reader.parse_order(reader.table['order']).data}"
-    cursor = {
+    cursor = {  # Go's form of a state
         "global": saved["global_batch"],
         "step": saved["batch"],
         **{name: saved[name] for name in ("epoch", "order", "seed", "tail")},
@@ -63,7 +66,7 @@ def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
 def _resume_custom_sampler(saved: State, current: State, group_may_start: bool) -> ResumePoint:
     """Implement resume_point for a custom sampler, whose order Go does not know."""
     note = parse_note(saved["order"])
-    if note is not None:
+    if note is not None:  # any note is compatible, so compare only its first word
         saved = {**saved, "order": OWN_SAMPLER}
     for name in "order", "seed":
         if saved[name] != current[name]:
@@ -91,7 +94,7 @@ def _digest_to_verify(saved: State, note: SamplerNote | None, rank: int) -> str 
     """
     # The digest may be stored twice: under "indices", and in the note, which also names the rank that it belongs to.
     # In a process group, a checkpoint may mix the keys of different ranks, so the note is more reliable.
-    if note is not None and note.batch == saved["batch"]:
+    if note is not None and note.batch == saved["batch"]:  # the note's digest is for the saved position
         prefers_note = in_group() or "indices" not in saved
         if prefers_note:
             return note.indices if note.rank == rank else None

@@ -1,7 +1,8 @@
 """Run the user's code (a Dataset, transform or collator) to build batches, in workers or in this process.
 
 A step lists the rows of one batch, and a BatchBuilder turns it into a Result. With workers, a Dealer distributes the
-steps, and a Pacer chooses the number of workers and the prefetch depth. A Feed is the connection to the reader process.
+steps, and a Pacer chooses the number of workers and the prefetch depth. A Feed is the connection to the reader process,
+the Go process that reads the files. "Native" image transforms run in Go instead of Python.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ class Runner:
     _epochs: epochs.EpochWatch | None = None  # detects changes to epoch attributes that persistent workers cannot see
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest iteration
     _warned: frozenset[str] = frozenset()  # the warning templates already used
-    _resumed_at = ""  # "epoch batch" if this iteration resumes a run: see Reseeding
+    _resumed_at = ""  # where this iteration resumes a run, such as "2 50" for batch 50 of epoch 2; it seeds new workers
 
     def __init__(
         self,
@@ -172,10 +173,11 @@ class Runner:
         """Run the steps in workers, starting them if necessary. Fall back to this process if they cannot start."""
         dealer = self._reusable_dealer(feed, spec.source)
         keep_workers = False
-        if dealer is not None and dealer.pool.workers:
+        can_reuse_workers = dealer is not None and bool(dealer.pool.workers)
+        if can_reuse_workers:
             self._warn_of_stale_epochs()
         try:
-            if dealer is None or not dealer.pool.workers:  # there are no running workers to reuse
+            if not can_reuse_workers:
                 self._running = None
                 self._plan_new_workers(spec, reader, pacer)
                 dealer = self._new_dealer(spec, feed, pacer)
@@ -186,6 +188,7 @@ class Runner:
                 reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)  # Loader.close will stop these workers
                 self._running = (dealer, feed, spec.source) if self._persistent else None
                 self._epochs = epochs.EpochWatch(spec.source) if self._persistent else None
+            assert dealer is not None
             self._latest = weakref.ref(dealer.pool)
             # GeneratorExit is suppressed so that persistent workers survive a break in the training loop.
             with suppress(GeneratorExit), closing(self._deal(dealer, spec, steps, reader, pacer)) as results:
@@ -237,7 +240,7 @@ class Runner:
         is_for_write = self.drops
         if table["streams"] or is_for_write:  # Streams buffer rows for a fixed depth, and write limits its own memory
             return Settings(workers, self._ahead)
-        auto = request.get("AutoWorkers", False)
+        auto = request.get("AutoWorkers", False)  # num_workers="auto", which lets the Pacer add workers
         # A custom sampler is read a fixed distance ahead, which leaves the depth room to grow only with "auto" workers.
         grows = self.grows and (auto or not request["OwnSampler"])
         settings = Settings(
@@ -286,10 +289,11 @@ class Runner:
         if result.used_random:  # checked only for the first row
             warn(self.seed_warning)
 
-    def _warn_once(self, warning: str, subject: str) -> None:
-        if warning not in self._warned:
-            self._warned |= {warning}
-            warn(warning % subject)
+    def _warn_once(self, template: str, subject: str) -> None:
+        """Issue the warning `template % subject`, unless this template was used before."""
+        if template not in self._warned:
+            self._warned |= {template}
+            warn(template % subject)
 
     def _count_bad_rows(self, skipped: dict[int | str, Failure], limit: int) -> None:
         """Report each bad row once, and fail if all workers together have found too many."""

@@ -22,6 +22,7 @@ OWN_SAMPLER = "sampler"  # the first word of "order" with a custom sampler
 
 _POSITION = {"epoch", "batch"}  # the keys that even a state written by hand has
 _NUMBER = "([0-9]{1,20})"
+# Matches anything from just "sampler" to "sampler epoch=2 repeat=1 rank=1 batch=7 indices=09af last".
 _NOTE = re.compile(
     f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?"
     f"(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?"
@@ -89,7 +90,10 @@ def note_of(state: Mapping[str, Any]) -> SamplerNote:
 
 
 def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
-    """Return the state for this rank, given a single state, a merged state, or a list with one state per rank."""
+    """Return the state for this rank. caller is the function to name in error messages.
+
+    `states` is a single state, a list with one state per rank, or a state that of_all_ranks has merged.
+    """
     if not is_sequence(states):
         return _extract_rank(_check_type(states), rank)
     rank_states = [_extract_rank(_check_type(state), rank) for state in states]

@@ -64,13 +64,14 @@ def positions_in_epoch(reader: Reader, step: Step, place: Place) -> range:
     rank, world, _ = place
     global_batch = reader.request["BatchSize"] * world * reader.accumulation()
     optimizer_step, micro_batch = divmod(step.number, reader.accumulation())
-    first = optimizer_step * global_batch
-    rows = min(global_batch, reader.table["rows"] - first)
+    first = optimizer_step * global_batch  # the position at which the global batch starts
+    rows = min(global_batch, reader.table["rows"] - first)  # the epoch's last global batch may be smaller
     # With gradient accumulation, the global batch is divided into micro-batches. Find this rank's offsets within the
     # global batch, and how many of them earlier micro-batches have used.
     offsets = slots(rows, rank, world) if reader.table["slots"] else range(rank, rows, world)
     used = micro_batch * reader.request["BatchSize"]
-    if micro_batch and not step.padded:
+    has_repeated_rows = step.padded > 0  # such rows fill up a batch, so that all ranks have the same batch size
+    if micro_batch > 0 and not has_repeated_rows:
         # In an epoch's last step, earlier micro-batches may not have been full. If the rank has 4 rows in the step
         # and this micro-batch has 1, the earlier ones used at most 3, even with batch_size=4.
         used = min(used, len(offsets) - len(step.samples))

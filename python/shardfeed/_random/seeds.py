@@ -3,7 +3,8 @@
 A key that describes the position in the run, such as b"sample 42 0 all 17", is hashed into four seeds: one each for
 random, torch and numpy, and one that the user's code can get from sample_seed().
 
-Only the thread that owns the global generators may seed them. That is normally the main thread (threads.py).
+Only the thread that "owns" the global generators may seed them. That is normally the main thread, but another thread
+can "claim" them temporarily (threads.py).
 """
 
 from __future__ import annotations
@@ -86,14 +87,11 @@ def torch_seeder(*key: object) -> Callable[[int], int]:
     return lambda number: torch_seed(template % number)
 
 
-def torch_seed(text: bytes, torch_mask: int = 2**64 - 1) -> int:
-    """Return the seed that seed_from gives torch."""
-    _, for_torch, _, _ = _derive(text)
-    return for_torch & torch_mask
-
-
 def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
-    """Set sample_seed. If this thread owns the global generators, seed random, numpy and torch."""
+    """Set sample_seed from a key. If this thread owns the global generators, also seed random, numpy and torch.
+
+    torch_mask selects the bits of torch's seed to keep.
+    """
     for_random, for_torch, for_numpy, for_sample = _derive(text)
     _current.replace(for_sample)
     if not owns_generators():
@@ -102,6 +100,12 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
     _generator.gauss_next = None  # discards the number that random.gauss may have cached
     numpy.random.seed(for_numpy)
     seed_torch(for_torch & torch_mask)
+
+
+def torch_seed(text: bytes, torch_mask: int = 2**64 - 1) -> int:
+    """Return the seed that seed_from gives torch."""
+    _, for_torch, _, _ = _derive(text)
+    return for_torch & torch_mask
 
 
 def set_sample_seed(text: bytes) -> None:

@@ -2,6 +2,9 @@
 
 Only the thread that owns the generators, normally the main thread, may change them. Another thread may have a
 "private" torch generator that stands in for the global one. threads.py explains both.
+
+random and numpy use Mersenne Twisters, whose state is a pair: the raw memory, and a normally distributed number that
+the library may have cached for its next call. twisters.py reads and writes these pairs.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ _seed_at_import: int | None = None  # the seed to give torch when it is imported
 class States(NamedTuple):
     """The states of the global generators, as values that can be compared and stored."""
 
-    random: tuple[bytes, float | None]  # see twisters.py
+    random: tuple[bytes, float | None]  # the raw memory and the cached normal
     numpy: Any  # the same form, or a state dict if the bit generator's memory can't be copied
     torch: bytes | None  # None if torch isn't imported
 
@@ -79,7 +82,6 @@ def keep_states() -> Callable[[], None]:
     if random_memory is None or numpy_memory is None:  # the raw memory isn't accessible
         return functools.partial(set_states, get_states())
 
-    # A state is the generator's raw memory, and a normally distributed number that it may have cached.
     random_data, random_normal = random_memory.raw, RANDOM.gauss_next
     numpy_data, numpy_normal = twisters.get_numpy()
     torch_data = torch.default_generator.get_state()
@@ -89,9 +91,9 @@ def keep_states() -> Callable[[], None]:
         random_memory.raw = random_data
         RANDOM.gauss_next = random_normal
         if numpy_normal is None and NUMPY._bit_generator is bit_generator:
-            twisters.pop_cached_normal(numpy_memory)
+            twisters.pop_cached_normal(numpy_memory)  # discards any number that was cached in the meantime
             numpy_memory.raw = numpy_data
-        else:
+        else:  # a cached normal must be restored, or the program has replaced numpy's bit generator
             twisters.set_numpy(numpy_data, numpy_normal)
 
     return restore
@@ -120,6 +122,7 @@ def checksums(states: States) -> dict[str, int]:
 
 def copies(states: States) -> dict[str, Any]:
     """Return new generators with the given states, keyed by library name. Omit numpy if its state is a dict."""
+    # The raw memory has 624 words and an index. random stores the index first, and numpy stores it last.
     generators: dict[str, Any] = {"random": random.Random(0)}
     index, *words = WORDS_AND_INDEX.unpack(states.random[0])
     generators["random"].setstate((RANDOM.VERSION, (*words, index), None))

@@ -3,6 +3,9 @@
 A job is a group of rows from the Go reader process, with a seed for each row. Its payload has the encoded rows, and k
 is a row's index in the job. A row is "bad" if decoding or transforming it raises an error. With skip_bad, most such
 errors only skip the row. Any other error is "fatal", and ends the attempt.
+
+Two watchers observe the calls. A DrawWatch (`draws`) finds out whether the transform uses random numbers, and a
+StateWatch whether it is stateful.
 """
 
 from __future__ import annotations

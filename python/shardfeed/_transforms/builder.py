@@ -11,7 +11,12 @@ A row is "bad" if reading or transforming it raises an error (bad_rows.py), and 
 (row_reader.py). With skip_bad, another row replaces it. The methods therefore pass around `rows`, a copy of
 step.samples, in which the number of a replaced row is overwritten.
 
-shardfeed.write also uses a Loader to run its transform. There, a bad or lost row becomes None instead.
+shardfeed.write also uses a Loader to run its transform. There, a bad or lost row becomes None instead. Also, the reader
+process (the Go process that reads files) may "hold" the rows that it has sent, so that it can copy their unchanged
+values straight to the output.
+
+The samples are read in one of two ways. Usually they are "preloaded" with one call, either to the reader process or to
+the Dataset's __getitems__. A Dataset without that method is instead read row by row, just before each transform call.
 """
 
 from __future__ import annotations
@@ -216,14 +221,18 @@ class BatchBuilder:
         rank_key = spec.rank if spec.own_sampler else "all"
         seed_key = "sample", spec.seed, step.epoch, rank_key
         preloaded = self._preload(step, rows, seed_key)
-        if transform is None:
-            if self._reader.uses_getitems:
-                return preloaded  # the result of __getitems__ may have a form that only the collator understands
-            if self._reader.holds_rows:  # write() then needs _load_each only for bad and lost rows
-                has_bad_rows = type(preloaded) is not list  # see HeldRowDecoder.decode
-                if not has_bad_rows and not self._reader.has_lost_rows:
-                    return preloaded
+        if transform is None and self._can_collate_directly(preloaded):
+            return preloaded
         return self._load_each(step, rows, preloaded, transform, seeder(*seed_key))
+
+    def _can_collate_directly(self, preloaded: object) -> bool:
+        """Report whether preloaded samples that need no transform can skip the per-sample loop."""
+        if self._reader.uses_getitems:  # its result may have a form that only the collator understands
+            return True
+        if not self._reader.holds_rows:
+            return False
+        # Held rows need the loop only if some are bad or lost. They arrive as a plain list only if none is bad.
+        return type(preloaded) is list and not self._reader.has_lost_rows
 
     def _preload(self, step: Step, rows: list[Index], seed_key: tuple[object, ...]) -> Any:
         """Read all rows of a step at once. Return None if they must be read one by one with __getitem__."""
@@ -275,7 +284,10 @@ class BatchBuilder:
                     rows[k], _ = self._bad_rows.replace(step, row, error, seed)
 
     def _read_undropped(self, step: Step, rows: list[Index]) -> Any:
-        """Call __getitems__ without the dropped rows. If there is a transform, return a dict keyed by k."""
+        """Call __getitems__ without the dropped rows.
+
+        A transform looks up the samples by k, so it needs a dict. If k = 1 of 3 is dropped, that has the keys 0 and 2.
+        """
         kept = self._bad_rows.without_dropped(rows)
         samples = self._reader.read(step, kept) if kept else []
         if self._source.transform is None:
@@ -337,12 +349,12 @@ class BatchBuilder:
                 self._state_watch.after_call()
             if states_before is not None:
                 self._used_random = states_before != get_states()
-            # Check after the first two samples. By the end of the batch, a random number generator may have
-            # advanced too far to be recognized.
+            # Look for unseeded random number generators after the first two samples. By the end of the batch, such a
+            # generator may have advanced too far to be recognized.
             if k < 2:
                 self._generators.look()
 
-            if stacks_early:
+            if stacks_early:  # move the sample's large arrays into the batch now
                 sample = stacker.stack_early(sample, k, len(rows))
                 stacks_early = bool(stacker.partial_stacks)  # stop if the first sample had no large array
             samples.append(sample)

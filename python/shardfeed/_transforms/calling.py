@@ -41,7 +41,10 @@ def _call_batched_and_copy(transform: Transform, known: passing.Known, rows: lis
 def transform_row(
     transform: Transform, row: Sample, may_drop: bool = False, known: passing.Known = passing.NOTHING
 ) -> Sample:
-    """Apply a function or a dict of per-column functions to a row. With may_drop, it may return None."""
+    """Apply a function, or a dict of per-column functions, to a row.
+
+    With may_drop, the function may return None to drop the row.
+    """
     if callable(transform):
         try:
             row = passing.call(transform, row, known)

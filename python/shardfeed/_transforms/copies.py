@@ -99,7 +99,10 @@ class MarkedColumns:
 
 
 def columns_of(rows: Sequence[Any], kind: type) -> Iterable[tuple[Any, Sequence[Sample]]] | None:
-    """Transpose rows into (key, values) pairs. Return None unless there are several uniform rows of the given type."""
+    """Transpose rows into (key, values) pairs, so that [{"a": 1}, {"a": 2}] gives ("a", (1, 2)).
+
+    Return None unless there are several rows, all of the type `kind`, with the same keys in the same order.
+    """
     if len(rows) < 2 or set(map(type, rows)) != {kind}:
         return None
     key_orders = set(map(tuple, rows))
@@ -165,8 +168,8 @@ class _CallInputs:
         self.watched: list[_Watched] = []
         self._snapshots: Snapshots | None = None
         # Indexes of the mutable values, which _find_equal builds on first use.
-        self._sizes: set[tuple[type, int]] | None = None
-        self._by_snapshot: dict[Hashable, list[Copy]] | None = None
+        self._sizes: set[tuple[type, int]] | None = None  # their types and lengths
+        self._by_snapshot: dict[Hashable, list[Copy]] | None = None  # by their snapshots from before the call
 
     def add(self, row: Sample) -> Sample:
         """Record an input row's values, and return the dict to pass to the transform."""
@@ -334,14 +337,13 @@ class _CallInputs:
         if input_row is None and type(value) is not bool:  # an integer must be confirmed by its own input row
             return None
         removed = [column for column in input_keys if column in self._tracking.small and column not in output_keys]
-        if len(removed) > 1:
-            # Try the key at the same position first. If {"a": 1, "b": 1} became {"x": 1, "y": 1}, "y" came from "b".
-            positions_correspond = name in output_keys and len(output_keys) == len(input_keys)
-            if positions_correspond:
-                position = list(output_keys).index(name)
-                old_key = list(input_keys)[position]
-                if old_key in removed:
-                    removed.insert(0, old_key)
+        # Try the key at the same position first. If {"a": 1, "b": 1} became {"x": 1, "y": 1}, "y" came from "b".
+        is_ambiguous = len(removed) > 1
+        if is_ambiguous and name in output_keys and len(output_keys) == len(input_keys):
+            position = list(output_keys).index(name)
+            old_key = list(input_keys)[position]
+            if old_key in removed:
+                removed.insert(0, old_key)
         for column in removed:
             row = self._unchanged[column].get(id(value))
             if row is None:
@@ -369,14 +371,20 @@ class _CallInputs:
         if snapshot is None:
             return None
         if self._by_snapshot is None:
-            self._by_snapshot = {}
-            for column, rows, values, snapshots in self.watched:
-                for row, given, before in zip(rows, values, snapshots):
-                    self._by_snapshot.setdefault(before, []).append(Copy(column, row, given))
+            self._by_snapshot = _index_by_snapshot(self.watched)
         equal = self._by_snapshot.get(snapshot, ())
         # Lists and dicts must keep their key, because they may be equal to a different column by chance.
         may_be_renamed = name not in self._rows[0] and type(value) not in (list, dict)
         return next((copy for copy in equal if copy.column == name or may_be_renamed), None)
+
+
+def _index_by_snapshot(watched: list[_Watched]) -> dict[Hashable, list[Copy]]:
+    """Return a Copy for each mutable input value, grouped by its snapshot from before the call."""
+    index: dict[Hashable, list[Copy]] = {}
+    for column, rows, values, snapshots in watched:
+        for row, value, snapshot in zip(rows, values, snapshots):
+            index.setdefault(snapshot, []).append(Copy(column, row, value))
+    return index
 
 
 def _may_be_interned(value: Sample) -> bool:

@@ -17,7 +17,8 @@ In states 1 and 2, user code sees a "lazy" image: a Pillow image that moves to s
 The user may have two transforms. The Stream's transform runs first, and an image is decoded for it only on use. The
 Loader's transform runs later, after all images of the batch are decoded, so that its threads and forks never call Go.
 
-Despite its name, rows.decode decodes no images. It unpickles a payload, and calls back to create each image.
+Despite its name, rows.decode decodes no images. It returns a sequence that unpickles each row when it is accessed, and
+calls a function of ours to create each of the row's images.
 """
 
 from __future__ import annotations
@@ -61,9 +62,7 @@ class ImageDecoder:
 
     def stream_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Return the rows of a Stream's payload. Call finish after the batch."""
-        # Accessing a row unpickles it, which calls image() below for each of its images. image() appends to `pending`.
-        # _BulkDecodedRows shares this same list: it decodes the images in it, and then empties it.
-        pending: list[Content] = []
+        pending: list[Content] = []  # image() adds each image here, and _BulkDecodedRows decodes and removes them
 
         def image(encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
             content = Content(encoded, mode, size, self._decode)

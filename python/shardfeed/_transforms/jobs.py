@@ -37,7 +37,7 @@ from .stateful import StateWatch
 from .stream_trials import StreamTrials
 from .tokens import Tokens
 
-_KEPT_FAILURES = 64
+_KEPT_FAILURES = 64  # how many of the latest exceptions keep their tracebacks
 _MIN_ROWS_PER_DECODE = 16  # a transform rarely uses images if it decodes at most one per this many rows
 _STATEFUL_ADVICE = (
     " Each worker has its own copy of this state, which is lost on resume, so the output is not reproducible. For "
@@ -91,7 +91,7 @@ class Transformer:
         """Do a job in this process, and return the description and the columns of its result."""
         self._stopwatch.start()
         self._ran_trial_here = self._ran_trial_here or job.is_trial
-        runner = self._runners[job.transform]
+        runner = self._runners[job.transform]  # job.transform is an index
         was_stateful = runner.is_stateful()
 
         self.generators.begin_batch()
@@ -106,12 +106,13 @@ class Transformer:
 
         description = self._describe_rows(job, attempt, keys)
         description["Seconds"] = cost.seconds
-        description["Computing"] = cost.seconds * min(1, cost.computing)
+        busy_fraction = min(1, cost.computing)  # cost.computing is the average number of cores needed
+        description["Computing"] = cost.seconds * busy_fraction
         runner.input_rows += len(job.seeds)
         description["Defer"] = runner.should_defer_decoding()
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
-        if runner.is_stateful() and not was_stateful:
+        if runner.is_stateful() and not was_stateful:  # "Remembers" is the warning about a stateful transform
             description["Remembers"] = runner.stateful_warning() + (_TRIAL_ADVICE if self._ran_trial_here else "")
         return description, columns
 
@@ -195,7 +196,7 @@ def _single_core_decoder() -> ImageDecoder:
     # A NativeRunner runs the Go process that decodes images, and divides the cores among the workers. Claiming one
     # worker per core leaves it a single core.
     workers = os.cpu_count() or 1
-    settings = Settings("", 1, 1, {})  # allows native decoding, and assumes a single rank
+    settings = Settings(obstacle="", local_ranks=1, ranks_on_cores=1, verdicts={})
     return ImageDecoder(NativeRunner(settings, OwnMemory, workers))
 
 

@@ -5,6 +5,10 @@ A Step describes the batch, and `rows` is a list of row numbers.
 
 A row is "lost" if its whole shard is unreadable. With skip_bad, the reader process sends another row instead. Every
 method that takes `rows` then overwrites the lost row's number in that list with the number of its replacement.
+With a custom sampler, a replacement must be one of the "allowed" rows, which are those that the sampler can yield.
+
+Images are normally decoded by the reader process. They can also be sent encoded, to be decoded (ImageDecoder) or
+decoded and transformed (NativeColumns) by a second Go process that belongs to this worker.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ class RowReader:
         self.process = process
         # write() seeds each row separately, so it never uses __getitems__.
         self.uses_getitems = _reads_batches(spec.source.data) and not spec.for_write
-        self.has_streams = bool(spec.source.files and spec.source.files.streams())
+        self.has_streams = bool(spec.source.files and spec.source.files.streams())  # whether the data is a Stream
         self._held = HeldRowDecoder(process) if can_hold_rows and process is not None else None
         self.holds_rows = self._held is not None
         self._source = spec.source
@@ -97,27 +101,27 @@ class RowReader:
         self, native: NativeColumns, step: Step, rows: list[Index], torch_seed: Callable[[int], int]
     ) -> Sequence[Sample]:
         """Read rows from the reader process, and start the native transforms of their images."""
-        payload = self._request_rows(step, rows, native.plan())
+        payload = self._request_rows(step, rows, encoded=native.plan())
         native.start(payload, [torch_seed(position) for position in step.positions[: len(rows)]])
         return decode(payload)
 
     def _request_rows(
-        self, step: Step, rows: list[Index], files: Sequence[str] = (), unchecked: bool = False
+        self, step: Step, rows: list[Index], encoded: Sequence[str] = (), unchecked: bool = False
     ) -> bytearray:
         """Request rows from the reader process, and return the payload.
 
-        The reader process normally decodes the images. files names the columns whose images may stay encoded, for
-        native transforms. unchecked allows JPEG files that are neither decoded nor validated, for the ImageDecoder.
+        `encoded` names the columns whose images may stay encoded, for NativeColumns. `unchecked` allows JPEG files that
+        are neither decoded nor validated, for the ImageDecoder.
         """
         assert self.process is not None
         began = perf_counter()
-        payload = self.process.rows(step.epoch, step.number, rows, self.warnings, files, unchecked=unchecked)
+        payload = self.process.rows(step.epoch, step.number, rows, self.warnings, encoded, unchecked=unchecked)
         # With skip_bad, the row numbers in the payload may differ from those requested.
         if self._source.skip_bad and (rows_read := samples_in(payload)) != rows:
             # Lost rows were replaced. If the user's sampler excludes a replacement, ask again with the allowed set.
             allowed = self._allowed_in(step)
             if not all(allows(allowed, row) for row in rows_read):
-                payload = self.process.rows(step.epoch, step.number, rows, self.warnings, files, allowed, unchecked)
+                payload = self.process.rows(step.epoch, step.number, rows, self.warnings, encoded, allowed, unchecked)
             rows[:] = samples_in(payload)
             self.has_lost_rows = True
         self.wait_seconds += perf_counter() - began
