@@ -94,7 +94,7 @@ func TestStreamJoinsAMixture(t *testing.T) {
 	}
 	w.skip = 9
 	_, _, err := w.try(1)
-	wantText(t, err, "before the most recent change")
+	wantText(t, err, "the dataset or its settings were changed later in the run")
 	later.Step = 9
 	wantText(t, w.resume(later), "settings were changed at that point")
 }

@@ -89,7 +89,7 @@ func TestMistakesOfOwnData(t *testing.T) {
 	for want, result := range map[string]func(batch.Step) (*batch.Batch, error){
 		"no batch and no error":       func(batch.Step) (*batch.Batch, error) { return nil, nil },
 		"must be one of Step.Samples": func(batch.Step) (*batch.Batch, error) { return nil, &batch.SampleError{Sample: 0, Err: os.ErrInvalid} },
-		"2 samples, but 1 Nulls": func(step batch.Step) (*batch.Batch, error) {
+		"2 samples, but Batch.Nulls has 1 entries": func(step batch.Step) (*batch.Batch, error) {
 			b, err := numbers(0).Read(t.Context(), step)
 			b.Nulls = map[string][]batch.Null{"id": {{Row: true}}}
 			return b, err

@@ -8,12 +8,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
-// Allowed describes the rows that an epoch may read. Only these may replace an unreadable row, so that held-out
-// rows never enter training.
+// This file determines which rows may replace an unreadable row. Only rows that an epoch could read anyway are
+// allowed, so that held-out rows and rows with a weight of 0 never enter training.
+
+// Allowed describes the rows that may be used as replacements.
 type Allowed struct {
 	// Has reports whether a row is allowed.
 	Has func(row int) bool
-	// After yields the rows that may replace a single bad one, the best first.
+	// After yields the allowed rows after the given one, and then those before it.
 	After func(row int) iter.Seq[int]
 	// Limit is the size limit for a group of rows, such as a bucket. It is nil if there is no such limit.
 	Limit *grouplimit.Limit
@@ -21,51 +23,53 @@ type Allowed struct {
 	BucketRows func(row int) int
 }
 
-// Allowed returns the rows that the Reader may use as replacements. If a custom sampler is in use, sampled
-// describes the samples that it allows, and restricts the result. Otherwise sampled is nil.
-func (r *Reader) Allowed(ctx context.Context, sampled *Allowed) (*Allowed, error) {
+// Allowed returns the rows that the Reader may use as replacements. bySampler restricts them to the samples that
+// a custom sampler allows. It is nil if there is no custom sampler.
+func (r *Reader) Allowed(ctx context.Context, bySampler *Allowed) (*Allowed, error) {
 	if r.set.buckets {
-		return r.allowedInBuckets(ctx, sampled)
+		return r.allowedInBuckets(ctx, bySampler)
 	}
-	if sampled != nil {
-		return sampled, nil
+	if bySampler != nil {
+		return bySampler, nil
 	}
-	// skipping.From is the type of a function that returns the first allowed sample at or after a given one.
-	// Its method After uses that function to iterate over the allowed samples.
-	nextAllowed := skipping.From(r.set.allowedFrom)
-	isAllowed := func(row int) bool { return nextAllowed(row) == row }
-	return &Allowed{Has: isAllowed, After: nextAllowed.After}, nil
+	set := r.set
+	return &Allowed{
+		Has:   func(row int) bool { return set.nextAllowed(row) == row },
+		After: skipping.From(set.nextAllowed).After,
+	}, nil
 }
 
-// allowedInBuckets returns the rows of the allowed buckets.
-func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allowed, error) {
-	rows := make(skipping.Bits, r.rows.n/8+1)                    // a bitset of the allowed rows
-	bucketRows := make([]int32, r.rows.n)                        // for each row, the number of rows in its bucket
-	allowedBuckets := skipping.From(r.set.allowedFrom).After(-1) // all of them, starting at bucket 0
-	for bucket := range allowedBuckets {
-		if sampled != nil && !sampled.Has(bucket) {
+// allowedInBuckets returns the rows of the allowed buckets. The samples of r.set and of bySampler are buckets.
+func (r *Reader) allowedInBuckets(ctx context.Context, bySampler *Allowed) (*Allowed, error) {
+	allowedRows := make(skipping.Bits, r.rows.n/8+1) // one bit per row
+	bucketRows := make([]int32, r.rows.n)            // for each row, the number of rows in its bucket
+	for bucket := r.set.nextAllowed(0); bucket != skipping.None; bucket = r.set.nextAllowed(bucket + 1) {
+		if bySampler != nil && !bySampler.Has(bucket) {
 			continue
 		}
-		members, err := r.appendRows(ctx, nil, bucket)
+		rows, err := r.appendBucketRows(ctx, nil, bucket)
 		if err != nil {
 			return nil, err
 		}
-		for _, row := range members {
-			rows.Add(row)
-			bucketRows[row] = int32(len(members))
+		for _, row := range rows {
+			allowedRows.Add(row)
+			bucketRows[row] = int32(len(rows))
 		}
 	}
 	limit, err := r.bucketLimit(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// rows.From returns the first member of the bitset at or after a given row.
-	allowed := &Allowed{Has: rows.Has, After: skipping.From(rows.From).After, Limit: limit}
-	allowed.BucketRows = func(row int) int { return int(bucketRows[row]) }
-	return allowed, nil
+	nextAllowedRow := skipping.From(allowedRows.From)
+	return &Allowed{
+		Has:        allowedRows.Has,
+		After:      nextAllowedRow.After,
+		Limit:      limit,
+		BucketRows: func(row int) int { return int(bucketRows[row]) },
+	}, nil
 }
 
-// bucketLimit returns the limit of the buckets. Each source of a mixture may have its own size.
+// bucketLimit returns the size limit of the buckets. Each source of a mixture may have its own limit.
 func (r *Reader) bucketLimit(ctx context.Context) (*grouplimit.Limit, error) {
 	var lengths []float64 // by row
 	var sizes []float64   // by source
@@ -86,33 +90,44 @@ func (r *Reader) bucketLimit(ctx context.Context) (*grouplimit.Limit, error) {
 	}, nil
 }
 
-// allowedFrom returns the first sample at or after this one that an epoch can draw, or skipping.None.
-// It skips the samples and sources with a weight of 0.
-func (s *Set) allowedFrom(sample int) int {
+// nextAllowed returns the first sample at or after start that an epoch can read, or skipping.None. It skips the
+// samples and sources with a weight of 0.
+func (s *Set) nextAllowed(start int) int {
 	switch {
-	case sample >= s.n:
+	case start >= s.n:
 		return skipping.None
-	case s.drawableSamples != nil: // a weighted set
-		const anyEpoch = 0                                               // the weights are the same in all epochs
-		for other := range s.drawableSamples.After(anyEpoch, sample-1) { // only the first result matters
-			if other >= sample {
-				return other
-			}
-			break // After has wrapped around to the start, so there is no later sample
+	case s.drawableSamples != nil:
+		return s.nextAllowedInWeighted(start)
+	case s.children != nil:
+		return s.nextAllowedInJoin(start)
+	}
+	return start // all samples are allowed, because unselected rows have no sample number
+}
+
+// nextAllowedInWeighted implements nextAllowed for a set with a weight for each sample.
+func (s *Set) nextAllowedInWeighted(start int) int {
+	const anyEpoch = 0 // the weights are the same in all epochs
+	// After yields the samples from start onward, and then wraps around to sample 0. Only its first result matters.
+	for sample := range s.drawableSamples.After(anyEpoch, start-1) {
+		if wrapped := sample < start; wrapped {
+			break
 		}
-		return skipping.None
-	case s.children == nil: // all samples are allowed, because unselected rows have no sample number
 		return sample
 	}
-	// The set is a join. Search the child that contains the sample, and then the later children.
-	for i := intervalIndex(s.childStarts, sample); i < len(s.children); i++ {
+	return skipping.None
+}
+
+// nextAllowedInJoin implements nextAllowed for a mixture or concatenation. It searches the child that contains
+// start, and then the later children.
+func (s *Set) nextAllowedInJoin(start int) int {
+	for i := intervalIndex(s.childStarts, start); i < len(s.children); i++ {
 		if s.weights != nil && s.weights[i] == 0 {
 			continue
 		}
-		start := s.childStarts[i]
-		inChild := s.children[i].allowedFrom(max(0, sample-start))
+		childStart := s.childStarts[i]
+		inChild := s.children[i].nextAllowed(max(0, start-childStart))
 		if inChild != skipping.None {
-			return start + inChild
+			return childStart + inChild
 		}
 	}
 	return skipping.None

@@ -9,8 +9,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// This file describes a set in a form that cursors store, so that a resumed run can detect a different dataset.
-// The description is a list of "facts", which are short strings that each operation adds, such as "100 rows".
+// This file describes a set in a form that cursors (saved states) store, so that a resumed run can detect a different
+// dataset. A description lists the set's "facts", which are short strings that each operation adds. If the set has
+// several sources, their names follow:
+//
+//	source 0: 100 rows; source 1: 50 rows; the sources books, code
 
 // namesSeparator separates the facts from the names of the sources in a description.
 const namesSeparator = "; the sources "
@@ -28,6 +31,22 @@ func (s *Set) Describe() string {
 	return strings.Join(s.facts, "; ") + namesSeparator + strings.Join(names, ", ")
 }
 
+// Facts returns the texts that identify the set in a cursor, one or more for each operation.
+func (s *Set) Facts() []string {
+	if s.facts == nil { // a set from Own records no facts
+		return []string{fmt.Sprintf("%d rows", s.n)}
+	}
+	return s.facts
+}
+
+// Paths returns a short name for each table, which stays the same if the dataset is moved.
+func (s *Set) Paths() (names []string) {
+	for _, t := range s.tables() {
+		names = append(names, shortName(t.name))
+	}
+	return names
+}
+
 // genericName matches the parts of a path that don't tell one source from another.
 var genericName = lazy.Regexp(`^(|data|train|index(\..*)?)$|[*?\[{]|[0-9a-f]{16}`)
 
@@ -41,40 +60,62 @@ func shortName(path string) string {
 	return "data"
 }
 
-// Compare returns an error if the set differs from saved, an earlier result of Describe. If only the names of
-// the sources differ, it just warns, because the files may have been moved.
-func (s *Set) Compare(saved string, warn func(string)) error {
-	savedFacts, savedNames, _ := strings.Cut(saved, namesSeparator)
-	currentFacts, currentNames, _ := strings.Cut(s.Describe(), namesSeparator)
-	sorted := func(names string) []string { return slices.Sorted(strings.SplitSeq(names, ", ")) }
-	sourcesReordered := savedNames != currentNames && slices.Equal(sorted(savedNames), sorted(currentNames))
-	var expected, actual string // the parts that differ, for the error message
-	switch {
-	case sourcesReordered:
-		expected = "the sources " + savedNames
-		actual = "the same sources in the order " + currentNames
-	case savedFacts != currentFacts:
-		expected = factsMissingFrom(savedFacts, currentFacts)
-		actual = factsMissingFrom(currentFacts, savedFacts)
-		bothHaveNames := savedNames != "" && currentNames != ""
-		if bothHaveNames && savedNames != currentNames {
-			expected += namesSeparator + savedNames
-			actual += namesSeparator + currentNames
-		}
-	case savedNames != currentNames:
-		warn(fmt.Sprintf("the source names have changed from %s to %s since the state was saved; "+
-			"resuming anyway because their sizes match", savedNames, currentNames))
-		return nil
-	default:
-		return nil
+// SplitDescription parses a result of Set.Describe into the set's Facts and Paths.
+func SplitDescription(description string) (facts, paths []string) {
+	text, names, found := strings.Cut(description, namesSeparator)
+	if found {
+		paths = strings.Split(names, ", ")
 	}
+	return strings.Split(text, "; "), paths
+}
+
+// description is a result of Set.Describe, cut into its two parts.
+type description struct {
+	facts string // separated by "; "
+	names string // the names of the sources, separated by ", "; empty for a single source
+}
+
+func parseDescription(text string) description {
+	facts, names, _ := strings.Cut(text, namesSeparator)
+	return description{facts: facts, names: names}
+}
+
+// Compare returns an error if the set differs from savedText, an earlier result of Describe. If only the names of
+// the sources differ, it just warns, because the files may have been moved.
+func (s *Set) Compare(savedText string, warn func(string)) error {
+	saved, current := parseDescription(savedText), parseDescription(s.Describe())
+	namesChanged := saved.names != current.names
+	if namesChanged && sameNames(strings.Split(saved.names, ", "), strings.Split(current.names, ", ")) {
+		return differentDatasetError("the sources "+saved.names, "the same sources in the order "+current.names)
+	}
+	if saved.facts != current.facts {
+		return differentDatasetError(saved.differenceFrom(current), current.differenceFrom(saved))
+	}
+	if namesChanged {
+		warn(fmt.Sprintf("the source names have changed from %s to %s since the state was saved; "+
+			"resuming anyway because their sizes match", saved.names, current.names))
+	}
+	return nil
+}
+
+func differentDatasetError(expected, actual string) error {
 	return fmt.Errorf("sampler: the saved state is from a different dataset: expected [%s], but got [%s]; "+
 		"use the original dataset, or start a new run", expected, actual)
 }
 
+// differenceFrom returns the parts of d that differ from other, for an error message.
+func (d description) differenceFrom(other description) string {
+	difference := factsMissingFrom(d.facts, other.facts)
+	bothHaveNames := d.names != "" && other.names != ""
+	if bothHaveNames && d.names != other.names {
+		difference += namesSeparator + d.names
+	}
+	return difference
+}
+
 // factsMissingFrom returns up to 8 of the facts that are not in other. If there are none, it returns all facts.
 func factsMissingFrom(facts, other string) string {
-	if facts == "" {
+	if facts == "" { // Describe's result for a table without operations
 		return "all rows of one source"
 	}
 	others := strings.Split(other, "; ")

@@ -3,16 +3,18 @@
 //
 // # Terms
 //
-// Custom data, called "own" in identifiers, is a user's implementation of pipeline.Data. A unit is a group of
-// shards that can only be fetched together. A lane is a sequence of a stream's files. With Options.Whole, each
-// cell is an encoded value with its own type, which is how Python reads individual rows.
+//   - Custom data is a user's implementation of pipeline.Data. Exported names call it "own" data.
+//   - A unit is a group of shards that can only be fetched together.
+//   - A lane is a sequence of a stream's files.
+//   - A cursor is the saved state that a run resumes from.
+//   - With Options.Whole, each cell is an encoded value with its own type. Python uses it to read individual rows.
 //
 // # The tree
 //
 // A [Set] is a view: it numbers some samples from 0, and maps each number to stored data. Sets form a tree,
 // which mirrors the operations of a pipeline.Dataset. There are four kinds of node:
 //
-//   - A leaf has a table (table.go): counted files, a stream, or custom data (own.go).
+//   - A leaf has a table (table.go): counted files, a stream, or custom data (custom.go).
 //   - A selection maps each sample to one sample of its child (select.go, split.go, splitshards.go,
 //     weighted.go).
 //   - A join numbers the samples of several children end to end (concat.go, mix.go).
@@ -53,7 +55,7 @@
 // of a single table skip that second copy: see [Use].
 //
 // For packed rows, Reader.readPacked (packedbatch.go) asks the plan for the pieces of each row, gathers their
-// documents, and writes the tokens, labels, positions and the columns of Packing.Keep (keep.go).
+// documents (segments.go), and writes the tokens, labels, positions and the columns of Packing.Keep (keptvalues.go).
 //
 // Buckets require two calls: [Reader.Resolve] expands them into rows, and [Reader.Read] reads those rows. A
 // Reader therefore has two numberings: Reader.set numbers the buckets, and Reader.rows numbers their rows.

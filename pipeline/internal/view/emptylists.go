@@ -13,48 +13,57 @@ import (
 
 const emptyJSON = "[]"
 
-// adoptType reconciles column c of table t with r.Columns[at], the same column in the earlier tables. If one
-// side contains only empty lists, it returns the type of the other side. It then adds the column to table.empty in
-// the tables with the empty lists, so that retypeEmpty converts them.
-func (r *Reader) adoptType(t *table, c shards.Column, at int) (_ shards.Column, ok bool) {
-	earlierTables := r.tables[:t.number]
-	hasValues := func(t *table) bool { return !t.startsEmpty(c.Name) }
-	switch {
-	case r.set.packing != nil:
+// reconcileEmptyLists compares column c of table t with r.Columns[commonIndex], the same column in the earlier
+// tables. If one side contains only empty lists, it returns the type of the other side. It also adds commonIndex to
+// the emptyColumns of the tables with the empty lists, so that retypeEmptyLists converts their rows.
+func (r *Reader) reconcileEmptyLists(t *table, c shards.Column, commonIndex int) (common shards.Column, ok bool) {
+	if r.set.packing != nil {
 		return c, false
-	case holdsLists(r.Columns[at]) && t.startsEmpty(c.Name):
-		// Only empty lists in t: use the type of the earlier tables.
-		t.empty = append(t.empty, at)
-		c = r.Columns[at]
-	case holdsLists(c) && !slices.ContainsFunc(earlierTables, hasValues):
-		// Only empty lists in the earlier tables: use the type of t.
-		for _, earlier := range earlierTables {
-			earlier.empty = append(earlier.empty, at)
-		}
+	}
+	earlierTables, earlierColumn := r.tables[:t.number], r.Columns[commonIndex]
+	var emptyTables []*table
+	switch {
+	case canHoldLists(earlierColumn) && t.firstRowsAreEmpty(c.Name):
+		common, emptyTables = earlierColumn, []*table{t}
+	case canHoldLists(c) && allAreEmpty(earlierTables, c.Name):
+		common, emptyTables = c, earlierTables
 	default:
 		return c, false
 	}
-	c.Shape = append([]int{-1}, c.Shape[1:]...)
-	return c, true
+	for _, empty := range emptyTables {
+		empty.emptyColumns = append(empty.emptyColumns, commonIndex)
+	}
+	common.Shape = withLength(common.Shape, -1)
+	return common, true
 }
 
-// holdsLists reports whether a column's type can represent lists.
-func holdsLists(c shards.Column) bool { return isList(c) || c.Kind == "json" || c.Kind == "value" }
+// canHoldLists reports whether a column's type can represent lists.
+func canHoldLists(c shards.Column) bool { return isList(c) || isNested(c) }
 
-// startsEmpty reports whether the first rows of a column are all empty lists. Checking every row would download
-// the whole table, so retypeEmpty checks the remaining rows as they are read.
-func (t *table) startsEmpty(column string) bool {
-	reopened, err := t.openLists(column)
+// allAreEmpty reports whether firstRowsAreEmpty is true for every table.
+func allAreEmpty(tables []*table, column string) bool {
+	for _, t := range tables {
+		if !t.firstRowsAreEmpty(column) {
+			return false
+		}
+	}
+	return true
+}
+
+// firstRowsAreEmpty reports whether the first rows of a column are all empty lists. Checking every row would
+// download the whole table, so retypeEmptyLists checks the remaining rows as they are read.
+func (t *table) firstRowsAreEmpty(column string) bool {
+	reopened, err := t.openLists(column) // has only this column
 	if err != nil {
 		return false
 	}
 	defer reopened.Close()
-	if columnIndex(reopened.Columns(), column) != 0 || !holdsLists(reopened.Columns()[0]) {
+	if columnIndex(reopened.Columns(), column) != 0 || !canHoldLists(reopened.Columns()[0]) {
 		return false
 	}
-	head := tableToInspect(reopened)
-	rows := rowRange(0, min(head.Len(), 1024))
-	b, err := head.Read(t.opts.Context, batch.Step{Samples: rows})
+	inspected := tableToInspect(reopened)
+	rows := rowRange(0, min(inspected.Len(), 1024))
+	b, err := inspected.Read(t.opts.Context, batch.Step{Samples: rows})
 	if err != nil {
 		return false
 	}
@@ -68,26 +77,31 @@ func (t *table) startsEmpty(column string) bool {
 	return true
 }
 
-// isEmptyList reports whether row k of lists, the data of column c, is an empty list.
-func isEmptyList(lists *cells, c shards.Column, k int) bool {
-	values, n := lists.row(k)
-	return n == 0 || c.Kind == "json" && string(values) == emptyJSON
+// isEmptyList reports whether a row of lists, the data of column c, is an empty list.
+func isEmptyList(lists *cells, c shards.Column, row int) bool {
+	values, items := lists.row(row)
+	isEmptyJSON := c.Kind == "json" && string(values) == emptyJSON
+	return items == 0 || isEmptyJSON
 }
 
-// retypeEmpty converts placeholder empty lists to the type of r.Columns[i]. from contains that column's data for
-// each table. It fails if a list turns out not to be empty.
-func (r *Reader) retypeEmpty(g *gather, i int, from []cells) error {
+// retypeEmptyLists converts placeholder empty lists to the type of r.Columns[commonIndex]. byTable contains the data
+// that g has read for that column, and is updated in place. It fails if a list turns out not to be empty.
+func (r *Reader) retypeEmptyLists(g *gather, commonIndex int, byTable []cells) error {
+	if r.whole { // with Options.Whole, each value carries its own type
+		return nil
+	}
+	common := r.Columns[commonIndex]
 	for _, t := range r.tables {
-		if r.whole || !slices.Contains(t.empty, i) { // with Options.Whole, each value carries its own type
+		if !slices.Contains(t.emptyColumns, commonIndex) {
 			continue
 		}
 		for _, ref := range g.refs {
-			if ref.table == t.number && !isEmptyList(&from[ref.table], t.offeredColumns()[t.columns[i]], ref.row) {
+			if ref.table == t.number && !isEmptyList(&byTable[t.number], t.mappedColumn(commonIndex), ref.row) {
 				return g.errorAt(&ref, "the list type of column %q differs between sources; "+
-					"convert one of the sources, or exclude the column with the Options.Columns option", r.Columns[i].Name)
+					"convert one of the sources, or exclude the column with the Options.Columns option", common.Name)
 			}
 		}
-		from[t.number] = emptyLists(r.Columns[i], len(g.rows[t.number]))
+		byTable[t.number] = emptyLists(common, len(g.rows[t.number]))
 	}
 	return nil
 }

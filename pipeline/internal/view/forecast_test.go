@@ -13,7 +13,7 @@ import (
 // about once.
 func TestForecast(t *testing.T) {
 	const sources, rows = 20, 100
-	r := &Reader{set: &Set{n: sources * rows, childStarts: starts(slices.Repeat([]int{rows}, sources))}}
+	r := &Reader{set: &Set{n: sources * rows, childStarts: prefixSums(slices.Repeat([]int{rows}, sources))}}
 	for i := range sources {
 		r.tables = append(r.tables, &table{number: i})
 		r.set.children = append(r.set.children, &Set{table: r.tables[i], n: rows})

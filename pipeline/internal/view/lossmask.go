@@ -13,6 +13,9 @@ import (
 
 // This file applies Packing.LossMask to packed labels, and warns if the data seems to have a loss mask that the
 // user has not specified.
+//
+// The labels of a batch are called targets here. They are processed by segment: the part of a document that lies in
+// one packed row.
 
 // lossMask is a column of a table that has 0 for the tokens that shouldn't count for the loss.
 type lossMask struct {
@@ -40,9 +43,9 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 
 // findLossMasks sets t.masks to the specified loss mask or, without one, to the columns that look like one.
 func (t *table) findLossMasks() {
-	for i, c := range t.offeredColumns() {
+	for i, c := range t.effectiveColumns() {
 		applied := c.Name == t.lossMask
-		hasOtherRole := c.Name == t.tokenColumn || slices.Contains(t.keep, c.Name)
+		hasOtherRole := c.Name == t.tokenColumn || t.keeps(c.Name)
 		suspected := t.lossMask == "" && !hasOtherRole && looksLikeLossMask(c)
 		if applied || suspected {
 			t.masks = append(t.masks, lossMask{column: i, applied: applied})
@@ -50,7 +53,7 @@ func (t *table) findLossMasks() {
 	}
 }
 
-// otherMask matches the names of masks that mark something else than the tokens to train on.
+// otherMask matches the names of masks that mark something other than the tokens to train on.
 var otherMask = lazy.Regexp(`attention|special|masked|prompt|instruction|pad|image|vision|video|audio`)
 
 // looksLikeLossMask guesses from a column's name and shape whether it is a loss mask.
@@ -63,8 +66,11 @@ func looksLikeLossMask(c shards.Column) bool {
 // case if it is attention_mask, which a model must not receive with packed rows, or if some source does not have
 // it.
 func (r *Reader) isOmittedLossMask(t *table, name string) bool {
-	lacks := func(other *table) bool { return columnIndex(other.offeredColumns(), name) < 0 }
-	return name == t.lossMask && (name == attentionMask || slices.ContainsFunc(r.tables, lacks))
+	if name != t.lossMask {
+		return false
+	}
+	lacksColumn := func(other *table) bool { return !hasColumn(other.effectiveColumns(), name) }
+	return name == attentionMask || slices.ContainsFunc(r.tables, lacksColumn)
 }
 
 // maskLabels sets the labels to ignoredLabel where Packing.LossMask is 0. It warns if a column that only
@@ -91,7 +97,7 @@ func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) erro
 	return nil
 }
 
-// applyMask applies a mask to the labels of one segment, the part of a document that lies in one packed row.
+// applyMask applies a mask to the labels of one segment.
 func applyMask(m lossMask, targets []int64, g *gather, s segment) error {
 	column := g.tableColumn(s.table, m.column)
 	values, err := g.valuesOf(&column, s)
@@ -108,7 +114,7 @@ func applyMask(m lossMask, targets []int64, g *gather, s segment) error {
 
 // checkSuspectedMask warns if a column that looks like a loss mask would exclude some labels of a segment.
 func (r *Reader) checkSuspectedMask(m lossMask, targets []int64, g *gather, s segment) error {
-	if r.warned.Done("mask") {
+	if r.warned.Done("mask") { // the warning has been issued already
 		return nil
 	}
 	column := g.tableColumn(s.table, m.column)
@@ -131,15 +137,15 @@ func (r *Reader) checkSuspectedMask(m lossMask, targets []int64, g *gather, s se
 	}
 	// If the data has its own labels and the mask would exclude all of them, the mask must mean something else.
 	t := g.tables[s.table]
-	contradictsLabels := !keepsSome && columnIndex(t.Columns(), labels) >= 0
-	if !contradictsLabels {
-		r.warnOfCountedTokens(t, column.Name)
+	if !keepsSome && hasColumn(t.Columns(), labels) {
+		return nil
 	}
+	r.warnOfUnappliedMask(t, column.Name)
 	return nil
 }
 
-// warnOfCountedTokens warns, once, that a suspected loss mask is not applied.
-func (r *Reader) warnOfCountedTokens(t *table, column string) {
+// warnOfUnappliedMask warns, once, that a suspected loss mask is not applied.
+func (r *Reader) warnOfUnappliedMask(t *table, column string) {
 	r.warned.Do("mask", func() {
 		t.opts.Warn(fmt.Sprintf("%s: tokens for which column %q is 0 are included in the packed labels and contribute "+
 			"to the loss; to exclude them, set Packing.LossMask to %[2]q", t.name, column))

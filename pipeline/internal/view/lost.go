@@ -2,12 +2,10 @@ package view
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -28,10 +26,16 @@ type windowKey struct {
 	first  int  // the window's first document
 }
 
-// NoLosses returns the Losses to start with.
+// NoLosses returns an empty Losses.
 func (r *Reader) NoLosses() *Losses { return &Losses{reader: r} }
 
-// Loss returns the loss that an error reports, or nil if it isn't about a table of the Reader.
+// isLostFile reports whether err is about a missing or corrupt file.
+func isLostFile(err error) bool {
+	_, lost := errors.AsType[*shards.LostError](err)
+	return lost
+}
+
+// Loss returns the lost file that err reports, or nil if err is not about a file of the Reader's tables.
 func (r *Reader) Loss(err error) *shards.LostError {
 	if lost, ok := errors.AsType[*shards.LostError](err); ok && r.tableOf(lost) != nil {
 		return lost
@@ -43,7 +47,7 @@ func (r *Reader) Loss(err error) *shards.LostError {
 // from the one that measures lengths, or from a shards.Table that is used as custom data.
 func (r *Reader) tableOf(lost *shards.LostError) *table {
 	for _, t := range r.tables {
-		if t.Table == lost.Table || t.lengths == lost.Table || t.own == Data(lost.Table) {
+		if t.Table == lost.Table || t.lengths == lost.Table || t.passthrough == Data(lost.Table) {
 			return t
 		}
 	}
@@ -56,19 +60,22 @@ func (l *Losses) With(lost *shards.LostError) *Losses {
 	t := l.reader.tableOf(lost)
 	newRows := 0
 	for row := lost.First; row < lost.End; row++ {
-		if !l.overlaps(t, row, row+1) {
+		if !l.anyRowLost(t, row, row+1) {
 			newRows++
 		}
 	}
 	if newRows == 0 {
 		return l
 	}
-	totalRows := l.Rows
-	if !l.hasFileInOtherTable(t, lost) { // sources may share a file, whose rows count only once
-		totalRows += newRows
+	updated := &Losses{
+		Rows:    l.Rows,
+		SkipBad: max(l.SkipBad, t.opts.SkipBad),
+		reader:  l.reader,
+		files:   map[*table][]*shards.LostError{},
 	}
-	updated := &Losses{Rows: totalRows, SkipBad: max(l.SkipBad, t.opts.SkipBad), reader: l.reader}
-	updated.files = map[*table][]*shards.LostError{}
+	if !l.hasFileInOtherTable(t, lost) { // sources may share a file, whose rows count only once
+		updated.Rows += newRows
+	}
 	maps.Copy(updated.files, l.files)
 	updated.files[t] = append(slices.Clip(l.files[t]), lost)
 	return updated
@@ -84,9 +91,10 @@ func (l *Losses) hasFileInOtherTable(t *table, lost *shards.LostError) bool {
 	return false
 }
 
-// overlaps reports whether one of the rows of a table from first to end-1 is lost.
-func (l *Losses) overlaps(t *table, first, end int) bool {
-	return slices.ContainsFunc(l.files[t], func(lost *shards.LostError) bool { return first < lost.End && lost.First < end })
+// anyRowLost reports whether one of the rows of a table from first to end-1 is lost.
+func (l *Losses) anyRowLost(t *table, first, end int) bool {
+	overlaps := func(lost *shards.LostError) bool { return first < lost.End && lost.First < end }
+	return slices.ContainsFunc(l.files[t], overlaps)
 }
 
 // Has reports whether a sample is lost. sample is numbered as in a batch, so it is never a bucket.
@@ -94,89 +102,38 @@ func (l *Losses) Has(sample int) bool {
 	if l.files == nil {
 		return false
 	}
-	set := l.reader.rows
-	return sample >= 0 && sample < set.n && l.has(set, sample)
+	rows := l.reader.rows
+	return rows.inRange(sample) && l.isLostIn(rows, sample)
 }
 
-// has is like Has, but sample is numbered within s, which may be any set of plain or packed rows in the tree.
-func (l *Losses) has(s *Set, sample int) bool {
-	node, i := s.find(sample)
-	if node.table != nil { // row i of a table
-		return l.overlaps(node.table, i, i+1)
+// isLostIn is like Has, but sample is numbered within s, which may be any set of plain or packed rows in the tree.
+func (l *Losses) isLostIn(s *Set, sample int) bool {
+	node, row := s.find(sample)
+	if node.table != nil {
+		return l.anyRowLost(node.table, row, row+1)
 	}
-	// Otherwise, the sample is packed row i of node, and node.child contains the documents.
-	//
-	// Planning a packed row requires the lengths of all documents in its window. Some machines may have planned
-	// the window before the file was lost, but all must agree. So one lost document makes all packed rows of its
-	// window lost.
-	first, end := node.plan.Window(i)
-	if t := node.child.table; t != nil {
-		return l.overlaps(t, first, end)
+	return l.isPackedRowLost(node, row)
+}
+
+// isPackedRowLost reports whether any document in the window of a packed row is lost.
+//
+// Planning a packed row requires the lengths of all documents in its window. Some machines may have planned the
+// window before the file was lost, but all must agree. So one lost document makes all packed rows of its window lost.
+func (l *Losses) isPackedRowLost(packed *Set, row int) bool {
+	documents := packed.child
+	first, end := packed.plan.Window(row)
+	if documents.table != nil {
+		return l.anyRowLost(documents.table, first, end)
 	}
 	// The documents come from a selection or a join, so check them one by one, and cache the answer.
-	key := windowKey{node, first}
+	key := windowKey{packed: packed, first: first}
 	if lost, ok := l.windows.Load(key); ok {
 		return lost.(bool)
 	}
 	lost := false
 	for document := first; document < end && !lost; document++ {
-		lost = l.has(node.child, document)
+		lost = l.isLostIn(documents, document)
 	}
 	l.windows.Store(key, lost)
 	return lost
-}
-
-// openPlan plans the packed rows or buckets of a set. If a file is lost, it retries with the row lengths that
-// are stored in the index.
-func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
-	ctx := cfg.Options.Context
-	plan, err := groups.Open(ctx, cfg)
-	if !isLost(err) {
-		return plan, err
-	}
-	if cfg.Strategy == groups.Buckets {
-		return nil, fmt.Errorf("%w: %s", err, BucketsNeedAll)
-	}
-	// The index stores a histogram of row lengths for each shard. These are usable only if s is a whole table, and
-	// the plan divides its rows into the same shards.
-	sameShards := slices.Equal(cfg.Shards, s.sizes.Shards)
-	if t := s.table; t != nil && sameShards {
-		histogramOf, storedErr := t.lengths.StoredLengths(ctx, t.tokenColumn)
-		if storedErr != nil {
-			return nil, storedErr
-		}
-		if histogramOf != nil {
-			cfg.Stored = func() (func(int) (map[int]int, error), error) { return histogramOf, nil }
-			return groups.Open(ctx, cfg)
-		}
-	}
-	return nil, fmt.Errorf("%w: cannot skip this file because packing requires the row lengths; restore the file. "+
-		"To make files skippable, store their lengths with write(), shardfeed convert or shardfeed index --lengths, "+
-		"and call pack() before select() or split()", err)
-}
-
-// BucketsNeedAll is the advice for a lost file of data in buckets.
-const BucketsNeedAll = "cannot skip a missing or corrupt file in a bucketed dataset; " +
-	"restore the file, or start a new run without it"
-
-// isLost reports whether err is about a missing or corrupt file.
-func isLost(err error) bool {
-	_, lost := errors.AsType[*shards.LostError](err)
-	return lost
-}
-
-// firstReadable returns the first row of the table that isn't lost, or 0 if all are.
-func (t *table) firstReadable() int {
-	if t.isOwn() { // custom data has no files
-		return 0
-	}
-	for row := 0; row < t.Len(); {
-		_, err := t.LengthsIn(t.opts.Context, t.tokenColumn, row, row+1)
-		lost, ok := errors.AsType[*shards.LostError](err)
-		if !ok {
-			return row
-		}
-		row = max(row+1, lost.End)
-	}
-	return 0
 }

@@ -7,28 +7,35 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 )
 
-// compareMatrices warns if sources build the same matrix (see Options.Matrices) from different columns, or from
-// the same columns in a different order. Different columns are accepted if the user listed them explicitly for
-// both sources.
-func (r *Reader) compareMatrices() {
+// This file compares the matrices of the sources. A matrix (see Options.Matrices) stacks several stored columns,
+// called its members, into one column of the batches.
+
+// warnOfMatrixMismatch warns if sources build the same matrix from members that do not line up.
+func (r *Reader) warnOfMatrixMismatch() {
 	firstTableWith := map[string]*table{} // the first table that has each matrix
 	for _, t := range r.tables {
-		// A matrix stacks several stored columns, its members, into one column of the batches.
-		for name, members := range t.fileTraits().Members {
-			if firstTableWith[name] == nil {
-				firstTableWith[name] = t
+		for matrix := range t.fileTraits().Members {
+			if firstTableWith[matrix] == nil {
+				firstTableWith[matrix] = t
 			}
-			reference := firstTableWith[name]
-			referenceMembers := reference.fileTraits().Members[name]
-			bothExplicit := len(t.opts.Matrices[name]) > 0 && len(reference.opts.Matrices[name]) > 0
-			isIntended := bothExplicit && !sameNames(members, referenceMembers)
-			if !slices.Equal(members, referenceMembers) && !isIntended {
-				const text = "matrix %q has columns %s in source %d (%s), but %s in source %d (%s), " +
-					"so the features do not line up; list the columns in the same order in Options.Matrices"
-				r.set.warn(fmt.Sprintf(text, name, printable.List(referenceMembers), reference.number, reference.name, printable.List(members), t.number, t.name))
-			}
+			r.compareMatrix(matrix, firstTableWith[matrix], t)
 		}
 	}
+}
+
+// compareMatrix warns if two tables have different members for a matrix, or the same ones in a different order.
+func (r *Reader) compareMatrix(matrix string, a, b *table) {
+	aMembers, bMembers := a.fileTraits().Members[matrix], b.fileTraits().Members[matrix]
+	if slices.Equal(aMembers, bMembers) {
+		return
+	}
+	bothListedByUser := len(a.opts.Matrices[matrix]) > 0 && len(b.opts.Matrices[matrix]) > 0
+	if bothListedByUser && !sameNames(aMembers, bMembers) {
+		return // the user has chosen different columns on purpose
+	}
+	r.set.warn(fmt.Sprintf("matrix %q has columns %s in source %d (%s), but %s in source %d (%s), "+
+		"so the features do not line up; list the columns in the same order in Options.Matrices",
+		matrix, printable.List(aMembers), a.number, a.name, printable.List(bMembers), b.number, b.name))
 }
 
 // sameNames reports whether a and b are equal apart from their order.

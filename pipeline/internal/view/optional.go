@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/shards"
@@ -16,25 +15,22 @@ import (
 // a whole source. They are the token type columns (keep.TokenTypes) and those named in Options.Fill. A missing
 // column is read as an empty list, which gather.valuesOf replaces with the fill value for each token.
 //
-// A table has two lists of columns. t.stored lists all columns of its data, and t.offeredColumns() lists those that
-// it provides for packing.
+// A table has two lists of columns. t.storedColumns lists all columns of its data, and t.effectiveColumns() lists
+// those that it provides for packing.
 
-// setPacking records the options of packing, and sets t.fills to the fill value of each optional column. Call it
-// while the table still has all its columns.
-func (t *table) setPacking(p Packing) {
-	t.lossMask = p.LossMask
-	t.keep = p.Keep
-	t.stored = t.Table.Columns()
-	t.fills = map[string]float64{}
+// optionalFills returns the fill value of each optional column, given Options.Fill and Packing.Keep.
+func optionalFills(requested map[string]float64, kept []string) map[string]float64 {
+	fills := map[string]float64{}
 	for _, name := range keep.TokenTypes {
-		t.fills[name] = 0
+		fills[name] = 0
 	}
-	maps.Copy(t.fills, t.opts.Fill)
+	maps.Copy(fills, requested)
 	// "*" is Fill's wildcard rather than a column. Packing has separate rules for the other names here.
-	neverOptional := append([]string{"*", inputIDs, attentionMask, positionIDs}, p.Keep...)
+	neverOptional := append([]string{"*", inputIDs, attentionMask, positionIDs}, kept...)
 	for _, name := range neverOptional {
-		delete(t.fills, name)
+		delete(fills, name)
 	}
+	return fills
 }
 
 // isOptional reports whether documents may omit a column, which is the case if it has a fill value.
@@ -43,51 +39,23 @@ func (t *table) isOptional(column string) bool {
 	return ok
 }
 
-// fillHasOtherUse reports whether an entry of Options.Fill may serve its ordinary purpose of filling nulls,
-// rather than declare an optional column.
-func (t *table) fillHasOtherUse(name string) bool {
-	if name == "*" {
-		return true
-	}
-	// A name need not be in t.stored if LooseFill allows unknown names, if the table is custom data, or if
-	// Options.Matrices may have combined the column with others under a new name.
-	namesAreUnchecked := t.opts.LooseFill || t.isOwn() || len(t.opts.Matrices) > 0
-	isColumnOrParent := func(c shards.Column) bool { return strings.HasPrefix(name+".", c.Name+".") }
-	return namesAreUnchecked || slices.ContainsFunc(t.stored, isColumnOrParent)
-}
-
-// packs reports whether some source packs a column.
-func (r *Reader) packs(name string) bool {
-	return slices.ContainsFunc(r.tables, func(t *table) bool { return columnIndex(t.offeredColumns(), name) >= 0 })
-}
-
 // findFillColumns checks that the names in t's Options.Fill and Options.FillText match a column. This was not
 // checked when t was opened, because an optional column may exist only in a different source, or only in the later
-// documents of a stream. It searches the streams for columns that have not been seen yet.
+// documents of a stream.
 func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
-		i := columnIndex(t.stored, name)
-		isStored := i >= 0
-		isStoredList := isStored && isList(t.stored[i])
-		if !isStoredList && t.fillHasOtherUse(name) {
-			continue // an ordinary fill value for nulls
+		if t.isOrdinaryFill(name) || r.anySourcePacks(name) {
+			continue
 		}
-		if r.packs(name) {
-			continue // already found
-		}
+		isStored := hasColumn(t.storedColumns, name)
 		if !isStored && slices.Contains(keep.TokenTypes, name) { // the type of these columns is known without a search
-			t.addOptional(shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
+			t.addOptional(int64Lists(name))
 		}
-		// Search one stream after another. r.packs(name) becomes true as soon as one finds the column.
-		for _, other := range r.tables {
-			if other.stream != nil && other.isOptional(name) && !r.packs(name) {
-				if err := other.stream.FindOptional(ctx, name); err != nil {
-					return err
-				}
-			}
+		if err := r.searchStreams(ctx, name); err != nil {
+			return err
 		}
-		if !isStored && !r.packs(name) {
+		if !isStored && !r.anySourcePacks(name) {
 			return fault.Optionf("pipeline: column %q in Options.Fill was not found among the per-token columns of %s "+
 				"(in a stream, only the first documents are searched); correct the name, or remove its fill value", name, t.name)
 		}
@@ -95,27 +63,55 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	return nil
 }
 
-// shareOptional adds to t the optional columns that only other sources have. If t has no fill value for such a
-// column, it uses the value of the other sources, provided that they all agree.
-func (r *Reader) shareOptional(t *table) error {
+// isOrdinaryFill reports whether an entry of Options.Fill may just replace nulls, rather than declare an optional
+// column.
+func (t *table) isOrdinaryFill(name string) bool {
+	if i := columnIndex(t.storedColumns, name); i >= 0 && isList(t.storedColumns[i]) {
+		return false
+	}
+	if name == "*" {
+		return true
+	}
+	// A name need not be stored if LooseFill allows unknown names, if the table is custom data, or if
+	// Options.Matrices may have combined the column with others under a new name.
+	namesAreUnchecked := t.opts.LooseFill || t.isCustom() || len(t.opts.Matrices) > 0
+	isColumnOrParent := func(c shards.Column) bool { return name == c.Name || strings.HasPrefix(name, c.Name+".") }
+	return namesAreUnchecked || slices.ContainsFunc(t.storedColumns, isColumnOrParent)
+}
+
+// anySourcePacks reports whether some source provides a column for packing.
+func (r *Reader) anySourcePacks(name string) bool {
+	return slices.ContainsFunc(r.tables, func(t *table) bool { return hasColumn(t.effectiveColumns(), name) })
+}
+
+// searchStreams reads ahead in one stream after another, until one of them finds an optional column.
+func (r *Reader) searchStreams(ctx context.Context, name string) error {
+	for _, t := range r.tables {
+		if t.stream == nil || !t.isOptional(name) {
+			continue
+		}
+		if r.anySourcePacks(name) {
+			return nil
+		}
+		if err := t.stream.FindOptional(ctx, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addOptionalFromOthers adds to t the optional columns that only other sources have.
+func (r *Reader) addOptionalFromOthers(t *table) error {
 	for _, other := range r.tables {
-		for _, c := range other.offeredColumns()[1:] { // the tokens come first
-			if c.Name == labels {
-				continue // a table without labels uses its tokens
+		for _, c := range other.effectiveColumns()[1:] { // the tokens come first
+			if !r.needsColumnOf(t, other, c.Name) {
+				continue
 			}
-			if r.isOmittedLossMask(other, c.Name) && c.Name != t.lossMask {
-				continue // only masks the other source's labels, and is not in the batches
-			}
-			if columnIndex(t.offeredColumns(), c.Name) >= 0 || slices.Contains(r.keptColumns(), c.Name) {
-				continue // t has the column already, or Packing.Keep handles it
-			}
-			fill, otherHasFill := other.fills[c.Name]
-			disagrees := func(source *table) bool { return source.isOptional(c.Name) && source.fills[c.Name] != fill }
-			if otherHasFill && !slices.ContainsFunc(r.tables, disagrees) {
+			if fill, ok := r.agreedFill(other, c.Name); ok {
 				t.fills[c.Name] = fill // makes the column optional in t
 			}
 			if !t.isOptional(c.Name) {
-				continue
+				continue // matchColumns reports the missing column
 			}
 			if t.hasUnpackable(c.Name) {
 				return fault.Optionf("pipeline: source %s has per-token column %q, "+
@@ -128,10 +124,31 @@ func (r *Reader) shareOptional(t *table) error {
 	return nil
 }
 
+// needsColumnOf reports whether t lacks a column of other, and must provide it for their rows to share a batch.
+func (r *Reader) needsColumnOf(t, other *table, name string) bool {
+	switch {
+	case name == labels: // a table without labels uses its tokens
+		return false
+	case r.isOmittedLossMask(other, name) && name != t.lossMask: // it only masks other's labels
+		return false
+	case slices.Contains(r.keptColumns(), name): // any source may omit a column of Packing.Keep
+		return false
+	}
+	return !hasColumn(t.effectiveColumns(), name)
+}
+
+// agreedFill returns the fill value that t has for a column. ok is false if it has none, or if another source has
+// a different one.
+func (r *Reader) agreedFill(t *table, name string) (fill float64, ok bool) {
+	fill, ok = t.fills[name]
+	disagrees := func(other *table) bool { return other.isOptional(name) && other.fills[name] != fill }
+	return fill, ok && !slices.ContainsFunc(r.tables, disagrees)
+}
+
 // hasUnpackable reports whether a column that the table does not pack is stored in a form that cannot be packed.
 // Treating that column as missing would silently discard its values.
 func (t *table) hasUnpackable(name string) bool {
-	i := columnIndex(t.stored, name)
+	i := columnIndex(t.storedColumns, name)
 	if i < 0 {
 		return false
 	}
@@ -140,7 +157,7 @@ func (t *table) hasUnpackable(name string) bool {
 		return true
 	}
 	// A stream checks list columns and the output of its transform itself, for each document.
-	return t.stream.Transform == nil && !isList(t.stored[i])
+	return t.stream.Transform == nil && !isList(t.storedColumns[i])
 }
 
 // addOptional adds a column that has not been seen in the table. In a stream, later documents may still have it.
@@ -150,5 +167,5 @@ func (t *table) addOptional(c shards.Column) {
 		return
 	}
 	c.Field = keep.Ragged(c.Field)
-	t.adapted = append(slices.Clip(t.offeredColumns()), c) // offeredColumns returns t.adapted from now on
+	t.adapted = append(slices.Clip(t.effectiveColumns()), c) // effectiveColumns returns t.adapted from now on
 }

@@ -9,10 +9,68 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
+// This file tells where the samples of a batch come from: their source, file and row.
+//
+// Set.find maps a sample to a node of the tree and a row in it. For a plain row, that node has a table. For a packed
+// row, it has a plan instead, which lists the row's documents in node.child.
+
+// Sources returns, for each sample, the index of its source in the outermost mixture or concatenation. It
+// returns nil if the set has neither.
+func (r *Reader) Sources(ctx context.Context, samples []int) ([]int, error) {
+	if !r.hasSources {
+		return nil, nil
+	}
+	if err := r.rows.checkRange(samples); err != nil {
+		return nil, err
+	}
+	sources := make([]int, len(samples))
+	for k, sample := range samples {
+		node, row := r.rows.find(sample)
+		// If the sources were joined before packing, attribute the packed row to the source of its first document.
+		if node.plan != nil && node.source == noSource {
+			pieces, err := node.plan.Group(ctx, row)
+			if err != nil {
+				return nil, err
+			}
+			node, _ = node.child.find(pieces[0].Document)
+		}
+		sources[k] = node.source
+	}
+	return sources, nil
+}
+
+// File returns the name of the file that contains a sample. If there is no single file, it returns the name of the
+// dataset.
+func (r *Reader) File(sample int) string {
+	if !r.rows.inRange(sample) {
+		return ""
+	}
+	node, row := r.rows.find(sample)
+	if !node.hasNamedFiles() {
+		return node.name
+	}
+	return node.table.File(row)
+}
+
+// ValueFile calls shards.Table.ValueFile for a sample. It returns "" if the sample is not a row of such a table.
+func (r *Reader) ValueFile(column string, sample int) string {
+	if !r.rows.inRange(sample) {
+		return ""
+	}
+	node, row := r.rows.find(sample)
+	if !node.hasNamedFiles() || node.streams {
+		return ""
+	}
+	return node.table.ValueFile(column, row)
+}
+
+// hasNamedFiles reports whether s has a table that can name the file of a row. The data of pipeline.New cannot.
+func (s *Set) hasNamedFiles() bool { return s.table != nil && s.table.passthrough == nil }
+
 // Origins returns, for each sample, the source, file and row that it comes from: see batch.Batch.Origins. A
 // packed row has one origin per document.
 func (r *Reader) Origins(ctx context.Context, samples []int) (_ [][]batch.Origin, err error) {
-	if err := r.rows.check(samples); err != nil {
+	if err := r.rows.checkRange(samples); err != nil {
 		return nil, err
 	}
 	origins := make([][]batch.Origin, len(samples))
@@ -26,23 +84,24 @@ func (r *Reader) Origins(ctx context.Context, samples []int) (_ [][]batch.Origin
 
 // originsOf returns the origins of the documents in one row.
 func (r *Reader) originsOf(ctx context.Context, sample int) ([]batch.Origin, error) {
-	leaf, row := r.rows.find(sample)
-	if leaf.streams {
-		newOrigin := func(file string, fileRow int) batch.Origin { return r.originAt(leaf, file, fileRow) }
-		return leaf.table.stream.Origins(ctx, row, newOrigin)
+	node, row := r.rows.find(sample)
+	if node.streams {
+		newOrigin := func(file string, fileRow int) batch.Origin { return r.originAt(node, file, fileRow) }
+		return node.table.stream.Origins(ctx, row, newOrigin)
 	}
-	if leaf.plan == nil { // a plain row
-		origin, err := r.locate(leaf, row)
+	if node.plan == nil { // a plain row
+		origin, err := r.locate(node, row)
 		return []batch.Origin{origin}, err
 	}
-	// A packed row consists of pieces of documents, which are rows of leaf.child.
-	pieces, err := leaf.plan.Group(ctx, row)
+	// A packed row consists of pieces of documents, which are rows of node.child.
+	pieces, err := node.plan.Group(ctx, row)
 	if err != nil {
 		return nil, err
 	}
 	origins := make([]batch.Origin, len(pieces))
 	for i, p := range pieces {
-		if origins[i], err = r.locate(leaf.child.find(p.Document)); err != nil {
+		leaf, documentRow := node.child.find(p.Document)
+		if origins[i], err = r.locate(leaf, documentRow); err != nil {
 			return nil, err
 		}
 	}
@@ -51,7 +110,7 @@ func (r *Reader) originsOf(ctx context.Context, sample int) ([]batch.Origin, err
 
 // locate returns the origin of a row of leaf, which must have a table that is not a stream.
 func (r *Reader) locate(leaf *Set, row int) (batch.Origin, error) {
-	if leaf.table.own != nil { // custom data has no files
+	if !leaf.hasNamedFiles() {
 		return r.originAt(leaf, "", row), nil
 	}
 	file, fileRow, err := leaf.table.Locate(row)
@@ -60,7 +119,7 @@ func (r *Reader) locate(leaf *Set, row int) (batch.Origin, error) {
 
 // originAt builds the origin for a row of one of leaf's files.
 func (r *Reader) originAt(leaf *Set, file string, row int) batch.Origin {
-	// Without a mixture or concatenation, leaf.source is -1, which is reported as source 0.
+	// Without a mixture or concatenation, leaf.source is noSource (-1), which is reported as source 0.
 	origin := batch.Origin{Source: max(0, leaf.source), File: r.publicName(file), Row: row}
 	if names := r.set.sourceNames(); names != nil {
 		origin.SourceName = names[origin.Source]

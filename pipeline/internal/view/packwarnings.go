@@ -3,51 +3,93 @@ package view
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 )
 
-// This file warns when packing changes what the model receives. Each warning is issued once for all sources.
+// This file warns when packing changes what the model receives. A warning that is issued through warned.Do appears
+// only once for all sources.
 
-// warnOfLeftOut warns that a table's column of arrays isn't in the batches.
-func (t *table) warnOfLeftOut(column string) {
-	message := "column %q is omitted from packed batches because it does not have one value per token; " +
-		"add it to Packing.Keep if the model requires it, or remove it; " + keep.FillAdvice
+// warnOfJSON warns that a JSON column is omitted, if it was probably meant to be packed.
+func (t *table) warnOfJSON(column string) {
+	var advice string
 	switch {
-	case slices.Contains([]string{inputIDs, attentionMask}, column) || slices.Contains(t.warnedOf, column):
-		return // packing is expected to replace this column, or a more specific warning was issued
+	case column == labels || t.isOptional(column) || t.hasTensors(column):
+		advice = "use only numbers, and " + shapeAdvice
+	case strings.Contains(column, "mask"):
+		advice = "store 0 and 1 instead of true and false"
+	default:
+		return
+	}
+	t.reportedOmissions = append(t.reportedOmissions, column)
+	t.opts.Warn(fmt.Sprintf("%s: column %q is omitted from packed batches: "+
+		"the column contains JSON instead of numeric lists; %s", t.name, column, advice))
+}
+
+// warnOfLengthMismatch warns if labels or a mask are omitted because they do not have one value per token.
+func (t *table) warnOfLengthMismatch(column string) {
+	if column != labels && !strings.Contains(column, "mask") {
+		return
+	}
+	t.reportedOmissions = append(t.reportedOmissions, column)
+	t.opts.Warn(fmt.Sprintf("%s: column %q is omitted from packed batches: "+
+		"the list lengths do not match the number of tokens; store one value per token", t.name, column))
+}
+
+// warnOfLeftOut warns that a column of arrays or images is omitted, unless a function above has reported it.
+func (t *table) warnOfLeftOut(column string) {
+	isReplacedByPacking := column == inputIDs || column == attentionMask
+	if isReplacedByPacking || slices.Contains(t.reportedOmissions, column) {
+		return
+	}
+	var format string
+	switch {
 	case slices.Contains(t.leftOutImages, column):
-		message = "image column %q is omitted from packed batches; " +
+		format = "image column %q is omitted from packed batches; " +
 			"if the model requires the images, convert them to arrays in a Stream transform and add those to " +
 			"Packing.Keep, or else remove the column"
 	case slices.Contains(keep.TokenTypes, column):
-		message = "column %q is omitted from packed batches because it does not have one value per token in the first " +
+		format = "column %q is omitted from packed batches because it does not have one value per token in the first " +
 			"documents; provide either one value per token or an empty list; " + keep.FillAdvice
 	case column == positionIDs:
-		message = "packing replaces column %q with positions that start at 0 in each document; " +
+		format = "packing replaces column %q with positions that start at 0 in each document; " +
 			"add the column to Packing.Keep to preserve its values, or remove it"
+	default:
+		format = "column %q is omitted from packed batches because it does not have one value per token; " +
+			"add it to Packing.Keep if the model requires it, or remove it; " + keep.FillAdvice
 	}
-	t.warned.Do("left out "+column, func() { t.opts.Warn(t.name + ": " + fmt.Sprintf(message, column)) })
+	t.warned.Do("left out "+column, func() { t.opts.Warn(t.name + ": " + fmt.Sprintf(format, column)) })
 }
 
 // warnOfFlattened warns if a column in Packing.Keep has one number per token, and so should be packed normally.
-// Only the first batch with a list in that column is checked, because a later batch could match by chance.
 // values[i] contains the column's values for segments[i], which is one document or the padding of a row.
 func (r *Reader) warnOfFlattened(column string, values []keptValues, segments []segment) {
-	if column == positionIDs || !slices.ContainsFunc(values, func(v keptValues) bool { return v.items > 1 }) {
+	hasLists := slices.ContainsFunc(values, func(v keptValues) bool { return v.items > 1 })
+	if column == positionIDs || !hasLists {
 		return
 	}
+	// Check only the first batch that has lists, because a later batch could match by chance.
 	r.warned.Do("flattened "+column, func() {
-		for i, v := range values {
-			hasScalarItems := len(v.data) == v.items*v.of.Size()
-			isPerToken := v.items == segments[i].length && hasScalarItems
-			if v.items > 0 && !isPerToken {
-				return
-			}
+		if hasOneNumberPerToken(values, segments) {
+			r.tables[0].opts.Warn(fmt.Sprintf("per-token column %q is flattened by Packing.Keep and will not line up "+
+				"with input_ids; remove it from Packing.Keep; "+keep.FillAdvice, column))
 		}
-		r.tables[0].opts.Warn(fmt.Sprintf("per-token column %q is flattened by Packing.Keep and will not line up with input_ids; "+
-			"remove it from Packing.Keep; "+keep.FillAdvice, column))
 	})
+}
+
+// hasOneNumberPerToken reports whether each segment that has values has one number for each of its tokens.
+func hasOneNumberPerToken(values []keptValues, segments []segment) bool {
+	for i, v := range values {
+		if v.items == 0 {
+			continue
+		}
+		hasScalarItems := len(v.data) == v.items*v.valueType.Size()
+		if !hasScalarItems || v.items != segments[i].length {
+			return false
+		}
+	}
+	return true
 }
 
 // warnOfSplit warns that a document with a loss mask was split, which may separate a completion from its prompt.

@@ -14,10 +14,10 @@ import (
 // tokens. Only the attention mask shows this reliably, but packing does not read that column. So the check looks
 // for documents that begin or end with a repeated token, and reads the mask once for each such token.
 type paddingCheck struct {
-	run int // the number of repeats that makes a document suspicious
+	minRepeats int // the number of repeats that makes a document suspicious
 
 	mu    sync.Mutex
-	tried []string // the tokens whose mask has been read already
+	tried []string // the bytes of each token whose mask has been read already
 }
 
 // maxPaddingTokens limits the number of distinct tokens for which a mask is read.
@@ -34,9 +34,9 @@ func newPaddingCheck(t *table) *paddingCheck {
 	case i < 0 || !isList(asNumbers(t.Columns()[i])) || t.lossMask == attentionMask:
 		return nil
 	case t.Remote(): // a false alarm may download a shard again
-		return &paddingCheck{run: 8}
+		return &paddingCheck{minRepeats: 8}
 	}
-	return &paddingCheck{run: 2}
+	return &paddingCheck{minRepeats: 2}
 }
 
 // warnOfPadding warns if the documents of a step are padded.
@@ -51,30 +51,31 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 			continue
 		}
 		document, _ := tokens[ref.table].row(ref.row)
-		row := g.rows[ref.table][ref.row]
-		if !t.padding.suspects(document, tokens[ref.table].itemBytes) || !t.isPadded(ctx, row) {
+		if !t.padding.tryRepeatedToken(document, tokens[ref.table].itemBytes) {
 			continue
 		}
-		r.warned.Do("padding", func() {
-			t.opts.Warn(fmt.Sprintf("%s: some rows, such as row %d, are padded (attention_mask contains zeros), "+
-				"and packing treats the padding as tokens; %s", t.name, row, paddingAdvice))
-		})
-		return
+		if row := g.tableRow(&ref); t.isPadded(ctx, row) {
+			r.warned.Do("padding", func() {
+				t.opts.Warn(fmt.Sprintf("%s: some rows, such as row %d, are padded (attention_mask contains zeros), "+
+					"and packing treats the padding as tokens; %s", t.name, row, paddingAdvice))
+			})
+			return
+		}
 	}
 }
 
-// suspects reports whether a document begins or ends with a run of a token that is not in c.tried.
-// If so, it adds the token to c.tried, so that each token is suspected only once.
-func (c *paddingCheck) suspects(document []byte, tokenSize int) bool {
-	size := c.run * tokenSize
-	if len(document) < size {
+// tryRepeatedToken reports whether a document begins or ends with repeats of a token that is not in c.tried.
+// If so, it adds the token to c.tried, so that the mask is read only once for each token.
+func (c *paddingCheck) tryRepeatedToken(document []byte, tokenBytes int) bool {
+	edgeBytes := c.minRepeats * tokenBytes
+	if len(document) < edgeBytes {
 		return false
 	}
-	prefix, suffix := document[:size], document[len(document)-size:]
+	prefix, suffix := document[:edgeBytes], document[len(document)-edgeBytes:]
 	for _, edge := range [2][]byte{suffix, prefix} {
 		// All tokens are the same if the edge equals itself shifted by one token.
-		repeatsOneToken := bytes.Equal(edge[tokenSize:], edge[:size-tokenSize])
-		if repeatsOneToken && c.try(string(edge[:tokenSize])) {
+		repeatsOneToken := bytes.Equal(edge[tokenBytes:], edge[:edgeBytes-tokenBytes])
+		if repeatsOneToken && c.try(string(edge[:tokenBytes])) {
 			return true
 		}
 	}

@@ -9,6 +9,9 @@ import (
 )
 
 // This file implements selections: sets that map each of their samples to one sample of a child set.
+//
+// A selection needs a child whose samples are the same in every epoch. A weighted or mixed set draws different ones
+// each time, so one of its draws is frozen first.
 
 // Select returns the samples with these numbers, in this order. The caller must not change rows.
 func (s *Set) Select(rows []int) (*Set, error) {
@@ -19,7 +22,7 @@ func (s *Set) Select(rows []int) (*Set, error) {
 		return nil, s.errorf("selected index %d is out of range: the dataset has %d %s", rows[i], s.Len(), s.sampleKind())
 	}
 	subset := s.freezeDrawFor("select").Pick(rows)
-	subset.traits = subset.withFact("a selection of %d (%s)", len(rows), digest(rows))
+	subset.addFact("a selection of %d (%s)", len(rows), digest(rows))
 	return subset, nil
 }
 
@@ -29,7 +32,7 @@ func (s *Set) Pick(rows []int) *Set { return pickRows(s, rows) }
 // pickRows implements Pick. It also accepts int32 row numbers, which take less memory.
 func pickRows[T int | int32](s *Set, rows []T) *Set {
 	s = s.Fixed()
-	subset := &Set{child: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), traits: s.traits}
+	subset := &Set{child: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), properties: s.properties}
 	if !slices.IsSorted(rows) {
 		// Neighboring samples may now lie in different shards, so the shard boundaries are lost.
 		subset.sizes = oneShard(len(rows))
@@ -38,24 +41,28 @@ func pickRows[T int | int32](s *Set, rows []T) *Set {
 		return subset
 	}
 	// Derive the new shard sizes from the number of selected rows before each shard boundary.
-	subset.sizes = s.sizes.picked(func(end int) int {
+	subset.sizes = s.sizes.afterSelection(func(end int) int {
 		n, _ := slices.BinarySearch(rows, T(end))
 		return n
 	})
 	return subset
 }
 
-// omitRows returns all samples of s except rows, which must be ascending. s must be a result of Fixed.
-func omitRows[T int | int32](s *Set, rows []T) *Set {
-	subset := &Set{child: s, n: s.Len() - len(rows), traits: s.traits}
-	subset.pick = func(i int) int {
-		// rows[k]-k samples remain before rows[k], so the search counts the omitted rows before sample i.
-		// For example, omitting [1, 2, 5] leaves [0, 3, 4, 6]. Sample 2 follows 2 omitted rows, so it is row 4.
-		return i + sort.Search(len(rows), func(k int) bool { return int(rows[k])-k > i })
+// omitRows returns all samples of s except omitted, which must be ascending. s must be a result of Fixed.
+func omitRows[T int | int32](s *Set, omitted []T) *Set {
+	subset := &Set{child: s, n: s.Len() - len(omitted), properties: s.properties}
+	// A sample's row is its number plus the number of omitted rows before it. For example, omitting [1, 2, 5] leaves
+	// [0, 3, 4, 6]. Sample 2 follows 2 omitted rows, so it is row 4.
+	subset.pick = func(sample int) int {
+		omittedBefore := sort.Search(len(omitted), func(k int) bool {
+			samplesBefore := int(omitted[k]) - k // the rows before omitted[k], without the k omitted ones
+			return samplesBefore > sample
+		})
+		return sample + omittedBefore
 	}
-	subset.sizes = s.sizes.picked(func(end int) int {
-		omitted, _ := slices.BinarySearch(rows, T(end))
-		return end - omitted
+	subset.sizes = s.sizes.afterSelection(func(end int) int {
+		omittedBefore, _ := slices.BinarySearch(omitted, T(end))
+		return end - omittedBefore
 	})
 	return subset
 }
@@ -67,7 +74,7 @@ func (s *Set) Fixed() *Set {
 		return s
 	}
 	order, _ := s.draw(sequential) // cannot fail: Mix or Weighted has already validated the arguments
-	fixed := &Set{child: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), traits: s.traits}
+	fixed := &Set{child: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), properties: s.properties}
 	fixed.scatteredBy = "applying an operation after weighted or mix"
 	return fixed
 }

@@ -2,7 +2,8 @@ package view
 
 import (
 	"fmt"
-	"strings"
+
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 // This file exposes the structure of a Set to the packages that build sampling orders and saved states.
@@ -14,12 +15,12 @@ type Source struct {
 	Weight int    // the integer weight for sampler.Mixture
 }
 
-// Label names the source in a message.
+// Label names the source in a message, by the name of its dataset and any name that the user has given it.
 func (s Source) Label() string {
 	if s.Name != "" {
-		return fmt.Sprintf("source %q (%s)", s.Name, s.name)
+		return fmt.Sprintf("source %q (%s)", s.Name, s.Set.name)
 	}
-	return s.name
+	return s.Set.name
 }
 
 // Sources returns the sources of a mixture, or nil for other sets.
@@ -42,22 +43,6 @@ func (s *Set) Sizes() Sizes { return s.sizes }
 // Rows returns the number of distinct samples. It equals Len unless the set is weighted or mixed.
 func (s *Set) Rows() int { return s.n }
 
-// Facts returns the texts that identify the set in a cursor, one or more for each operation.
-func (s *Set) Facts() []string {
-	if s.facts == nil { // custom data
-		return []string{fmt.Sprintf("%d rows", s.n)}
-	}
-	return s.facts
-}
-
-// Paths returns a short name for each table, which stays the same if the dataset is moved.
-func (s *Set) Paths() (names []string) {
-	for _, t := range s.tables() {
-		names = append(names, shortName(t.name))
-	}
-	return names
-}
-
 // Between returns a set with the shard sizes of rows first to end-1. It can be used to build an order, but not
 // to read. It returns nil if s is not a single table, or if the range is out of bounds.
 func (s *Set) Between(first, end int) *Set {
@@ -66,8 +51,8 @@ func (s *Set) Between(first, end int) *Set {
 		return nil
 	}
 	rowsInRangeBefore := func(row int) int { return max(0, min(row, end)-first) }
-	sizes := s.sizes.picked(rowsInRangeBefore)
-	return &Set{table: s.table, n: end - first, sizes: sizes, traits: s.traits}
+	sizes := s.sizes.afterSelection(rowsInRangeBefore)
+	return &Set{table: s.table, n: end - first, sizes: sizes, properties: s.properties}
 }
 
 // OrderedSet is a set that gets a sampling order of its own, such as a source of a mixture.
@@ -81,43 +66,40 @@ type OrderedSet struct {
 // shard boundaries.
 func (s *Set) OrderedSets() (sets []OrderedSet) {
 	if !s.isWeightedOrMixed() {
-		return []OrderedSet{{s, 1}}
+		return []OrderedSet{{Set: s, Share: 1}}
 	}
-	for i, share := range s.shares {
+	for i, share := range s.shares { // only a mixture has shares
 		for _, inner := range s.children[i].OrderedSets() {
-			sets = append(sets, OrderedSet{inner.Set, inner.Share * share})
+			sets = append(sets, OrderedSet{Set: inner.Set, Share: inner.Share * share})
 		}
 	}
 	return sets
 }
 
-// UnitBytes returns the stored size of each unit (a group of shards that are fetched together). If units do not
-// correspond to files, their sizes are estimated from their row counts.
-func (s *Set) UnitBytes() (bytes []int64) {
+// UnitBytes returns the stored size of each unit (a group of shards that are fetched together).
+func (s *Set) UnitBytes() (sizes []int64) {
 	for _, t := range s.Tables() {
-		var fileSizes []int64
-		var totalBytes float64
-		for _, size := range t.Files() {
-			fileSizes = append(fileSizes, size)
-			totalBytes += float64(size)
-		}
-		unitRows := t.Units()
-		if len(unitRows) == len(fileSizes) {
-			bytes = append(bytes, fileSizes...)
-			continue
-		}
-		for _, rows := range unitRows {
-			bytes = append(bytes, int64(totalBytes*float64(rows)/float64(max(1, t.Len()))))
-		}
+		sizes = append(sizes, unitBytes(t)...)
 	}
-	return bytes
+	return sizes
 }
 
-// SplitDescription parses a result of Set.Describe into the set's Facts and Paths.
-func SplitDescription(description string) (facts, paths []string) {
-	text, names, found := strings.Cut(description, namesSeparator)
-	if found {
-		paths = strings.Split(names, ", ")
+// unitBytes implements UnitBytes for one table. If its units are not its files, it divides the total size of the
+// files among the units in proportion to their rows.
+func unitBytes(t *shards.Table) []int64 {
+	var fileSizes []int64
+	var totalBytes float64
+	for _, size := range t.Files() {
+		fileSizes = append(fileSizes, size)
+		totalBytes += float64(size)
 	}
-	return strings.Split(text, "; "), paths
+	unitRows := t.Units()
+	if len(unitRows) == len(fileSizes) {
+		return fileSizes
+	}
+	var estimates []int64
+	for _, rows := range unitRows {
+		estimates = append(estimates, int64(totalBytes*float64(rows)/float64(max(1, t.Len()))))
+	}
+	return estimates
 }

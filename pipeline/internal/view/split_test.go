@@ -21,7 +21,7 @@ func TestSplitStoresOneSideAndGivesBoth(t *testing.T) {
 		for _, rest := range []bool{false, true} {
 			got, err := whole.Split(fraction, seed, nil, rest)
 			want, _ := whole.Split(fraction, seed, make([]int, n), rest)
-			if err != nil || got.n != want.n || !reflect.DeepEqual(got.traits, want.traits) || !reflect.DeepEqual(got.sizes, want.sizes) {
+			if err != nil || got.n != want.n || !reflect.DeepEqual(got.properties, want.properties) || !reflect.DeepEqual(got.sizes, want.sizes) {
 				t.Fatalf("%v of %d: got %+v, %v, want %+v", fraction, n, got, err, want)
 			}
 			shuffle := slices.Collect((sampler.Distributed{Order: sampler.Shuffled(n), Seed: seed}).Epoch(math.MaxInt32, 0))

@@ -1,8 +1,6 @@
 package view
 
 import (
-	"slices"
-
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
@@ -15,23 +13,22 @@ import (
 // isTensor reports whether a column contains numeric arrays of a fixed shape.
 func isTensor(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) > 0 && !c.Ragged() }
 
-// adoptTensor reconciles column c of table t with r.Columns[at], the same column in the earlier tables. If one
-// side is a tensor and the other has fixed-size lists of the same shape and type, it returns the tensor column.
-func (r *Reader) adoptTensor(t *table, c shards.Column, at int) (_ shards.Column, ok bool) {
-	var tensor shards.Column
-	var listTables []*table // the tables on the other side, which must all have matching lists
-	switch {
-	case !r.whole:
-		return c, false
-	case isTensor(c):
-		tensor, listTables = c, r.tables[:t.number]
-	case isTensor(r.Columns[at]):
-		tensor, listTables = r.Columns[at], []*table{t}
-	default:
+// reconcileTensor compares column c of table t with r.Columns[commonIndex], the same column in the earlier tables. If
+// one side is a tensor and the other has fixed-size lists of the same shape and type, it returns the tensor column.
+func (r *Reader) reconcileTensor(t *table, c shards.Column, commonIndex int) (_ shards.Column, ok bool) {
+	if !r.whole {
 		return c, false
 	}
-	mismatches := func(other *table) bool { return !other.hasFixedLists(tensor.Field) }
-	return tensor, !slices.ContainsFunc(listTables, mismatches)
+	if isTensor(c) {
+		for _, earlier := range r.tables[:t.number] {
+			if !earlier.hasFixedLists(c.Field) {
+				return c, false
+			}
+		}
+		return c, true
+	}
+	earlierColumn := r.Columns[commonIndex]
+	return earlierColumn, isTensor(earlierColumn) && t.hasFixedLists(earlierColumn.Field)
 }
 
 // hasFixedLists reports whether the table's column of that name contains fixed-size lists with the shape and
@@ -49,26 +46,34 @@ func (t *table) hasFixedLists(field batch.Field) bool {
 	return len(flat.Columns()) == 1 && isTensor(flat.Columns()[0]) && flat.Columns()[0].Equal(field)
 }
 
-// retypeFixedLists converts lists to tensors if r.Columns[i] is a tensor. from contains that column's data for
-// each table. Rows that contain nulls are left unchanged.
-func (r *Reader) retypeFixedLists(g *gather, i int, from []cells) {
-	if !r.whole || !isTensor(r.Columns[i]) {
+// retypeFixedLists converts lists to tensors if r.Columns[commonIndex] is a tensor. byTable contains the data that g
+// has read for that column, and is updated in place.
+func (r *Reader) retypeFixedLists(g *gather, commonIndex int, byTable []cells) {
+	common := r.Columns[commonIndex]
+	if !r.whole || !isTensor(common) {
 		return
 	}
-	for _, t := range r.tables {
-		if len(g.rows[t.number]) == 0 || t.offeredColumns()[t.columns[i]].Kind != "value" {
+	for i, t := range r.tables {
+		rowCount := len(g.rows[i])
+		if rowCount == 0 || t.mappedColumn(commonIndex).Kind != "value" {
 			continue // the table has no rows in this batch, or already has tensors
 		}
-		rows := make([][]byte, len(g.rows[t.number]))
-		for k := range rows {
-			rows[k], _ = from[t.number].row(k)
-			// Decode the list as an array, and encode it again as a tensor.
-			if array, err := value.Array(rows[k]); err == nil {
-				var tensor value.Buffer
-				tensor.Row(array, "number", 0, nil)
-				rows[k] = tensor
-			}
+		tensors := make([][]byte, rowCount)
+		for row := range tensors {
+			list, _ := byTable[i].row(row)
+			tensors[row] = listToTensor(list)
 		}
-		from[t.number] = cellsOf(batch.Ragged(r.Columns[i].Name, rows))
+		byTable[i] = cellsOf(batch.Ragged(common.Name, tensors))
 	}
+}
+
+// listToTensor re-encodes a list as a tensor. A list that contains nulls is returned unchanged.
+func listToTensor(list []byte) []byte {
+	array, err := value.Array(list)
+	if err != nil {
+		return list
+	}
+	var tensor value.Buffer
+	tensor.Row(array, "number", 0, nil)
+	return tensor
 }

@@ -14,52 +14,69 @@ import (
 // This file reconciles time columns. In a batch, a time is a number in the unit that its files use, such as
 // milliseconds. If the sources use different units, all are scaled to the finest one.
 
-// matchTimes computes the scale factors of each table. With Options.Whole it does nothing, because each value
+// timeSource is a table together with the units of its columns.
+type timeSource struct {
+	*table
+	units map[string]time.Duration // by column; positive only for time columns
+}
+
+// chooseTimeScales sets the scale factors of each table. With Options.Whole it does nothing, because each value
 // then carries its own unit.
-func (r *Reader) matchTimes() error {
+func (r *Reader) chooseTimeScales() error {
 	tables := slices.DeleteFunc(r.typedTables(), (*table).isTransformed) // a transform chooses its own units
 	if r.whole || len(tables) < 2 {
 		return nil
 	}
-	units := make([]map[string]time.Duration, len(tables)) // by table and column; positive only for time columns
-	finestIndex := map[string]int{}                        // by column, the index of the table with the finest unit
+	sources := make([]timeSource, len(tables))
 	for i, t := range tables {
-		units[i] = t.batchTraits().Units
-		for name, unit := range units[i] {
-			if unit <= 0 || !t.reads(name) {
-				continue
-			}
-			if best, ok := finestIndex[name]; !ok || unit < units[best][name] {
-				finestIndex[name] = i
-			}
-		}
+		sources[i] = timeSource{table: t, units: t.batchTraits().Units}
 	}
-	for _, name := range slices.Sorted(maps.Keys(finestIndex)) {
-		finestTable := tables[finestIndex[name]]
-		finestUnit := units[finestIndex[name]][name]
-		for i, t := range tables {
-			unit := units[i][name]
-			switch {
-			case unit == finestUnit || !t.reads(name): // nothing to convert
-			case unit <= 0:
-				r.set.warn(fmt.Sprintf("column %q contains times in units of %v in source %d (%s), "+
-					"but plain numbers in source %d (%s); the numbers are not rescaled, so make sure they use the same unit",
-					name, finestUnit, finestTable.number, finestTable.name, t.number, t.name))
-			case !t.canScale(name):
-				return fault.Optionf("pipeline: column %q has time unit %v in source %d (%s), "+
-					"but %v in source %d (%s), and cannot be converted because it is read as floats or into a matrix; "+
-					"store both in the same unit, or exclude the column with the Options.Columns option",
-					name, unit, t.number, t.name, finestUnit, finestTable.number, finestTable.name)
-			default:
-				t.scales[name] = int64(unit / finestUnit)
+	finest := finestSources(sources)
+	for _, column := range slices.Sorted(maps.Keys(finest)) {
+		for _, source := range sources {
+			if err := r.chooseTimeScale(column, source, finest[column]); err != nil {
+				return err
 			}
 		}
 	}
 	return nil
 }
 
-// isTransformed reports whether the table's rows come from a stream's transform.
-func (t *table) isTransformed() bool { return t.stream != nil && t.stream.Transform != nil }
+// finestSources returns, for each time column, the source that has the finest unit.
+func finestSources(sources []timeSource) map[string]timeSource {
+	finest := map[string]timeSource{}
+	for _, source := range sources {
+		for column, unit := range source.units {
+			if unit <= 0 || !source.reads(column) {
+				continue
+			}
+			if best, ok := finest[column]; !ok || unit < best.units[column] {
+				finest[column] = source
+			}
+		}
+	}
+	return finest
+}
+
+// chooseTimeScale sets the factor that converts a column of source to the unit that it has in finest.
+func (r *Reader) chooseTimeScale(column string, source, finest timeSource) error {
+	unit, finestUnit := source.units[column], finest.units[column]
+	switch {
+	case unit == finestUnit || !source.reads(column): // nothing to convert
+	case unit <= 0:
+		r.set.warn(fmt.Sprintf("column %q contains times in units of %v in source %d (%s), "+
+			"but plain numbers in source %d (%s); the numbers are not rescaled, so make sure they use the same unit",
+			column, finestUnit, finest.number, finest.name, source.number, source.name))
+	case !source.canScale(column):
+		return fault.Optionf("pipeline: cannot convert time column %q to a common unit because it is read as floats or "+
+			"into a matrix: source %d (%s) uses %v, but source %d (%s) uses %v; "+
+			"store both in the same unit, or exclude the column with the Options.Columns option",
+			column, source.number, source.name, unit, finest.number, finest.name, finestUnit)
+	default:
+		source.scales[column] = int64(unit / finestUnit)
+	}
+	return nil
+}
 
 // reads reports whether a stored column ends up in the batches, directly or as part of a matrix
 // (Options.Matrices).
@@ -88,32 +105,26 @@ func (t *table) canScale(column string) bool {
 	return c.Kind == "number" && c.Type < batch.Uint64
 }
 
-// fillOf returns the number that replaces the nulls of a column.
-func (t *table) fillOf(column string) (fill float64, ok bool) {
-	if fill, ok = t.opts.Fill[column]; !ok {
-		fill, ok = t.opts.Fill["*"]
-	}
-	return fill, ok
-}
-
-// scale converts a time column to the common unit. On failure, row is the offending row.
-func (t *table) scale(c batch.Column) (_ batch.Column, row int, err error) {
+// scaleTimes converts a time column to the common unit, and returns other columns unchanged. On failure, it also
+// returns the row that caused the error.
+func (t *table) scaleTimes(c batch.Column) (_ batch.Column, badRow int, err error) {
 	factor := t.scales[c.Name]
-	if factor == 0 { // matchTimes has set no factor for this column
+	if factor == 0 { // the column needs no conversion
 		return c, 0, nil
 	}
 	fill, _ := t.fillOf(c.Name)
 	times := make([]int64, 0, len(c.Data)/c.Type.Size())
-	for k := range c.Rows {
-		first := len(times)
-		times = batch.Append(times, c.Row(k))
-		for i := first; i < len(times); i++ {
+	for row := range c.Rows {
+		rowStart := len(times)
+		times = batch.Append(times, c.Row(row)) // a row may be a list of times
+		for i := rowStart; i < len(times); i++ {
 			if times[i] > math.MaxInt64/factor || times[i] < math.MinInt64/factor {
-				return c, k, fmt.Errorf("a time in column %q is out of range when converted to the finest time unit "+
-					"among the sources; store all sources in the same unit", c.Name)
+				return c, row, fmt.Errorf("a time value in column %q is out of range for int64 after conversion to "+
+					"the common time unit of the sources; store all sources in the same unit", c.Name)
 			}
+			// Real times must be scaled, but filled nulls must not. Only a fill value of 0 is the same either way.
 			if fill != 0 && float64(times[i]) == fill {
-				return c, k, fmt.Errorf("cannot convert column %q to a common time unit because fill value %v for nulls is "+
+				return c, row, fmt.Errorf("cannot convert column %q to a common time unit because fill value %v for nulls is "+
 					"indistinguishable from a real time value; use 0 as the fill value", c.Name, fill)
 			}
 			times[i] *= factor

@@ -27,14 +27,14 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 
 	// The result selects all samples of base under the same numbers. Only its sampling order differs.
 	sameSample := func(sample int) int { return sample }
-	weighted := &Set{child: base, pick: sameSample, n: base.n, sizes: base.sizes, traits: base.traits}
+	weighted := &Set{child: base, pick: sameSample, n: base.n, sizes: base.sizes, properties: base.properties}
 	weighted.draw = func(Orderer) (sampler.Order, error) { return order, nil } // overrides the user's choice of order
 	weighted.length = length
 	weighted.drawableSamples = sampler.Distributed{Order: order}.Allowed() // the samples with a weight above 0
 
 	// Record the weights and the length for cursors, so that resuming detects a change.
-	weighted.traits = weighted.withFact("row weights (%s)", digest(weights))
-	weighted.traits = weighted.withFact("an epoch length of %d", length)
+	weighted.addFact("row weights (%s)", digest(weights))
+	weighted.addFact("an epoch length of %d", length)
 
 	// Random draws keep neither buckets of similar length nor the rows of a shard together.
 	weighted.sorted = false

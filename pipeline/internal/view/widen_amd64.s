@@ -1,13 +1,17 @@
 #include "textflag.h"
 
-// EIGHT converts eight values from index I on.
+// This file converts integers to int64 with AVX2. In both macros, MOVE is the instruction that loads and widens four
+// values, and SIZE is the size of an input value in bytes. SI points to the input, and DI to the output.
+
+// EIGHT converts eight values, starting at the index in register I.
 #define EIGHT(MOVE, SIZE, I) \
 	MOVE    (SI)(I*SIZE), Y0         \
 	MOVE    (4*SIZE)(SI)(I*SIZE), Y1 \
 	VMOVDQU Y0, (DI)(I*8)            \
 	VMOVDQU Y1, 32(DI)(I*8)
 
-// WIDEN converts at least eight values. The last eight may overlap those before them.
+// WIDEN converts all values, of which there must be at least eight. AX is the current index, and CX is the index of
+// the last eight values. Those are converted after the loop, and may overlap values that the loop has converted.
 #define WIDEN(MOVE, SIZE) \
 	MOVQ       to_base+0(FP), DI      \
 	MOVQ       to_len+8(FP), CX       \

@@ -173,7 +173,7 @@ def test_times_that_cant_be_converted(tmp_path):
     fine = store(tmp_path / "ns.parquet", at=pa.array([NOON], pa.timestamp("ns")))
     late = store(tmp_path / "late.parquet", at=pa.array([datetime.datetime(9999, 1, 1)], pa.timestamp("ms")))
     null = store(tmp_path / "null.parquet", at=pa.array([None, NOON], pa.timestamp("ms")))
-    with pytest.raises(OSError, match='late.parquet.*a time in column "at" is out of range'):
+    with pytest.raises(OSError, match='late.parquet.*a time value in column "at" is out of range'):
         first(concat([fine, late]), 2)
     with pytest.raises(OSError, match="use 0 as the fill value"):
         first(concat([fine, null]), 3, fill=-1)

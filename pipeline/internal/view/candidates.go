@@ -1,0 +1,101 @@
+package view
+
+import (
+	"iter"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// This file lists the candidates that a Replacer tries for a lost sample. Resumed runs rely on the order of these
+// lists, so it must not change.
+
+// replacementSalt makes the shuffles of a Replacer independent of those of the sampling order.
+const replacementSalt = 0x6c6f73745f726f77
+
+// candidates yields the samples of a set that may replace the given one, in order of preference.
+func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
+	pool := r.poolOf(s)
+	if pool.drawnSampleAt != nil {
+		return r.weightedCandidates(pool, sample, epoch)
+	}
+	return r.unweightedCandidates(pool, sample, epoch)
+}
+
+// candidatePool caches what a Replacer needs to know about a set.
+type candidatePool struct {
+	samples int // the number of samples in the set
+
+	// unitStarts lists the first sample of each non-empty unit, followed by the number of samples. A unit is a
+	// group of shards that are fetched together.
+	unitStarts []int
+
+	// These fields are set only for a weighted set. They describe one epoch that is drawn by weight.
+	drawnSampleAt func(pos int) int
+	epochLength   int
+}
+
+// poolOf returns the candidatePool of a set, which it computes on first use.
+func (r *Replacer) poolOf(s *Set) candidatePool {
+	get, _ := r.pools.LoadOrStore(s, sync.OnceValue(func() candidatePool {
+		pool := candidatePool{samples: s.n, unitStarts: slices.Compact(prefixSums(s.sizes.Units))}
+		if s.isWeightedOrMixed() {
+			order, _ := s.draw(sequential) // cannot fail: Mix or Weighted has already validated the arguments
+			pool.drawnSampleAt = order.Epoch(r.Seed^replacementSalt, 0)
+			pool.epochLength = order.Len()
+		}
+		return pool
+	}))
+	return get.(func() candidatePool)()
+}
+
+// weightedCandidates yields the samples of a drawn epoch in shuffled order, so that replacements follow the weights.
+// Each sample starts at its own place in the shuffle, and wraps around.
+func (r *Replacer) weightedCandidates(pool candidatePool, sample, epoch int) iter.Seq[int] {
+	seed := r.Seed ^ replacementSalt
+	return func(yield func(int) bool) {
+		shuffle := sampler.Shuffled(pool.epochLength).Epoch(seed, epoch)
+		for try := range pool.epochLength {
+			pos := shuffle((sample + try) % pool.epochLength)
+			if !yield(pool.drawnSampleAt(pos)) {
+				return
+			}
+		}
+	}
+}
+
+// unweightedCandidates first yields the sample at the same offset in each unit. It then falls back to all samples,
+// for sets with one unit or few readable rows.
+func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) iter.Seq[int] {
+	seed := r.Seed ^ replacementSalt
+	return func(yield func(int) bool) {
+		unitCount := len(pool.unitStarts) - 1
+		shiftOfTry := sampler.Shuffled(unitCount).Epoch(seed, epoch)
+		randomSample := sampler.Shuffled(pool.samples).Epoch(seed+1, epoch) // a permutation of all samples
+		for try := range unitCount {
+			candidate := pool.shiftByUnits(sample, shiftOfTry(try))
+			if r.Everywhere {
+				candidate = randomSample(candidate)
+			}
+			if !yield(candidate) {
+				return
+			}
+		}
+		for try := range pool.samples {
+			if !yield(randomSample((sample + try) % pool.samples)) {
+				return
+			}
+		}
+	}
+}
+
+// shiftByUnits returns the sample at the same offset in a later unit, wrapping around at the end. All samples of a
+// unit get distinct results. For example, with units of 100 samples and a shift of 2, 105 and 106 become 305 and 306.
+func (p candidatePool) shiftByUnits(sample, shift int) int {
+	unitCount := len(p.unitStarts) - 1
+	unit := intervalIndex(p.unitStarts, sample)
+	offset := sample - p.unitStarts[unit]
+	targetUnit := (unit + shift) % unitCount
+	return (p.unitStarts[targetUnit] + offset) % p.samples // spills into the following units if targetUnit is shorter
+}

@@ -1,0 +1,83 @@
+package view
+
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file has small helpers that look up and classify columns.
+
+// These are the column names that Hugging Face transformers uses.
+const (
+	inputIDs      = "input_ids"
+	labels        = "labels"
+	positionIDs   = "position_ids"
+	attentionMask = "attention_mask"
+)
+
+// columnIndex returns the index of the named column, or -1.
+func columnIndex(columns []shards.Column, name string) int {
+	return slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
+}
+
+// hasColumn reports whether one of the columns has the given name.
+func hasColumn(columns []shards.Column, name string) bool { return columnIndex(columns, name) >= 0 }
+
+func columnNames(columns []shards.Column) (all []string) {
+	for _, c := range columns {
+		all = append(all, c.Name)
+	}
+	return all
+}
+
+// describeColumn returns the name and type of a column, for messages.
+func describeColumn(c shards.Column) string {
+	if c.Kind == "number" {
+		return c.Field.String()
+	}
+	return c.Name + " " + c.Kind
+}
+
+// isNumber reports whether a column has a single number in each row.
+func isNumber(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) == 0 }
+
+// isList reports whether each row of a column is an array of numbers or booleans.
+func isList(c shards.Column) bool {
+	return len(c.Shape) > 0 && (c.Kind == "number" || c.Kind == "bool")
+}
+
+// isRagged reports whether a column contains lists of varying length.
+func isRagged(c shards.Column) bool { return isList(c) && c.Ragged() }
+
+// hasTokens reports whether a column contains lists of integers.
+func hasTokens(c shards.Column) bool {
+	isInteger := c.Kind == "number" && c.Type < batch.Float16 // the integer types come before the floats
+	return isInteger && len(c.Shape) == 1
+}
+
+// isNested reports whether a column's cells can contain nested values.
+func isNested(c shards.Column) bool { return c.Kind == "value" || c.Kind == "json" }
+
+// asNumbers reinterprets a binary column as lists of uint8, because shards store lists of uint8 or bool as
+// bytes.
+func asNumbers(c shards.Column) shards.Column {
+	if c.Kind == "binary" {
+		c.Kind = "number"
+	}
+	return c
+}
+
+// int64Lists returns a column of int64 lists of varying length.
+func int64Lists(name string) shards.Column {
+	return shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"}
+}
+
+// withLength returns a copy of a list's shape with a different first dimension. A length of -1 means that it varies.
+func withLength(shape []int, length int) []int { return append([]int{length}, shape[1:]...) }
+
+// encodedField returns the field of a column whose cells are encoded as bytes, as with shards.Options.Whole.
+func encodedField(name string) batch.Field {
+	return batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}
+}

@@ -1,0 +1,92 @@
+package view
+
+import (
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file opens custom data: a user's implementation of pipeline.Data. It wraps the data in a customSource, which
+// validates its batches, and in a customTable, so that all operations can treat it like one local file.
+
+// OpenOwn returns a set with rows 0 to rows-1 of custom data. It does not read anything yet: see
+// Set.discoverCustomColumns.
+func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*Set, error) {
+	if opts.Whole || len(opts.Matrices) > 0 {
+		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
+			"datasets; if a file source needs them, pass them to Files instead of setting them in Config", name)
+	}
+	source := &customSource{name: name, data: data, rows: rows, isPacked: use.packs(), unmeasured: map[int]bool{}}
+	source.shardsTable, _ = data.(*shards.Table)
+	if source.shardsTable != nil && !source.isPacked { // packing has its own use for Options.Fill
+		if err := checkOptionsForOpenTable(name, source.shardsTable, opts); err != nil {
+			return nil, err
+		}
+	}
+	t := &table{name: name, opts: opts, use: use, open: source.open}
+	// A Direct table pads and allocates the final batches itself. Custom data cannot, so the Reader copies its rows.
+	if use == Direct {
+		t.use = Copied
+		t.standalone = true
+	}
+	t.Table = &customTable{customSource: source}
+	t.lengths = t.Table
+	return t.set(), nil
+}
+
+// checkOptionsForOpenTable fails if Options.Fill or Options.Types would change the values of t. These options cannot
+// be applied to a table that is already open.
+func checkOptionsForOpenTable(name string, t *shards.Table, opts shards.Options) error {
+	const advice = "pass that option to records.Open or shards.Open instead"
+	nullCounts := t.Nulls()
+	alreadyFilled := t.Traits().Filled
+	for i, c := range t.Columns() {
+		isFillable := c.Kind == "number" || c.Kind == "bool"
+		wantsFill := isFillable && keep.IsFilled(c.Name, opts)
+		hasNulls := nullCounts != nil && nullCounts[i] > 0
+		isFilled := alreadyFilled[c.Name] || alreadyFilled["*"]
+		if wantsFill && hasNulls && !isFilled {
+			return fault.Optionf("pipeline: %s: Config.Fill cannot fill the %d nulls of column %q because the dataset is "+
+				"a shards.Table that is already open; "+advice, name, nullCounts[i], c.Name)
+		}
+		if actual, wanted := typeName(t, c), opts.Types[c.Name]; wanted != "" && wanted != actual {
+			return fault.Optionf("pipeline: %s: Config.Types cannot change column %q from %s to %s because the dataset is "+
+				"a shards.Table that is already open; "+advice, name, c.Name, actual, wanted)
+		}
+	}
+	return nil
+}
+
+// typeName returns the type of a column of t, as Options.Types spells it.
+func typeName(t *shards.Table, c shards.Column) string {
+	switch {
+	case t.Categories()[c.Name] != nil:
+		return "category"
+	case c.Kind == "number":
+		return c.Type.String()
+	}
+	return c.Kind
+}
+
+// isCustom reports whether the table comes from OpenOwn.
+func (t *table) isCustom() bool { return t.customSource() != nil }
+
+// customSource returns the data of a table from OpenOwn, and nil for other tables.
+func (t *table) customSource() *customSource {
+	if custom, ok := t.Table.(*customTable); ok {
+		return custom.customSource
+	}
+	return nil
+}
+
+// OwnTime returns the time that batches have spent reading the tables from OpenOwn.
+func (s *Set) OwnTime() (sum time.Duration) {
+	for _, t := range s.tables() {
+		if t.isCustom() {
+			sum += t.customSource().reading.Sum()
+		}
+	}
+	return sum
+}

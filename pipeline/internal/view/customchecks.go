@@ -1,0 +1,102 @@
+package view
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/padding"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+)
+
+// This file reports problems with the row lengths of custom data (a user's implementation of pipeline.Data). Packing
+// and bucketing measure those lengths once, and keep them in Set.plannedLength. Unlike files, custom data has no
+// version that would reveal a later change.
+
+// WarnOfUnmeasured warns if any rows could not be measured, because the ranks' plans may then differ.
+func (s *Set) WarnOfUnmeasured() {
+	for _, t := range s.tables() {
+		if t.isCustom() && len(t.customSource().unmeasured) > 0 {
+			t.opts.Warn(fmt.Sprintf("%s: this rank found %d bad row(s). If other ranks find different bad rows, "+
+				"valid rows may be duplicated or skipped; select only the valid rows before packing or bucketing",
+				t.name, len(t.customSource().unmeasured)))
+		}
+	}
+}
+
+// warnOfChangedLengths warns, once for each table, if the length of a row of custom data has changed since its bucket
+// was planned. g contains the rows of a step, as one batch per table.
+func (r *Reader) warnOfChangedLengths(g *gather) {
+	for i, t := range g.tables {
+		if !t.isCustom() || g.batches[i] == nil {
+			continue
+		}
+		column := t.customSource().bucketedBy
+		if !hasColumn(t.Columns(), column) {
+			continue // the lengths do not come from a column of the batch
+		}
+		lengths := lengthsInColumn(g.batches[i].Column(column))
+		for _, ref := range g.refs {
+			if ref.table != i {
+				continue
+			}
+			if planned, actual := r.plannedLength(ref.sample), lengths[ref.row]; actual != planned {
+				r.warnOfChangedLength(t, g.tableRow(&ref), planned, actual)
+			}
+		}
+	}
+}
+
+// plannedLength returns the length that a row had when it was bucketed.
+func (r *Reader) plannedLength(row int) float64 {
+	// Each source has its own planned lengths, but r.rows numbers the rows of all sources end to end.
+	source := intervalIndex(r.rows.childStarts, row)
+	rowInSource := row - r.rows.childStarts[source]
+	return r.rows.children[source].plannedLength(rowInSource)
+}
+
+func (r *Reader) warnOfChangedLength(t *table, row int, planned, actual float64) {
+	r.warned.Do("length "+t.name, func() {
+		t.opts.Warn(fmt.Sprintf("the length of row %d of %s has changed from %v to %v, "+
+			"so buckets may exceed their size limit or contain more padding; "+
+			"keep row lengths constant, or reopen the dataset", row, t.name, planned, actual))
+	})
+}
+
+// lengthsInColumn returns the values of a column of numbers, or the lengths of its lists.
+func lengthsInColumn(c batch.Column) []float64 {
+	lengths := make([]float64, 0, c.Rows)
+	if len(c.Shape) == 0 {
+		return batch.Append(lengths, c)
+	}
+	lists := cellsOf(c)
+	for row := range c.Rows {
+		_, n := lists.row(row)
+		lengths = append(lengths, float64(n))
+	}
+	return lengths
+}
+
+// locateInvalidLength extends an error about an invalid or oversized row length with the row's source and its number
+// there. Package groups knows only the row's number within the set.
+func (s *Set) locateInvalidLength(err error, cfg groups.Config) error {
+	isBucketing := cfg.Strategy == groups.Buckets || cfg.Strategy == groups.GivenLengths
+	if !isBucketing || s.plannedLength == nil { // only the lengths of custom data are in memory
+		return err
+	}
+	if s.table != nil { // in a leaf, the error already has the right row number
+		return err
+	}
+	sizeLimit := max(cfg.GivenSize, float64(cfg.Size)) // only one of the two is set
+	for sample := range s.n {
+		length := s.plannedLength(sample)
+		if cfg.Strategy == groups.Buckets {
+			length = float64(padding.Length(int(length), cfg.Options.PadMultiple))
+		}
+		isValid := length >= 0 && length <= sizeLimit // false for NaN
+		if !isValid {
+			leaf, row := s.find(sample)
+			return fmt.Errorf("%w (row %d of the bucketed dataset is row %d of %s)", err, sample, row, leaf.table.name)
+		}
+	}
+	return err
+}

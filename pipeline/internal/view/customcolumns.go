@@ -1,0 +1,161 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file determines the columns of custom data (a user's implementation of pipeline.Data). Custom data has no
+// schema, so its columns are those of the first row that can be read.
+
+// discoverCustomColumns determines the columns of all custom data in the set, unless they are already known. It is
+// deferred until an operation needs the columns, so that it can read selected rows. Unselected rows may not be
+// readable.
+func (s *Set) discoverCustomColumns() error {
+	var pending []*table
+	for _, t := range s.tables() {
+		if t.isCustom() && t.customSource().fields == nil {
+			pending = append(pending, t)
+		}
+	}
+	if len(pending) == 0 {
+		return nil
+	}
+	if s.children != nil { // handle the children of a join in parallel
+		return orderedopen.Each(context.Background(), len(s.children), func(_ context.Context, i int) error {
+			return s.children[i].discoverCustomColumns()
+		})
+	}
+	s.recordFirstRows(len(pending))
+	for _, t := range pending {
+		if err := t.customSource().findFields(t.opts); err != nil {
+			return err
+		}
+		withColumns, err := t.open(t.opts)
+		if err != nil {
+			return err
+		}
+		t.Table, t.lengths = withColumns, withColumns
+	}
+	return nil
+}
+
+// recordFirstRows appends the first rows that s selects to the firstRows of their custom data, up to
+// maxInspectedRows each. It stops early once tableCount tables have reached that limit.
+func (s *Set) recordFirstRows(tableCount int) {
+	selected := s.Fixed() // s itself or, if s is weighted, the samples that it draws for one epoch
+	// A weighted epoch (selected.n samples) may be far longer than the data (s.n rows), so look only at its start.
+	end := min(selected.n, max(s.n, maxInspectedRows))
+	fullTables := 0
+	for sample := 0; sample < end && fullTables < tableCount; sample++ {
+		leaf, row := selected.find(sample)
+		source := leaf.table.customSource()
+		if source == nil || len(source.firstRows) >= maxInspectedRows {
+			continue
+		}
+		source.firstRows = append(source.firstRows, row)
+		if len(source.firstRows) == maxInspectedRows {
+			fullTables++
+		}
+	}
+}
+
+// findFields reads single rows until one succeeds, and records its fields.
+func (s *customSource) findFields(opts shards.Options) error {
+	attempts := s.readAttempts(opts.SkipBad)
+	if len(s.firstRows) == 0 { // no row is selected, but the columns must still be compared with the other sources
+		s.firstRows = rowRange(0, min(s.rows, 1024))
+	}
+	var firstErr error
+	for _, rows := range attempts {
+		b, err := s.read(opts.Context, batch.Step{Samples: rows})
+		if err == nil {
+			s.recordFields(b, opts)
+			b.Release()
+			return nil
+		}
+		if _, isBadRow := asBadRow(err); !isBadRow {
+			return err
+		}
+		firstErr = cmp.Or(firstErr, err)
+	}
+	return fmt.Errorf("pipeline: failed to determine the columns of the dataset: %w", firstErr)
+}
+
+// readAttempts returns the rows to request in each attempt of findFields. It tries one more selected row than may be
+// bad, and then as many rows from the start of the data. For example, if skipBad is 1 and the selection begins with
+// rows 7 and 9, the attempts are [7], [9], [0] and [1].
+func (s *customSource) readAttempts(skipBad int) [][]int {
+	if s.rows == 0 {
+		return [][]int{nil} // read empty data once, without any rows
+	}
+	tries := min(max(0, skipBad), s.rows-1, maxInspectedRows) + 1
+	selected := s.firstRows[:min(tries, len(s.firstRows))]
+	rows := slices.Concat(selected, rowRange(0, tries))
+	return slices.Collect(slices.Chunk(rows, 1))
+}
+
+// recordFields stores the fields, kinds and traits of b as those of all batches.
+func (s *customSource) recordFields(b *batch.Batch, opts shards.Options) {
+	s.fields = append([]batch.Field{}, b.Layout.Fields()...) // never nil, which would mean "not known yet"
+	for _, f := range s.fields {
+		kind := b.Kinds[f.Name]
+		if b.Column(f.Name).Bool {
+			kind = "bool"
+		} else if s.isPacked || kind == "image" {
+			kind = "" // treat as plain bytes: packing reads no text, and only a *shards.Table can have images
+		}
+		s.kinds = append(s.kinds, kind)
+	}
+	s.traits = b.Traits
+	s.traits.Unnumbered = false // s.check verifies the sample numbers of every batch
+	if len(opts.Columns) > 0 {
+		// HasKey assumes that every non-empty JSON key has a column, which a selection of columns breaks.
+		s.traits.HasKey = nil
+	}
+}
+
+// inferCustomKinds infers the kind of the uint8 columns in custom data, such as text, booleans or images, from the
+// same column in other sources.
+func (r *Reader) inferCustomKinds() {
+	for _, t := range r.tables {
+		if !t.isCustom() {
+			continue
+		}
+		for _, other := range r.typedTables() {
+			t.copyKindsFrom(other)
+		}
+	}
+}
+
+// copyKindsFrom gives the uint8 columns of custom data the kind that they have in other. If other is custom data
+// too, it copies only kinds that are more specific.
+func (t *table) copyKindsFrom(other *table) {
+	columns := t.Columns() // modified in place
+	for _, c := range other.Columns() {
+		i := columnIndex(columns, c.Name)
+		if i < 0 || c.Type != batch.Uint8 || !c.Equal(columns[i].Field) {
+			continue
+		}
+		if !other.isCustom() || isMoreSpecificKind(c.Kind, columns[i].Kind) {
+			columns[i].Kind = c.Kind
+		}
+	}
+}
+
+// isMoreSpecificKind reports whether kind should replace the current kind of a uint8 column.
+func isMoreSpecificKind(kind, current string) bool {
+	switch current {
+	case "binary": // the default for bytes
+		return kind != "bool"
+	case "json":
+		return kind == "string"
+	}
+	return false
+}

@@ -1,0 +1,135 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+)
+
+// This file measures the row lengths of custom data (a user's implementation of pipeline.Data) for Pack and Bucket.
+// Unlike files, custom data has no stored lengths, so its rows must be read, and some of them may fail.
+
+// customChunkRows is the maximum number of rows per call to Data.Read while measuring.
+const customChunkRows = 256
+
+// preloadLengths reads all lengths now, and returns a copy of cfg whose callbacks serve them from memory. It also
+// sets s.plannedLength, which is later used to detect changed rows.
+//
+// The plan is not cached on disk. Each Open must read the lengths anyway, so a cache would save little.
+func (s *Set) preloadLengths(cfg groups.Config) (groups.Config, error) {
+	ctx := cfg.Options.Context
+	cfg.Stored = nil
+	cfg.InMemory = true
+	if cfg.Strategy == groups.GivenLengths { // the user provides the lengths, so no tokens are counted
+		given, err := cfg.Given(ctx)
+		s.plannedLength = func(row int) float64 { return given[row] }
+		cfg.Given = func(context.Context) ([]float64, error) { return given, nil }
+		return cfg, err
+	}
+	lengths, err := cfg.Lengths(ctx, 0, s.n)
+	s.plannedLength = func(row int) float64 { return float64(lengths[row]) }
+	cfg.Lengths = func(_ context.Context, first, end int) ([]int, error) { return slices.Clone(lengths[first:end]), nil }
+	return cfg, err
+}
+
+// A badRowHandler is called for each unreadable row. It returns nil to skip the row, or an error to stop reading.
+type badRowHandler func(*batch.SampleError) error
+
+// ignoreBad is a badRowHandler that skips any number of rows.
+func ignoreBad(*batch.SampleError) error { return nil }
+
+// countUnmeasuredRow is a badRowHandler that skips up to Options.SkipBad distinct rows, with a warning for each.
+func (t *table) countUnmeasuredRow(bad *batch.SampleError) error {
+	s := t.customSource()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.unmeasured[bad.Sample] {
+		return nil
+	}
+	if len(s.unmeasured) >= t.opts.SkipBad {
+		return fault.Optionf("pipeline: the number of bad rows exceeds Options.SkipBad (%d): %w", t.opts.SkipBad, bad)
+	}
+	s.unmeasured[bad.Sample] = true
+	t.opts.Warn(fmt.Sprintf("treating a bad row as empty (it is dropped when packing and replaced when bucketing): %v", bad.Err))
+	if t.use.packs() && t.opts.Skipped != nil { // with buckets, the row is reported later, when its batch is read
+		t.opts.Skipped(bad)
+	}
+	return nil
+}
+
+// measureCustomRows returns the number of tokens in each of the rows. Bad rows count against Options.SkipBad.
+func (t *table) measureCustomRows(ctx context.Context, rows []int) ([]int, error) {
+	return t.lengths.(*customTable).lengthsOf(ctx, t.tokenColumn, rows, t.countUnmeasuredRow)
+}
+
+// LengthsIn reads the rows to measure them. An unreadable row has length 0.
+func (t *customTable) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
+	return t.lengthsOf(ctx, column, rowRange(first, end), ignoreBad)
+}
+
+// lengthsOf returns the lengths of rows, which may contain duplicates. A skipped row has length 0.
+func (t *customTable) lengthsOf(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
+	distinct := slices.Compact(slices.Sorted(slices.Values(rows)))
+	distinctLengths, err := t.readLengths(ctx, column, distinct, onBadRow)
+	if err != nil || slices.Equal(rows, distinct) {
+		return distinctLengths, err
+	}
+	// Restore the caller's order and duplicates.
+	lengths := make([]int, len(rows))
+	for i, row := range rows {
+		index, _ := slices.BinarySearch(distinct, row)
+		lengths[i] = distinctLengths[index]
+	}
+	return lengths, nil
+}
+
+// readLengths reads rows in parallel chunks, and returns their lengths.
+func (t *customTable) readLengths(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
+	const readers = 4
+	lengths := make([]int, len(rows))
+	chunks := (len(rows) + customChunkRows - 1) / customChunkRows
+	err := parallel.For(ctx, chunks, readers, func(ctx context.Context, chunk int) error {
+		first := chunk * customChunkRows
+		end := min(len(rows), first+customChunkRows)
+		chunkLengths := lengths[first:end]
+		return t.readGoodRows(ctx, rows[first:end], onBadRow, func(b *batch.Batch, goodIndexes []int) {
+			lists := cellsOf(b.Column(column))
+			for k, index := range goodIndexes {
+				_, chunkLengths[index] = lists.row(k)
+			}
+		})
+	})
+	return lengths, err
+}
+
+// readGoodRows reads rows, and retries without each bad row. It then calls use with the batch of the remaining rows.
+// Row k of that batch is rows[goodIndexes[k]]. If every row is bad, use is not called.
+func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow badRowHandler, use func(b *batch.Batch, goodIndexes []int)) error {
+	remaining := rowRange(0, len(rows)) // indexes into rows
+	for len(remaining) > 0 {
+		requested := rowsAt(rows, remaining)
+		b, err := t.Read(ctx, batch.Step{Samples: requested})
+		if err == nil {
+			use(b, remaining)
+			b.Release()
+			return nil
+		}
+		if ctx.Err() != nil { // user code may report cancellation as a bad row
+			return context.Cause(ctx)
+		}
+		bad, isBadRow := asBadRow(err)
+		if !isBadRow || !slices.Contains(requested, bad.Sample) {
+			return fmt.Errorf("%w (while reading the row lengths)", err)
+		}
+		if err := onBadRow(bad); err != nil {
+			return err
+		}
+		remaining = slices.DeleteFunc(remaining, func(i int) bool { return rows[i] == bad.Sample })
+	}
+	return nil
+}

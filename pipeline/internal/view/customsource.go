@@ -1,0 +1,128 @@
+package view
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/internal/waiting/timing"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// customSource reads custom data (a user's implementation of pipeline.Data), and validates the batches it returns.
+type customSource struct {
+	name        string
+	data        Data
+	shardsTable *shards.Table // data itself if it is a *shards.Table, and otherwise nil
+	rows        int
+	isPacked    bool         // whether the data is packed; text is then treated as plain bytes
+	reading     timing.Clock // the time that batches have spent in Data.Read
+
+	// Set.discoverCustomColumns sets these fields.
+	fields    []batch.Field // the fields that every batch must have; nil until they are known
+	kinds     []string      // the kind of each field, such as "string", or "" if unknown
+	traits    rowtraits.Traits
+	firstRows []int // the first selected rows, which are read to inspect the columns
+
+	// Packing and bucketing set these fields (customlengths.go).
+	bucketedBy string       // the column of lists or numbers that Bucket has measured, or ""
+	mu         sync.Mutex   // guards unmeasured
+	unmeasured map[int]bool // the rows that failed while their length was measured
+}
+
+// read returns a batch with exactly the samples of the step, and the same columns as all others.
+func (s *customSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
+	defer func() { // the user could not recover from a panic on one of our goroutines
+		if p := recover(); p != nil {
+			b = nil
+			err = fmt.Errorf("pipeline: %s: Data.Read panicked: %v\n%s", s.describeRows(step.Samples...), p, debug.Stack())
+		}
+	}()
+	stepCopy := step // user code may modify the samples
+	stepCopy.Samples = slices.Clone(step.Samples)
+	b, err = s.data.Read(ctx, stepCopy)
+	if err != nil {
+		return nil, s.wrapReadError(ctx, step, err)
+	}
+	if b == nil {
+		return nil, fmt.Errorf("pipeline: %s: Data.Read returned no batch and no error", s.describeRows(step.Samples...))
+	}
+	if err := s.check(b, step); err != nil {
+		b.Release()
+		return nil, err
+	}
+	return b, nil
+}
+
+// wrapReadError adds the name of the data and the affected rows to an error from Data.Read.
+func (s *customSource) wrapReadError(ctx context.Context, step batch.Step, err error) error {
+	if isLostFile(err) { // hide the LostError, whose table and row numbers are unknown to the Reader
+		return fmt.Errorf("pipeline: %s: %w", s.name, fault.Opaque(err))
+	}
+	if rowErr, ok := errors.AsType[*batch.SampleError](err); ok {
+		cause := err
+		if err == error(rowErr) { // avoid nesting one SampleError directly in another
+			cause = rowErr.Err
+		}
+		// Put the row number in the message, because callers replace Sample with their own numbering.
+		return &batch.SampleError{Sample: rowErr.Sample, Err: fmt.Errorf("%s: %w", s.describeRows(rowErr.Sample), cause)}
+	}
+	if err == ctx.Err() {
+		return err
+	}
+	return fmt.Errorf("pipeline: failed to read %s: %w", s.describeRows(step.Samples...), err)
+}
+
+// check verifies that b has the samples of step, the expected columns, and consistent nulls.
+func (s *customSource) check(b *batch.Batch, step batch.Step) error {
+	if !slices.Equal(b.Samples, step.Samples) || b.Layout.Rows() != len(step.Samples) {
+		return fmt.Errorf("pipeline: %s: Data.Read returned samples %v, but %v were requested; "+
+			"it must return all requested samples in order", s.name, b.Samples, step.Samples)
+	}
+	if s.fields != nil && !slices.EqualFunc(b.Layout.Fields(), s.fields, batch.Field.Equal) {
+		return fmt.Errorf("pipeline: %s: Data.Read returned columns %v, but previously returned %v; "+
+			"return the same columns in every batch, and use batch.Ragged for variable-length rows",
+			s.describeRows(step.Samples...), b.Layout.Fields(), s.fields)
+	}
+	return CheckNulls(b, s.name)
+}
+
+// CheckNulls fails unless each column in b.Nulls has one entry per sample. from names the user code in the
+// error.
+func CheckNulls(b *batch.Batch, from string) error {
+	for column, nulls := range b.Nulls {
+		if nulls != nil && len(nulls) != len(b.Samples) {
+			return fmt.Errorf("pipeline: the batch from %s has %d samples, but Batch.Nulls has %d entries for column %q; "+
+				"provide one entry per sample, or use SetNull", from, len(b.Samples), len(nulls), column)
+		}
+	}
+	return nil
+}
+
+// describeRows names some rows in a message.
+func (s *customSource) describeRows(rows ...int) string {
+	const maxListed = 32
+	switch {
+	case len(rows) == 1:
+		return fmt.Sprintf("row %d of %s", rows[0], s.name)
+	case len(rows) > maxListed:
+		return fmt.Sprintf("rows %v and %d more of %s", rows[:maxListed], len(rows)-maxListed, s.name)
+	}
+	return fmt.Sprintf("rows %v of %s", rows, s.name)
+}
+
+// asBadRow returns the SampleError in err, and reports whether it is a permanent failure of a single row.
+func asBadRow(err error) (*batch.SampleError, bool) {
+	rowErr, ok := errors.AsType[*batch.SampleError](err)
+	if !ok {
+		return nil, false
+	}
+	isTemporary := fault.IsPassing(err) || errors.Is(err, context.Canceled)
+	return rowErr, !isTemporary
+}

@@ -1,0 +1,161 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// customTable adapts custom data (a user's implementation of pipeline.Data) to the Table interface. It applies
+// Options.Columns and Options.MaxLength.
+type customTable struct {
+	*customSource
+	columns   []shards.Column // the selected columns
+	maxLength int             // Options.MaxLength
+}
+
+// open returns a customTable for the given options. The fields of s must be known.
+func (s *customSource) open(opts shards.Options) (Table, error) {
+	all := make([]shards.Column, len(s.fields))
+	for i := range s.fields {
+		all[i] = s.column(i, opts)
+	}
+	t := &customTable{customSource: s, maxLength: opts.MaxLength}
+	if len(opts.Columns) == 0 {
+		t.columns = all
+		return t, nil
+	}
+	for _, name := range opts.Columns {
+		i := columnIndex(all, name)
+		if i < 0 {
+			return nil, fault.Optionf("pipeline: dataset %s has no column %q; available columns: %q",
+				s.name, name, columnNames(all))
+		}
+		t.columns = append(t.columns, all[i])
+	}
+	return t, nil
+}
+
+// column describes field i as a column. A ragged uint8 field is treated as bytes, unless Options.Pad names it.
+func (s *customSource) column(i int, opts shards.Options) shards.Column {
+	f := s.fields[i]
+	c := shards.Column{Field: f, Kind: "number"}
+	_, isPadded := opts.Pad[f.Name]
+	isBytes := f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1
+	if s.kinds[i] == "bool" {
+		c.Kind = "bool"
+	} else if isBytes && !isPadded {
+		c.Kind = cmp.Or(s.kinds[i], "binary")
+	}
+	if s.shardsTable != nil { // the data is an open table, whose columns have more details than its batches
+		stored := s.shardsTable.Columns()[i]
+		c.Classes = stored.Classes
+		if stored.Kind == "image" {
+			c.Kind = stored.Kind
+		}
+	}
+	return c
+}
+
+// Read returns the rows of a step, with only the selected columns, and with lists truncated to t.maxLength.
+func (t *customTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	all, err := t.read(ctx, step)
+	if err != nil {
+		return nil, err
+	}
+	sameName := func(c shards.Column, f batch.Field) bool { return c.Name == f.Name }
+	if t.maxLength == 0 && slices.EqualFunc(t.columns, t.fields, sameName) { // nothing to truncate or select
+		return all, nil
+	}
+	defer all.Release()
+	columns := make([]batch.Column, len(t.columns))
+	for i, c := range t.columns {
+		columns[i] = all.Column(c.Name)
+		if t.maxLength > 0 && isRagged(c) {
+			columns[i] = truncated(columns[i], t.maxLength)
+		}
+	}
+	b, err := batch.From(step, columns...)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range t.columns {
+		for row, null := range all.Nulls[c.Name] {
+			b.SetNull(c.Name, row, null)
+		}
+	}
+	return b, nil
+}
+
+// truncated returns a copy of a ragged column with each row truncated to the given number of items.
+func truncated(c batch.Column, maxItems int) batch.Column {
+	short := batch.Column{Field: c.Field, Rows: c.Rows, Offsets: make([]int32, c.Rows+1)}
+	from := cellsOf(c)
+	for row := range c.Rows {
+		values, n := from.row(row)
+		n = min(n, maxItems)
+		short.Data = append(short.Data, values[:n*from.itemBytes]...)
+		short.Offsets[row+1] = short.Offsets[row] + int32(n)
+	}
+	return short
+}
+
+func (t *customTable) Len() int                 { return t.rows }
+func (t *customTable) Rows() []int              { return []int{t.rows} }
+func (t *customTable) Units() []int             { return t.Rows() }
+func (t *customTable) Columns() []shards.Column { return t.columns }
+func (t *customTable) Traits() rowtraits.Traits { return t.traits }
+func (t *customTable) File(int) string          { return t.name }
+
+func (t *customTable) Paths() map[string][]string {
+	if t.shardsTable == nil {
+		return nil
+	}
+	return t.shardsTable.Paths()
+}
+
+func (t *customTable) Categories() map[string][]string {
+	if t.shardsTable == nil {
+		return nil
+	}
+	return t.shardsTable.Categories()
+}
+
+// Custom data has no files, so the following methods have nothing to do.
+
+func (*customTable) Locate(row int) (string, int, error)                     { return "", row, nil }
+func (*customTable) ValueFile(string, int) string                            { return "" }
+func (*customTable) Version() string                                         { return "" }
+func (*customTable) Remote() bool                                            { return false }
+func (*customTable) Follow(func(epoch, skip int) iter.Seq[batch.Step]) error { return nil }
+func (*customTable) Close() error                                            { return nil }
+
+func (*customTable) StoredLengths(context.Context, string) (histogramFunc, error) { return nil, nil }
+
+// tableToInspect returns the table to read when inspecting the columns of t. That is t itself, except for custom
+// data, whose unselected rows may not be readable.
+func tableToInspect(t Table) Table {
+	if custom, ok := t.(*customTable); ok {
+		return selectedHead{custom}
+	}
+	return t
+}
+
+// selectedHead is a Table of the first selected rows of custom data, numbered from 0.
+type selectedHead struct{ *customTable }
+
+func (h selectedHead) Len() int { return len(h.firstRows) }
+
+func (h selectedHead) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	return h.customTable.Read(ctx, batch.Step{Samples: rowsAt(h.firstRows, step.Samples)})
+}
+
+func (h selectedHead) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
+	return h.lengthsOf(ctx, column, h.firstRows[first:end], ignoreBad)
+}

@@ -1,0 +1,133 @@
+package view
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file opens tables of files, and reopens them with fewer columns for packing and bucketing.
+
+// Files opens a table. The caller closes the topmost set.
+func Files(path string, opts shards.Options, use Use) (*Set, error) {
+	// Options.Lists names the columns to read as variable-length lists. "*" means all list columns.
+	if use == Copied || use == Bucketed {
+		opts.Lists = withPadded(opts)
+	}
+	if use == Bucketed {
+		opts.Lists = append(opts.Lists, "*")
+	}
+	t := newFileTable(path, opts, use)
+	files, err := t.openForUse()
+	if err != nil {
+		return nil, err
+	}
+	t.Table, t.lengths = files, files
+	t.opts.Snapshot = files.(*shards.Table).Snapshot() // so that reopening the table finds the same files
+	return t.set(), nil
+}
+
+// withPadded returns Options.Lists plus the columns of Options.Pad, which must stay ragged until a Reader pads
+// them.
+func withPadded(opts shards.Options) []string {
+	return slices.AppendSeq(slices.Clone(opts.Lists), maps.Keys(opts.Pad))
+}
+
+// newFileTable returns a table for the files at path, without opening them.
+func newFileTable(path string, opts shards.Options, use Use) *table {
+	if opts.Whole && !use.packs() { // with Options.Whole, rows are read individually and not padded
+		opts.Pad = nil
+	}
+	open := func(opts shards.Options) (Table, error) {
+		files, err := shards.Open(path, opts)
+		if err != nil {
+			return nil, err
+		}
+		return files, nil
+	}
+	return &table{open: open, openStream: shards.OpenStream, path: path, name: redact.Path(path), opts: opts, use: use}
+}
+
+// openForUse opens the files for the first time. t.opts describes the final batches, so it is adjusted if a Reader
+// builds those.
+func (t *table) openForUse() (Table, error) {
+	opts := t.opts
+	if t.use != Direct { // the Reader pads and allocates the batches
+		opts.Pad, opts.Alloc = nil, nil
+	}
+	if !t.use.packs() {
+		return t.open(opts)
+	}
+	// Pack will reopen the table with fewer columns, so for now, accept nulls in any column.
+	opts.Nulls = true
+	opts.Whole = false
+	opts.LooseFill = true // Fill may name columns that these files lack; the Reader checks the names later
+	return t.openWithoutCountingNulls(opts)
+}
+
+// openWithoutCountingNulls is like t.open, but tries filling nulls with 0 instead of using Options.Nulls. That option
+// would download all of a small dataset to count the nulls.
+func (t *table) openWithoutCountingNulls(opts shards.Options) (Table, error) {
+	if opts.Nulls {
+		filling := opts
+		filling.Nulls = false
+		filling.Fill = map[string]float64{"*": 0}
+		maps.Copy(filling.Fill, opts.Fill)
+		if files, err := t.open(filling); err == nil { // fails if a null cannot be filled, such as a missing image
+			return files, nil
+		}
+	}
+	return t.open(opts)
+}
+
+// Borrowed returns a set with the rows of an open table. It need not be closed.
+func Borrowed(t *shards.Table, path string, opts shards.Options) *Set {
+	cannotReopen := func(shards.Options) (Table, error) {
+		return nil, errors.New("pipeline: a table passed to Borrowed cannot be reopened with different columns; use Files instead")
+	}
+	leaf := &table{Table: t, open: cannotReopen, name: redact.Path(path), opts: opts, borrowed: true}
+	return leaf.set()
+}
+
+// reopenWithColumns replaces t.Table with a table that has only these columns.
+func (t *table) reopenWithColumns(columns []string) error {
+	reopened, err := t.openLists(columns...)
+	if err != nil {
+		return err
+	}
+	old := t.Table
+	t.Table, t.lengths = reopened, reopened
+	return old.Close()
+}
+
+// openLists opens the same rows again, with only the given list columns. It does not change t.
+func (t *table) openLists(columns ...string) (Table, error) {
+	if t.stream != nil {
+		return nil, errors.New("cannot reopen a stream with different columns")
+	}
+	opts := t.optionsForColumns(columns)
+	// The files need not have the columns that packing can replace with a fill value.
+	opts.Optional = slices.AppendSeq(slices.Clone(opts.Optional), maps.Keys(t.fills))
+	if slices.ContainsFunc(columns, t.keeps) {
+		opts.Nulls = true // in a column of Packing.Keep, a null marks a document without values, so it must not be filled
+		return t.open(opts)
+	}
+	return t.openWithoutCountingNulls(opts)
+}
+
+// optionsForColumns returns options that read only the given columns, as plain numbers without padding.
+func (t *table) optionsForColumns(columns []string) shards.Options {
+	opts := t.opts
+	opts.Columns = columns
+	opts.Whole = false
+	opts.Pad, opts.Alloc = nil, nil
+	opts.Matrices = nil
+	opts.FillText = nil
+	// Keep only the fill values of these columns, and the default "*".
+	opts.Fill = maps.Clone(opts.Fill)
+	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && !slices.Contains(columns, name) })
+	return opts
+}

@@ -1,0 +1,164 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file determines the types of the "kept" columns in packed batches. These are the columns named in
+// Packing.Keep, such as pixel_values, which do not have one value per token. A batch has the kept columns of all
+// sources. If a source does not have one, its documents contribute no items to it.
+
+// keptState describes the kept columns of a Reader's batches. It is embedded in Reader.
+type keptState struct {
+	kept           []string        // the kept columns except position_ids; they come last in Reader.Columns
+	keepsPositions bool            // whether position_ids is kept
+	keptFields     *keep.Fields    // the type and shape of each kept column, across all sources
+	widenToInt64   map[string]bool // the kept columns whose integers are converted to int64
+}
+
+// keptColumns returns the names in Packing.Keep of all sources.
+func (r *Reader) keptColumns() (names []string) {
+	for _, t := range r.tables {
+		for _, name := range t.keep {
+			if !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+// findKeptColumn verifies that at least one source has the named kept column. Streams may read and transform more
+// rows to find it.
+func (r *Reader) findKeptColumn(ctx context.Context, name string) error {
+	var keepers []*table
+	for _, t := range r.tables {
+		if t.keeps(name) {
+			keepers = append(keepers, t)
+		}
+	}
+	if slices.ContainsFunc(keepers, func(t *table) bool { return t.hasSeenColumn(name) }) {
+		return nil
+	}
+	var seenInstead string // describes the columns that a source does have, for the error
+	for _, t := range keepers {
+		if t.stream == nil {
+			seenInstead = cmp.Or(seenInstead, fmt.Sprintf("dataset %s has the columns %q", t.name, columnNames(t.storedColumns)))
+			continue
+		}
+		seenInStream, err := t.stream.Find(ctx, name)
+		if err != nil {
+			return err
+		}
+		if t.hasSeenColumn(name) {
+			return nil
+		}
+		seenInstead = seenInStream
+	}
+	advice := ""
+	if name != positionIDs && slices.ContainsFunc(keepers, (*table).isTransformed) {
+		advice = "; if only a few documents have the column, make the transform return an empty array for the other documents"
+	}
+	return fault.Optionf("pipeline: column %q in Packing.Keep was not found in any document (%s); "+
+		"correct or remove the name%s", name, seenInstead, advice)
+}
+
+// hasSeenColumn reports whether the table has a column. For a stream, only the documents read so far count.
+func (t *table) hasSeenColumn(name string) bool {
+	if t.stream != nil {
+		return t.stream.Has(name)
+	}
+	return hasColumn(t.Columns(), name)
+}
+
+// describeKept appends the kept columns to r.Columns. Kept positions replace the generated ones instead.
+func (r *Reader) describeKept() error {
+	r.kept = nil
+	r.keptFields = new(keep.Fields)
+	r.widenToInt64 = map[string]bool{}
+	for _, name := range r.keptColumns() {
+		if name != positionIDs && hasColumn(r.Columns, name) {
+			return fault.Optionf("pipeline: column %q is listed in Packing.Keep for some sources, "+
+				"but is packed with the tokens in other sources; use the same setting for all sources", name)
+		}
+		if err := r.matchKeptColumn(name); err != nil {
+			return err
+		}
+		field, _ := r.keptFields.Of(name)
+		if name == positionIDs {
+			r.useKeptPositions(field)
+			continue
+		}
+		r.kept = append(r.kept, name)
+		r.Columns = append(r.Columns, shards.Column{Field: field, Kind: keep.Kind})
+	}
+	return nil
+}
+
+// useKeptPositions makes the batches use the documents' own positions. If those have the shape [tokens, axes], each
+// packed row gets the shape [axes, length].
+func (r *Reader) useKeptPositions(stored batch.Field) {
+	r.keepsPositions = true
+	if len(stored.Shape) > 1 {
+		axes := stored.Shape[1]
+		r.Columns[positionsColumn].Shape = []int{axes, r.set.packing.Length}
+		r.Columns[positionsColumn].Kind = "positions"
+	}
+}
+
+// matchKeptColumn records the type and shape that a kept column has in each source, and fails if they conflict.
+// Integers of different types do not conflict, because they are converted to int64.
+func (r *Reader) matchKeptColumn(name string) error {
+	fieldByTable := map[int]batch.Field{}
+	types := map[batch.Type]bool{}
+	for _, t := range r.tables {
+		if field, known := r.keptFieldIn(t, name); known {
+			fieldByTable[t.number] = field
+			types[field.Type] = true
+		}
+	}
+	r.widenToInt64[name] = name == positionIDs || len(types) > 1
+	for _, number := range slices.Sorted(maps.Keys(fieldByTable)) {
+		if err := r.recordKeptField(fieldByTable[number]); err != nil {
+			return fault.Optionf("pipeline: source %d (%s): %w", number, r.tables[number].name, err)
+		}
+	}
+	return nil
+}
+
+// keptFieldIn returns the type and shape of a kept column in t. known is false if t does not keep or does not have
+// the column, or if no document has revealed its type yet.
+func (r *Reader) keptFieldIn(t *table, name string) (field batch.Field, known bool) {
+	i := columnIndex(t.Columns(), name)
+	if !t.keeps(name) || i < 0 {
+		return batch.Field{}, false
+	}
+	if t.stream != nil {
+		return t.stream.KeptField(name)
+	}
+	field = t.Columns()[i].Field
+	// A column with only empty lists reports int64 as a placeholder, which should not conflict with other sources.
+	mayBePlaceholder := field.Type == batch.Int64 && len(field.Shape) == 1
+	if mayBePlaceholder && len(r.tables) > 1 {
+		return field, !t.firstRowsAreEmpty(name)
+	}
+	return field, true
+}
+
+// recordKeptField records the type and shape of a kept column, and fails if it differs from an earlier record.
+func (r *Reader) recordKeptField(f batch.Field) error {
+	fitsInt64 := f.Type < batch.Uint64
+	if r.widenToInt64[f.Name] && fitsInt64 {
+		f.Type = batch.Int64
+	}
+	return r.keptFields.Learn(f)
+}

@@ -1,0 +1,140 @@
+package view
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
+)
+
+// This file copies the values of "kept" columns into packed batches. These are the columns named in Packing.Keep,
+// such as pixel_values. Each document has any number of items in such a column, and a batch concatenates them.
+//
+// A segment is a run of tokens in one packed row: a document, a part of one, or padding.
+
+// keptValues is what one segment has in a kept column. It is zero if the segment has no items.
+type keptValues struct {
+	data      []byte
+	items     int
+	valueType batch.Type
+}
+
+// gatherKeptColumns returns, for each kept column, the values of each segment. It returns nil if no column is kept.
+func (r *Reader) gatherKeptColumns(g *gather, segments []segment) (kept map[string][]keptValues, err error) {
+	for i, c := range r.Columns {
+		isKeptPositions := i == positionsColumn && r.keepsPositions
+		if c.Kind != keep.Kind && !isKeptPositions {
+			continue
+		}
+		if kept == nil {
+			kept = map[string][]keptValues{}
+		}
+		if kept[c.Name], err = r.gatherKept(g, segments, c.Name); err != nil {
+			return nil, err
+		}
+	}
+	return kept, nil
+}
+
+// gatherKept returns the values of each segment in one kept column.
+func (r *Reader) gatherKept(g *gather, segments []segment, name string) ([]keptValues, error) {
+	values := make([]keptValues, len(segments))
+	for i, s := range segments {
+		if s.isPadding() {
+			continue
+		}
+		data, items := g.keptItems(s.rowRef, name)
+		if items == 0 {
+			continue
+		}
+		field := g.batches[s.table].Column(name).Field
+		if err := r.recordKeptField(field); err != nil {
+			return nil, fault.Optionf("pipeline: %s: %w", g.documentName(s.rowRef), err)
+		}
+		if name == positionIDs && items != s.length {
+			return nil, g.errorAt(s.rowRef, "column %q has %d positions for %d tokens; expected one position per token",
+				name, items, s.length)
+		}
+		values[i] = keptValues{data: data, items: items, valueType: field.Type}
+	}
+	r.warnOfFlattened(name, values, segments)
+	return values, nil
+}
+
+// keptItems returns the data and the number of items that a document has in a kept column.
+func (g *gather) keptItems(document *rowRef, name string) (data []byte, items int) {
+	t := g.tables[document.table]
+	// A stream provides the values through a function. Other tables have them in their batch.
+	if streamItems := g.kept[document.table]; streamItems != nil && t.keeps(name) {
+		return streamItems(columnIndex(t.Columns(), name), document.row)
+	}
+	return t.keptItems(g.batches[document.table], name, document.row)
+}
+
+// documentName names a document in a message.
+func (g *gather) documentName(document *rowRef) string {
+	t := g.tables[document.table]
+	if t.stream != nil {
+		return fmt.Sprintf("a document of source %d (%s)", t.number, t.name)
+	}
+	return fmt.Sprintf("row %d of %s", g.tableRow(document), t.name)
+}
+
+func totalItems(values []keptValues) (total int) {
+	for _, v := range values {
+		total += v.items
+	}
+	return total
+}
+
+// copyKept fills a kept column with the values of each segment, and sets the offsets of its rows. For example, if
+// packed row 0 has segments with 2 and 3 items, and row 1 has one with 4, the offsets are [0, 5, 9].
+func copyKept(to cells, values []keptValues, segments []segment, rowLength int) {
+	to.Offsets[0] = 0
+	tokensBefore, itemsCopied := 0, 0
+	for i, v := range values {
+		if v.items > 0 {
+			destination := to.Data[itemsCopied*to.itemBytes:][:v.items*to.itemBytes]
+			copyAs(destination, to.Type, v.data, v.valueType)
+		}
+		itemsCopied += v.items
+		row := tokensBefore / rowLength
+		to.Offsets[row+1] = int32(itemsCopied) // the row's last segment sets the final value
+		tokensBefore += segments[i].length
+	}
+}
+
+// copyPositions fills the positions column, which has the shape [rows, axes, rowLength]. It transposes each
+// document's own positions, which have the shape [tokens, axes]. A segment without positions counts from 0 on each
+// axis.
+func copyPositions(to batch.Column, values []keptValues, segments []segment, rowLength int) {
+	positions := batch.View[int64](to)
+	axes := to.Values() / rowLength
+	var stored []int64 // the positions of the current document; the buffer is reused
+	tokensBefore := 0
+	for i, s := range segments {
+		stored = values[i].appendInt64(stored[:0])
+		row, startInRow := tokensBefore/rowLength, tokensBefore%rowLength
+		for axis := range axes {
+			axisStart := (row*axes + axis) * rowLength
+			destination := positions[axisStart+startInRow:][:s.length]
+			for token := range destination {
+				if len(stored) > 0 {
+					destination[token] = stored[token*axes+axis]
+				} else {
+					destination[token] = int64(token)
+				}
+			}
+		}
+		tokensBefore += s.length
+	}
+}
+
+// appendInt64 appends the values, converted to int64.
+func (v keptValues) appendInt64(to []int64) []int64 {
+	if v.items == 0 {
+		return to
+	}
+	return batch.Append(to, batch.Column{Field: batch.Field{Type: v.valueType}, Data: v.data})
+}

@@ -1,0 +1,79 @@
+package view
+
+import (
+	"math"
+	"slices"
+)
+
+// This file has the arithmetic for the weights of a mixture. Shares are weights that add up to 1.
+
+// normalized scales weights so that they add up to 1. Dividing by the largest first avoids overflow.
+func normalized(weights []float64) []float64 {
+	shares := make([]float64, len(weights))
+	largest := slices.Max(weights)
+	sum := 0.0
+	for _, w := range weights {
+		sum += w / largest
+	}
+	for i, w := range weights {
+		shares[i] = w / largest / sum
+	}
+	return shares
+}
+
+// rowShares converts shares of tokens to shares of packed rows, which differ since sources have different
+// amounts of padding. For example, equal shares of tokens from sources with 100 and 50 tokens per row require
+// 1/3 and 2/3 of the rows. If the difference is negligible for every source, it returns tokenShares unchanged.
+func rowShares(children []*Set, tokenShares []float64) []float64 {
+	rowWeights := make([]float64, len(children))
+	for i, child := range children {
+		rowWeights[i] = tokenShares[i] / child.tokensPerRow
+	}
+	shares := normalized(rowWeights)
+	if slices.EqualFunc(shares, tokenShares, differsNegligibly) {
+		return tokenShares
+	}
+	return shares
+}
+
+// differsNegligibly reports whether the difference is below 0.005, and also below 5% of tokenShare.
+func differsNegligibly(rowShare, tokenShare float64) bool {
+	const epsilon = 1e-12 // so that two shares of 0 count as equal
+	return math.Abs(rowShare-tokenShare) < min(0.005, tokenShare/20+epsilon)
+}
+
+// integerWeights approximates shares by integer weights. It multiplies the shares by 1, 2, 3 and so on, rounds them,
+// and keeps the result with the smallest error. For example, [0.25, 0.75] becomes [1, 3].
+func integerWeights(shares []float64) []int {
+	const (
+		maxSum         = 1 << 16 // the limit for the sum of the weights
+		exactEnough    = 1e-12   // an error that ends the search
+		minImprovement = 1e-13   // a smaller gain is floating-point noise, and does not justify larger weights
+	)
+	best := make([]int, len(shares))
+	bestError := math.Inf(1)
+	weights := make([]int, len(shares))
+	for scale := 1.0; bestError > exactEnough; scale++ {
+		for i, share := range shares {
+			atLeast := math.Ceil(share) // 1 for a positive share, and otherwise 0
+			weights[i] = int(max(atLeast, math.Round(share*scale)))
+		}
+		sum := sumOf(weights)
+		if sum > maxSum {
+			break
+		}
+		if maxError := maxShareError(shares, weights, sum); maxError < bestError-minImprovement {
+			bestError = maxError
+			copy(best, weights)
+		}
+	}
+	return best
+}
+
+// maxShareError returns the largest difference between shares[i] and weights[i]/sum.
+func maxShareError(shares []float64, weights []int, sum int) (maxError float64) {
+	for i, share := range shares {
+		maxError = max(maxError, math.Abs(float64(weights[i])/float64(sum)-share))
+	}
+	return maxError
+}

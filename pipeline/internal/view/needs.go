@@ -1,0 +1,36 @@
+package view
+
+// Needs calls visit for each row of a file table that the samples require. table is an index into Set.Tables.
+//
+// A packed row is built from a window of consecutive documents, and which of them it uses may be unknown until
+// they are downloaded. For packed rows, Needs therefore visits one row from each shard of the window.
+func (r *Reader) Needs(samples []int, visit func(table, row int)) {
+	r.set.visitNeededRows(samples, func(table, row int) {
+		// Custom data has no files, and therefore no index in Set.Tables.
+		if i := r.tables[table].fileTableIndex; i >= 0 {
+			visit(i, row)
+		}
+	})
+}
+
+// visitNeededRows is like Reader.Needs, but includes custom data, and table is an index into Reader.tables.
+func (s *Set) visitNeededRows(samples []int, visit func(table, row int)) {
+	for _, sample := range samples {
+		if sample < 0 { // an unknown sample: see sampler.Endless
+			continue
+		}
+		node, index := s.find(sample)
+		switch {
+		case node.streams: // streams do their own prefetching
+		case node.table != nil:
+			visit(node.table.number, index)
+		case node.scatteredBy == "": // a packed row whose documents are in storage order
+			oneRowPerShard := node.plan.WindowShards(index)
+			node.child.visitNeededRows(oneRowPerShard, visit)
+		default: // a packed row or bucket of scattered documents: visit each one, if they have been planned yet
+			for _, piece := range node.plan.Planned(index) {
+				node.child.visitNeededRows([]int{piece.Document}, visit)
+			}
+		}
+	}
+}

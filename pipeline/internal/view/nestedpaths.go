@@ -1,0 +1,111 @@
+package view
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file finds the flat columns that a nested column was flattened into, and the path of each within it. For
+// example, the flat column meta.author has the path [meta, author], and meta is its top-level column, called top.
+
+// fieldsOf returns the flat columns of a top-level column, which may be that column itself. It returns nil if their
+// paths are unknown, or if the user has selected any of them by name.
+func (t *table) fieldsOf(top string) (fields []flatField) {
+	hasFieldName := func(name string) bool { return strings.HasPrefix(name, top+".") }
+	if slices.ContainsFunc(t.opts.Columns, hasFieldName) {
+		return nil
+	}
+	schemaPaths := t.Paths()
+	var dataPaths map[string][]string // read only if necessary
+	for i, c := range t.Columns() {
+		schemaPath := schemaPaths[c.Name]
+		switch {
+		case c.Name == top:
+			fields = append(fields, flatField{column: i})
+		case schemaPath != nil && schemaPath[0] == top:
+			fields = append(fields, flatField{column: i, path: schemaPath[1:]})
+		case hasFieldName(c.Name):
+			// The schema has no path. Splitting the name would not work, because a JSON key may contain dots.
+			if dataPaths == nil {
+				dataPaths = t.readKeyPaths(top)
+			}
+			path := lookUpPath(dataPaths, c.Name)
+			if path == nil {
+				return nil
+			}
+			fields = append(fields, flatField{column: i, path: path[1:]})
+		}
+	}
+	return fields
+}
+
+// readKeyPaths reads the first rows of a column of JSON objects, and maps each flat name, such as "a.b", to its path
+// of keys. The map is empty if the column cannot be read.
+func (t *table) readKeyPaths(top string) map[string][]string {
+	paths := map[string][]string{}
+	if t.openStream == nil { // the table has no files
+		return paths
+	}
+	opts := t.rawValueOptions(top)
+	files, err := t.openStream(t.path, opts)
+	if err != nil {
+		return paths
+	}
+	defer files.Close()
+	head := files.Head()
+	if !hasColumn(head.Columns(), top) {
+		return paths
+	}
+	rows := rowRange(0, head.Len())
+	b, err := head.Read(opts.Context, batch.Step{Samples: rows})
+	if err != nil {
+		return paths
+	}
+	defer b.Release()
+	paths[top] = []string{top}
+	objects := b.Column(top)
+	for _, row := range rows {
+		value.Keys(objects.Row(row).Data, []string{top}, func(path []string) {
+			paths[strings.Join(path, ".")] = slices.Clone(path)
+		})
+	}
+	return paths
+}
+
+// rawValueOptions returns options that read one column as encoded values, without conversions or callbacks.
+func (t *table) rawValueOptions(column string) shards.Options {
+	opts := t.opts
+	opts.Columns = []string{column}
+	opts.Whole = true
+	opts.Nulls = true
+	opts.Matrices = nil
+	opts.Fill, opts.FillText = nil, nil
+	opts.Types, opts.Categories = nil, nil
+	opts.Pad, opts.Alloc = nil, nil
+	opts.MaxLength = 0
+	opts.Checksums = false
+	opts.Unread, opts.Skipped = nil, nil
+	opts.Warn = func(string) {}
+	return opts
+}
+
+// lookUpPath returns the path of a flat column from the result of readKeyPaths, or nil if it is unknown. For a key
+// that was not in the first rows, it extends the path of the parent object.
+func lookUpPath(paths map[string][]string, column string) []string {
+	path := paths[column]
+	if path == nil {
+		dot := strings.LastIndex(column, ".")
+		parent, key := column[:dot], column[dot+1:]
+		if paths[parent] != nil {
+			path = append(slices.Clone(paths[parent]), key)
+		}
+	}
+	if slices.Contains(path, "") { // an empty key is ambiguous, because "" in a path denotes a list
+		return nil
+	}
+	return path
+}

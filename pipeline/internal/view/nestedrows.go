@@ -1,0 +1,104 @@
+package view
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+)
+
+// This file rebuilds the values of a nested column, such as messages, from the flat columns of a batch, such as
+// messages.role and messages.content. nested.go explains when that is necessary.
+
+// flatBatch holds the rows that were read from a table, before any column is rebuilt.
+type flatBatch struct {
+	table   *table
+	columns []batch.Column
+	nulls   map[string][]batch.Null // by column name and row
+	encoded bool                    // whether each cell is already an encoded value (Options.Whole)
+}
+
+// nestColumn rebuilds the named nested column. The result contains encoded values if the flat columns do, and
+// otherwise JSON. On failure, it also returns the row that caused the error.
+func (b flatBatch) nestColumn(name string) (nested batch.Column, badRow int, err error) {
+	fields := b.table.nested[name]
+	nested = batch.Column{Field: encodedField(name), Rows: b.columns[0].Rows, Offsets: []int32{0}}
+	for row := range nested.Rows {
+		nested.Data, err = b.appendNestedValue(nested.Data, fields, row)
+		if err != nil {
+			return nested, row, fmt.Errorf("cannot combine the datasets: failed to rebuild nested column %q from its "+
+				"flattened fields: %w; remove any truncation or fill options for those fields", name, err)
+		}
+		if len(nested.Data) > math.MaxInt32 {
+			return nested, row, fmt.Errorf("column %q exceeds 2 GiB in a single batch; reduce the batch size", name)
+		}
+		nested.Offsets = append(nested.Offsets, int32(len(nested.Data)))
+	}
+	return nested, 0, nil
+}
+
+// appendNestedValue appends the nested value of one row to data.
+func (b flatBatch) appendNestedValue(data []byte, fields []flatField, row int) ([]byte, error) {
+	v, err := b.joinFields(fields, row)
+	if err != nil {
+		return data, err
+	}
+	if b.encoded {
+		return append(data, v...), nil
+	}
+	return value.AppendJSON(data, v)
+}
+
+// joinFields combines the fields of one row into an encoded value.
+func (b flatBatch) joinFields(fields []flatField, row int) (v value.Buffer, err error) {
+	var joined value.Joined
+	allAbsent := true
+	for _, f := range fields {
+		cell := b.encodedCell(f.column, row)
+		if value.IsAbsent(cell) {
+			continue
+		}
+		allAbsent = false
+		if err := joined.Set(f.path, cell); err != nil {
+			return nil, err
+		}
+	}
+	if allAbsent {
+		v.Absent()
+	} else {
+		v.Join(&joined)
+	}
+	return v, nil
+}
+
+// encodedCell returns one cell of a flat column as an encoded value.
+func (b flatBatch) encodedCell(column, row int) (v value.Buffer) {
+	c := b.columns[column]
+	if b.encoded {
+		return c.Row(row).Data
+	}
+	kind := b.table.Columns()[column].Kind
+	switch null := b.unfilledNull(c.Name, row); {
+	case !null.Any():
+		v.Row(c, kind, row, nil)
+	case null.Row: // the whole cell is null
+		v.Null(kind)
+	default: // some of the cell's values are null
+		allNull := func(first, n int) bool { return !slices.Contains(null.Values[first:first+n], false) }
+		v.Row(c, kind, row, allNull)
+	}
+	return v
+}
+
+// unfilledNull returns the nulls of a cell. The result is zero if it has none, or if a fill value has replaced them.
+func (b flatBatch) unfilledNull(column string, row int) batch.Null {
+	_, hasFillNumber := b.table.fillOf(column)
+	_, hasFillText := b.table.opts.FillText[column]
+	nulls := b.nulls[column]
+	if nulls == nil || hasFillNumber || hasFillText {
+		return batch.Null{}
+	}
+	return nulls[row]
+}

@@ -1,0 +1,72 @@
+package view
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+)
+
+// This file has helpers for lists of row numbers and counts.
+
+// prefixSums returns the start of each count when they are laid end to end, followed by the total: [3, 50] gives
+// [0, 3, 53].
+func prefixSums(counts []int) []int {
+	sums := make([]int, len(counts)+1)
+	for i, n := range counts {
+		sums[i+1] = sums[i] + n
+	}
+	return sums
+}
+
+// intervalIndex returns the index of the last start that is at most x, or -1.
+// For example, with the starts [0, 3, 53], x = 7 lies in interval 1.
+func intervalIndex(starts []int, x int) int {
+	next, _ := slices.BinarySearch(starts, x+1)
+	return next - 1
+}
+
+func sumOf(counts []int) (sum int) {
+	for _, n := range counts {
+		sum += n
+	}
+	return sum
+}
+
+// rowRange returns the numbers from first to end-1.
+func rowRange(first, end int) []int {
+	rows := make([]int, end-first)
+	for i := range rows {
+		rows[i] = first + i
+	}
+	return rows
+}
+
+// rowsAt returns rows[i] for each i in indexes.
+func rowsAt(rows, indexes []int) []int {
+	some := make([]int, len(indexes))
+	for k, i := range indexes {
+		some[k] = rows[i]
+	}
+	return some
+}
+
+// digest returns a hash of numbers.
+func digest[T int | int32 | float64](numbers []T) string { return digestOf(slices.Values(numbers)) }
+
+// digestOf is like digest, but takes an iterator.
+func digestOf[T int | int32 | float64](numbers iter.Seq[T]) string {
+	hash := sha256.New()
+	buffer := make([]byte, 0, 4096)
+	for x := range numbers {
+		buffer = binary.NativeEndian.AppendUint64(buffer, math.Float64bits(float64(x)))
+		if len(buffer) == cap(buffer) {
+			hash.Write(buffer)
+			buffer = buffer[:0]
+		}
+	}
+	hash.Write(buffer)
+	return fmt.Sprintf("%.8x", hash.Sum(nil))
+}

@@ -1,0 +1,174 @@
+package view
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file determines the columns of packed batches. There are three groups, in this order:
+//
+//  1. Per-token columns: input_ids, labels, position_ids, and any others that the documents have.
+//  2. Boundary columns, which tell the model where the documents end: attentionColumns and seq_idx.
+//  3. Kept columns: those named in Packing.Keep, which need not have one value per token.
+
+// These are the indices of the first three per-token columns.
+const (
+	idsColumn = iota
+	labelsColumn
+	positionsColumn
+)
+
+// sequenceIndex is the column that Packing.Flatten adds.
+const sequenceIndex = "seq_idx"
+
+// attentionColumns are the arguments of variable-length attention: the offsets of all documents in the batch, and the
+// length of the longest one.
+var attentionColumns = []shards.Column{
+	{Field: batch.Field{Name: "cu_seq_lens_q", Type: batch.Int32, Shape: []int{-1}}, Kind: "offsets"},
+	{Field: batch.Field{Name: "cu_seq_lens_k", Type: batch.Int32, Shape: []int{-1}}, Kind: "offsets"},
+	{Field: batch.Field{Name: "max_length_q", Type: batch.Int32}, Kind: "scalar"},
+	{Field: batch.Field{Name: "max_length_k", Type: batch.Int32}, Kind: "scalar"},
+}
+
+// describePacked sets r.Columns to the columns of packed batches.
+func (r *Reader) describePacked(ctx context.Context) error {
+	if err := r.findRequestedColumns(ctx); err != nil {
+		return err
+	}
+	if err := r.describePerTokenColumns(); err != nil {
+		return err
+	}
+	if err := r.setPackedPads(); err != nil {
+		return err
+	}
+	r.describeBoundaryColumns()
+	if err := r.describeKept(); err != nil {
+		return err
+	}
+	for _, t := range r.tables { // report the stored columns that are in none of the three groups
+		for _, name := range slices.Concat(t.leftOut, t.leftOutImages) {
+			t.warnOfLeftOut(name)
+		}
+	}
+	return nil
+}
+
+// findRequestedColumns verifies that the columns named in Packing.Keep and Options.Fill exist. A stream may have to
+// read more documents to find them.
+func (r *Reader) findRequestedColumns(ctx context.Context) error {
+	// Search for kept columns first, because the documents that have them also reveal the token type columns.
+	for _, name := range r.keptColumns() {
+		if err := r.findKeptColumn(ctx, name); err != nil {
+			return err
+		}
+	}
+	for _, t := range r.tables {
+		if err := r.findFillColumns(ctx, t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// describePerTokenColumns appends the per-token columns to r.Columns. It fails if the tables disagree on them.
+func (r *Reader) describePerTokenColumns() error {
+	for _, name := range []string{inputIDs, labels, positionIDs} {
+		r.Columns = append(r.Columns, int64Lists(name))
+	}
+	for _, t := range r.tables {
+		if err := r.prepareForPacking(t); err != nil {
+			return err
+		}
+	}
+	// Append the remaining per-token columns, which all tables must have in common.
+	if err := r.matchColumns(r.isHandledSeparately); err != nil {
+		return err
+	}
+	for i, c := range r.Columns { // every packed row has the same length
+		r.Columns[i].Shape = withLength(c.Shape, r.set.packing.Length)
+	}
+	return nil
+}
+
+// prepareForPacking determines which columns of t provide the tokens, the labels and the loss mask.
+func (r *Reader) prepareForPacking(t *table) error {
+	// A column is optional if it has a fill value. Give t the optional columns that only other tables store.
+	if err := r.addOptionalFromOthers(t); err != nil {
+		return err
+	}
+	if t.isOptional(t.lossMask) { // the mask may have been added just now, so Pack could not check it
+		if err := t.checkLossMask(t.lossMask, t.effectiveColumns()); err != nil {
+			return err
+		}
+	}
+	const tokensIndex = 0 // a table that is opened for packing has its tokens first
+	labelsIndex := columnIndex(t.Columns(), labels)
+	if labelsIndex < 0 { // without stored labels, the tokens serve as labels
+		labelsIndex = tokensIndex
+	} else if !hasTokens(t.Columns()[labelsIndex]) {
+		return fault.Optionf("pipeline: %s: cannot pack column %s: labels must be lists of integers; "+
+			"rename the column, or exclude it with Options.Columns", t.name, describeColumn(t.Columns()[labelsIndex]))
+	}
+	const generated = -1 // the column is not read from the table
+	t.columnMap = []int{idsColumn: tokensIndex, labelsColumn: labelsIndex, positionsColumn: generated}
+	t.findLossMasks()
+	return nil
+}
+
+// isHandledSeparately reports whether a column of t has a special role, and so is not packed as an ordinary
+// per-token column.
+func (r *Reader) isHandledSeparately(t *table, name string) bool {
+	if name == t.tokenColumn || name == labels {
+		return true
+	}
+	isGenerated := name == sequenceIndex && (r.addsSequenceIndex() || r.set.packing.Flatten)
+	return isGenerated || r.isOmittedLossMask(t, name) || t.keeps(name)
+}
+
+// addsSequenceIndex reports whether the batches get the column seq_idx.
+func (r *Reader) addsSequenceIndex() bool {
+	if r.whole {
+		// With Options.Whole, rows are read individually, and position 0 normally marks the start of each document. So
+		// seq_idx is required only if the documents keep their own positions.
+		return slices.Contains(r.keptColumns(), positionIDs)
+	}
+	return r.set.packing.Flatten
+}
+
+// setPackedPads sets r.pads to the padding value of each per-token column.
+func (r *Reader) setPackedPads() error {
+	pad := map[string]float64{} // the defaults, which Options.Pad may override
+	for _, c := range r.Columns {
+		pad[c.Name] = 0
+	}
+	pad[inputIDs] = float64(r.set.packing.Pad)
+	pad[labels] = ignoredLabel
+	for _, s := range r.set.collect(isPacked) {
+		if s.packing.Pad != r.set.packing.Pad {
+			return s.errorf("cannot combine sources that are packed with different padding tokens (%d and %d); "+
+				"use the same padding token for all sources", s.packing.Pad, r.set.packing.Pad)
+		}
+	}
+	return r.setPads(pad, isList)
+}
+
+// isPacked reports whether a set makes packed rows itself, and doesn't just select or join them.
+func isPacked(s *Set) bool {
+	isPackedStream := s.table != nil && s.packing != nil
+	return s.plan != nil || isPackedStream
+}
+
+// describeBoundaryColumns appends the boundary columns to r.Columns.
+func (r *Reader) describeBoundaryColumns() {
+	if !r.whole { // attentionColumns describe an entire batch, so individually read rows do not get them
+		r.Columns = append(r.Columns, attentionColumns...)
+	}
+	if r.addsSequenceIndex() {
+		field := batch.Field{Name: sequenceIndex, Type: batch.Int32, Shape: []int{r.set.packing.Length}}
+		r.Columns = append(r.Columns, shards.Column{Field: field, Kind: "number"})
+	}
+}

@@ -1,0 +1,97 @@
+package view
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/padding"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file chooses the padding value of each column, and validates the options for padding. Options.Pad has the
+// values, and Options.PadMultiple rounds the padded length of a batch up to a multiple.
+
+// setPads sets r.pads to the padding value of each column. The tables' Options.Pad take precedence over defaults.
+// It fails if a column has a padding value, but does not satisfy canPad.
+func (r *Reader) setPads(defaults map[string]float64, canPad func(shards.Column) bool) error {
+	requested, err := r.requestedPads()
+	if err != nil {
+		return err
+	}
+	pad := map[string]float64{}
+	maps.Copy(pad, defaults)
+	maps.Copy(pad, requested)
+	r.pads = make([][]byte, len(r.Columns))
+	for _, name := range slices.Sorted(maps.Keys(pad)) {
+		i := columnIndex(r.Columns, name)
+		if i < 0 || !canPad(r.Columns[i]) {
+			return fault.Optionf("pipeline: invalid Options.Pad: "+
+				"column %q does not exist in the batches or is not a list column", name)
+		}
+		r.pads[i] = value.Of(r.Columns[i].Type, pad[name])
+		if r.pads[i] == nil {
+			return fault.Optionf("pipeline: invalid Options.Pad for column %q: value %v cannot be represented as %v",
+				name, pad[name], r.Columns[i].Type)
+		}
+	}
+	return nil
+}
+
+// requestedPads merges the Options.Pad of all tables. It fails if they disagree.
+func (r *Reader) requestedPads() (map[string]float64, error) {
+	merged := map[string]float64{}
+	for _, t := range r.tables {
+		for name, pad := range t.opts.Pad {
+			if r.set.packing != nil && name == t.tokenColumn {
+				name = inputIDs // packing renames the token column
+			}
+			// Compare the bits, so that NaN equals NaN.
+			if earlier, ok := merged[name]; ok && math.Float64bits(earlier) != math.Float64bits(pad) {
+				return nil, fmt.Errorf("pipeline: source %d (%s) pads column %q with %v, but an earlier source uses %v; "+
+					"use the same padding value for all sources", t.number, t.name, name, pad, earlier)
+			}
+			merged[name] = pad
+		}
+	}
+	return merged, nil
+}
+
+// padMultiple returns Options.PadMultiple, which is the same for all tables.
+func (r *Reader) padMultiple() int { return r.tables[0].opts.PadMultiple }
+
+// checkPadMultiple fails if Options.PadMultiple differs between sources, has no effect, or cannot be satisfied.
+func (r *Reader) checkPadMultiple() error {
+	multiple := r.padMultiple()
+	hasPadding := r.set.buckets || r.set.packing != nil || r.whole // with Options.Whole, the caller does the padding
+	for _, t := range r.tables {
+		if t.opts.PadMultiple != multiple {
+			return fault.Optionf("pipeline: Options.PadMultiple is %d for source %d (%s), but %d for source 0; "+
+				"use the same value for all sources", t.opts.PadMultiple, t.number, t.name, multiple)
+		}
+		hasPadding = hasPadding || len(t.opts.Pad) > 0
+	}
+	if multiple > 0 && !hasPadding {
+		return fault.Optionf("pipeline: Options.PadMultiple has no effect because no column is padded; " +
+			"set a padding value in Options.Pad")
+	}
+	if p := r.set.packing; p != nil && padding.Length(p.Length, multiple) != p.Length {
+		return fault.Optionf("pipeline: Options.PadMultiple %d does not divide the packed length %d; "+
+			"omit the option, or change the packed length", multiple, p.Length)
+	}
+	return padding.Check(multiple)
+}
+
+// checkTokensArePadded fails if Options.PadMultiple is set and the named token column has a fixed shape. Such a column is not
+// padded, so the attention mask that bucketing adds would be longer than the tokens.
+func (r *Reader) checkTokensArePadded(tokens string) error {
+	i := columnIndex(r.Columns, tokens)
+	if r.padMultiple() > 0 && i >= 0 && !r.Columns[i].Ragged() {
+		return fault.Optionf("pipeline: Options.PadMultiple is set, but column %q has a fixed shape and is not padded automatically; "+
+			"add this column and all other per-token columns to Options.Pad", tokens)
+	}
+	return nil
+}

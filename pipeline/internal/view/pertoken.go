@@ -1,0 +1,129 @@
+package view
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file guesses from a table's first rows whether a list column has one value per token, and can therefore be
+// packed with the tokens. An optional column is one that documents may omit: see optional.go.
+
+// maxInspectedRows limits how many rows are read to inspect a column.
+const maxInspectedRows = 1 << 16
+
+// hasValuePerToken reports whether a column has as many values as tokens in most of the first rows. If the column is
+// packed, any mismatching row fails when it is read.
+func (t *table) hasValuePerToken(column string) (bool, error) {
+	shardRows := t.Rows()
+	firstShard := slices.IndexFunc(shardRows, func(n int) bool { return n > 0 })
+	if firstShard < 0 { // the table is empty
+		return true, nil
+	}
+	if t.Remote() && t.storedLengthsMatchTokens(column, firstShard) { // avoids a download
+		return true, nil
+	}
+	// The first chunk of rows normally decides. Only a rare optional column requires more.
+	mayBeRare := t.isOptional(column) && !slices.Contains(keep.TokenTypes, column)
+	chunkRows := max(16, min(shardRows[firstShard], 1024))
+	next := t.firstReadableRow()
+	inspected := tableToInspect(t.Table)
+	end := min(inspected.Len(), next+maxInspectedRows)
+	for next < end {
+		votes, rowsRead, err := t.voteOnChunk(column, next, min(end-next, chunkRows))
+		if err != nil {
+			return false, err
+		}
+		if votes != 0 || !mayBeRare {
+			return votes >= 0, nil
+		}
+		next += rowsRead
+	}
+	// No chunk has decided, so reject the column, unless the search covered only a selection of custom data. A selection
+	// may miss the column by chance, and all selections must get the same columns.
+	searchedOnlySelection := inspected.Len() < min(t.Len(), maxInspectedRows)
+	return searchedOnlySelection, nil
+}
+
+// storedLengthsMatchTokens reports whether a shard stores the same histogram of lengths for a column as for the tokens.
+func (t *table) storedLengthsMatchTokens(column string, shard int) bool {
+	histogram := t.storedHistogram(column, shard)
+	return histogram != nil && maps.Equal(histogram, t.storedHistogram(t.tokenColumn, shard))
+}
+
+// storedHistogram returns the number of rows of each length in a shard's column, or nil if that is not stored.
+func (t *table) storedHistogram(column string, shard int) map[int]int {
+	histogramOf, _ := t.StoredLengths(t.opts.Context, column)
+	if histogramOf == nil {
+		return nil
+	}
+	histogram, _ := histogramOf(shard)
+	return histogram
+}
+
+// firstReadableRow returns the first row that is not in a missing or corrupt file, or 0 if there is none.
+func (t *table) firstReadableRow() int {
+	if t.isCustom() { // custom data has no files
+		return 0
+	}
+	for row := 0; row < t.Len(); {
+		_, err := t.LengthsIn(t.opts.Context, t.tokenColumn, row, row+1)
+		lost, ok := errors.AsType[*shards.LostError](err)
+		if !ok {
+			return row
+		}
+		row = max(row+1, lost.End)
+	}
+	return 0
+}
+
+// voteOnChunk compares the length of a column with the number of tokens in up to n rows, starting at first. votes is
+// the number of rows that match, minus the number that differ. Rows that omit an optional column do not vote.
+func (t *table) voteOnChunk(column string, first, n int) (votes, rowsRead int, err error) {
+	tokenCounts, err := tableToInspect(t.Table).LengthsIn(t.opts.Context, t.tokenColumn, first, first+n)
+	if err != nil {
+		return 0, 0, err
+	}
+	lengths, err := t.lengthsFrom(column, first, n)
+	if err != nil {
+		return 0, 0, err
+	}
+	for i, length := range lengths {
+		isOmitted := length == 0 && t.isOptional(column)
+		if !isOmitted {
+			votes += keep.LengthVote(length, tokenCounts[i])
+		}
+	}
+	return votes, len(lengths), nil
+}
+
+// lengthsFrom returns the lengths of n rows, starting at first. For a binary column, it returns at most 16,
+// because those rows have to be read in full.
+func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
+	inspected := tableToInspect(t.Table)
+	if t.isListColumn(column) {
+		return inspected.LengthsIn(t.opts.Context, column, first, first+n)
+	}
+	lengths := make([]int, min(n, 16))
+	for i := range lengths {
+		b, err := inspected.Read(t.opts.Context, batch.Step{Samples: []int{first + i}})
+		if _, isBadRow := asBadRow(err); isBadRow && t.isCustom() { // use length 0, as for the tokens of a bad row
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		lengths[i] = len(b.Column(column).Row(0).Data)
+		b.Release()
+	}
+	return lengths, nil
+}
+
+// isListColumn reports whether the named column, which the table must have, contains lists.
+func (t *table) isListColumn(name string) bool {
+	return isList(t.Columns()[columnIndex(t.Columns(), name)])
+}

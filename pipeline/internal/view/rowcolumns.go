@@ -1,0 +1,116 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// This file determines the columns of unpacked batches, whose rows may be plain or bucketed. merge.go builds those
+// batches.
+
+// ignoredLabel is the label that the loss function ignores.
+const ignoredLabel = -100
+
+// describeRows sets r.Columns and r.pads for unpacked batches.
+func (r *Reader) describeRows() error {
+	if err := r.matchUnpackedColumns(); err != nil {
+		return err
+	}
+	if err := r.checkSameBucketing(); err != nil {
+		return err
+	}
+	r.makePaddedListsRagged()
+	if !r.set.buckets || r.whole { // with Options.Whole, rows are read individually and not padded
+		return r.setPads(nil, isRagged)
+	}
+	// Give bucketed batches what Hugging Face transformers models expect: an attention mask, int64 tokens and padding.
+	maskedColumn := r.attentionMaskSource()
+	if maskedColumn != givenLengthsMarker && !hasColumn(r.Columns, attentionMask) {
+		r.addAttentionMask(maskedColumn)
+	}
+	r.widenTokenColumns()
+	if err := r.checkTokensArePadded(maskedColumn); err != nil {
+		return err
+	}
+	return r.setPads(r.defaultBucketPads(), isRagged)
+}
+
+// checkSameBucketing fails unless each table is bucketed by the same column (t.tokenColumn) as the first one
+// (r.Tokens). Both are "" without buckets, and givenLengthsMarker if the user supplies the lengths.
+func (r *Reader) checkSameBucketing() error {
+	for _, t := range r.tables {
+		if t.tokenColumn == r.Tokens {
+			continue
+		}
+		if t.tokenColumn == givenLengthsMarker || r.Tokens == givenLengthsMarker {
+			return fmt.Errorf("pipeline: source %d (%s) and source 0 are bucketed differently: "+
+				"one by explicit lengths and the other by token count; use the same method for both", t.number, t.name)
+		}
+		return fmt.Errorf("pipeline: source %d (%s) is bucketed by column %q, "+
+			"but source 0 is bucketed by column %q; use the same column for all sources",
+			t.number, t.name, t.tokenColumn, r.Tokens)
+	}
+	return nil
+}
+
+// makePaddedListsRagged gives a variable length to the lists in Options.Pad, even if user code fixed their shape.
+func (r *Reader) makePaddedListsRagged() {
+	for i, c := range r.Columns {
+		padsColumn := func(t *table) bool {
+			_, ok := t.opts.Pad[c.Name]
+			return ok
+		}
+		if isList(c) && slices.ContainsFunc(r.tables, padsColumn) {
+			r.Columns[i].Shape = withLength(c.Shape, -1)
+		}
+	}
+}
+
+// attentionMaskSource returns the column whose lengths the attention mask follows. That is the bucketed column or,
+// if the user supplies the lengths, input_ids. If there is no such list either, it returns givenLengthsMarker.
+func (r *Reader) attentionMaskSource() string {
+	if r.Tokens != givenLengthsMarker {
+		return r.Tokens
+	}
+	if i := columnIndex(r.Columns, inputIDs); i >= 0 && isList(r.Columns[i]) {
+		return inputIDs
+	}
+	return givenLengthsMarker
+}
+
+// addAttentionMask appends a mask column that is mapped to each table's tokens. Reader.merge writes a 1 in place of
+// each token.
+func (r *Reader) addAttentionMask(tokenColumn string) {
+	r.Columns = append(r.Columns, int64Lists(attentionMask))
+	for _, t := range r.tables {
+		t.columnMap = append(t.columnMap, columnIndex(t.effectiveColumns(), tokenColumn))
+	}
+	r.addsMask = true
+}
+
+// widenTokenColumns changes the type of the tokens, labels and attention mask to int64.
+func (r *Reader) widenTokenColumns() {
+	for i, c := range r.Columns {
+		if hasTokens(c) && slices.Contains([]string{inputIDs, "tokens", labels, attentionMask}, c.Name) {
+			r.Columns[i].Type = batch.Int64
+		}
+	}
+}
+
+// defaultBucketPads returns the default padding value of each ragged column.
+func (r *Reader) defaultBucketPads() map[string]float64 {
+	pads := map[string]float64{}
+	for _, c := range r.Columns {
+		if !isRagged(c) {
+			continue
+		}
+		if c.Name == labels && hasTokens(c) {
+			pads[c.Name] = ignoredLabel
+		} else {
+			pads[c.Name] = 0
+		}
+	}
+	return pads
+}

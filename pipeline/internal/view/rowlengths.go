@@ -1,0 +1,119 @@
+package view
+
+import (
+	"context"
+	"slices"
+)
+
+// rowMeasurer counts the tokens in the rows of a set, so that they can be packed or bucketed.
+type rowMeasurer struct {
+	set *Set
+
+	// unitStarts lists, for each leaf of set, the first row of each unit. A unit is the data that is fetched at once.
+	unitStarts map[*Set][]int
+}
+
+func (s *Set) newRowMeasurer() rowMeasurer {
+	m := rowMeasurer{set: s, unitStarts: map[*Set][]int{}}
+	for _, leaf := range s.collect(isLeaf) {
+		m.unitStarts[leaf] = prefixSums(leaf.sizes.Units)
+	}
+	return m
+}
+
+// lengthRequest asks for the length of a table's row to be stored in lengths[resultIndex].
+type lengthRequest struct{ row, resultIndex int }
+
+// lengthsIn returns the number of tokens in each row of the set from first to end-1.
+func (m rowMeasurer) lengthsIn(ctx context.Context, first, end int) ([]int, error) {
+	if t := m.set.table; t != nil {
+		return t.measureRange(ctx, first, end)
+	}
+	// The set selects or joins rows, so divide them among their tables.
+	byLeaf := map[*Set][]lengthRequest{}
+	lengths := make([]int, end-first)
+	for i := range lengths {
+		leaf, row := m.set.find(first + i)
+		byLeaf[leaf] = append(byLeaf[leaf], lengthRequest{row: row, resultIndex: i})
+	}
+	for leaf, requests := range byLeaf {
+		var err error
+		if leaf.table.isCustom() {
+			err = leaf.table.measureCustomRequests(ctx, requests, lengths)
+		} else {
+			err = leaf.table.measureFileRequests(ctx, requests, m.unitStarts[leaf], lengths)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return lengths, nil
+}
+
+// measureRange returns the number of tokens in each row of the table from first to end-1.
+func (t *table) measureRange(ctx context.Context, first, end int) ([]int, error) {
+	if t.isCustom() {
+		return t.measureCustomRows(ctx, rowRange(first, end))
+	}
+	return t.lengths.LengthsIn(ctx, t.tokenColumn, first, end)
+}
+
+// measureCustomRequests answers requests for custom data. It reads only the requested rows, because others are
+// costly and may be bad.
+func (t *table) measureCustomRequests(ctx context.Context, requests []lengthRequest, lengths []int) error {
+	rows := make([]int, len(requests))
+	for i, request := range requests {
+		rows[i] = request.row
+	}
+	measured, err := t.measureCustomRows(ctx, rows)
+	if err != nil {
+		return err
+	}
+	for i, request := range requests {
+		lengths[request.resultIndex] = measured[i]
+	}
+	return nil
+}
+
+// measureFileRequests answers requests for a table with files. It reads nearby rows together, as one range.
+func (t *table) measureFileRequests(ctx context.Context, requests []lengthRequest, unitStarts, lengths []int) error {
+	slices.SortFunc(requests, func(a, b lengthRequest) int { return a.row - b.row })
+	for len(requests) > 0 {
+		n := countNearby(requests, unitStarts)
+		firstRow, lastRow := requests[0].row, requests[n-1].row
+		measured, err := t.measureRange(ctx, firstRow, lastRow+1)
+		if err != nil {
+			return err
+		}
+		for _, request := range requests[:n] {
+			lengths[request.resultIndex] = measured[request.row-firstRow]
+		}
+		requests = requests[n:]
+	}
+	return nil
+}
+
+// countNearby returns how many of the first requests to read as one range. requests must be sorted by row.
+func countNearby(requests []lengthRequest, unitStarts []int) int {
+	const maxRangeRows = 1 << 20
+	for i := 1; i < len(requests); i++ {
+		row := requests[i].row
+		if !isShortGap(requests[i-1].row, row, unitStarts) || row-requests[0].row >= maxRangeRows {
+			return i
+		}
+	}
+	return len(requests)
+}
+
+// isShortGap reports whether two selected rows are close enough to read the lengths between them too.
+func isShortGap(row, next int, unitStarts []int) bool {
+	const maxGapRows = 256
+	if next-row < 2 { // no row lies between them
+		return true
+	}
+	if next-row >= maxGapRows {
+		return false
+	}
+	// The rows must be in the same or adjacent units. A unit between them would be fetched needlessly.
+	return intervalIndex(unitStarts, next)-intervalIndex(unitStarts, row) < 2
+}

@@ -1,0 +1,148 @@
+package view
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
+)
+
+// This file reads the documents of packed rows, and divides the rows into segments. A segment is all or part of a
+// document, or the padding at the end of a row. For example, a row of 8 tokens with documents of 3 and 4 tokens has
+// segments of length 3, 4 and 1.
+
+// segment is a part of a packed row: some tokens of a document, or padding.
+type segment struct {
+	*rowRef            // locates the document among the gathered rows; nil for padding
+	offset         int // the index of the segment's first token within the document
+	length         int // the number of tokens in the segment
+	documentLength int // the number of tokens in the whole document
+}
+
+// isPadding reports whether the segment fills the end of a row, and so has no document.
+func (s segment) isPadding() bool { return s.rowRef == nil }
+
+// readSegments reads the documents of a step into g. It returns the segments of all its packed rows, in order.
+func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
+	pieces, err := r.requestPieces(ctx, step.Samples, g)
+	if err != nil {
+		return nil, err
+	}
+	if err := g.read(ctx, step); err != nil {
+		return nil, err
+	}
+	if usesKeep := len(r.kept) > 0 || r.keepsPositions; usesKeep {
+		if err := g.checkDocumentNulls(); err != nil {
+			return nil, err
+		}
+	}
+	tokens := g.column(idsColumn) // by table
+	if err := g.checkLengths(tokens, pieces.expectedLengths); err != nil {
+		return nil, err
+	}
+	return r.cutSegments(g, tokens, pieces)
+}
+
+// pieceList describes the pieces of some packed rows. A piece is a segment whose length is not known yet: just a
+// document and a token offset in it. The document of piece i is gather.refs[i].
+type pieceList struct {
+	offsets         []int            // for each piece, the index of its first token within the document
+	rowEnds         []int            // where each row's pieces end: rows of 2 and 3 pieces give [2, 5]
+	expectedLengths []expectedLength // only for custom data, whose rows may have changed since planning
+}
+
+// expectedLength is the number of tokens that the document of a piece had when the packing was planned.
+type expectedLength struct{ piece, tokens int }
+
+// requestPieces looks up the pieces of the given packed rows, and adds their documents to g.
+func (r *Reader) requestPieces(ctx context.Context, samples []int, g *gather) (pieceList, error) {
+	list := pieceList{offsets: make([]int, 0, cap(g.refs)), rowEnds: make([]int, len(samples))}
+	for k, sample := range samples {
+		packedSet, packedRow := r.set.find(sample)
+		documents, pieces, err := packedSet.piecesOf(ctx, packedRow)
+		if err != nil {
+			return pieceList{}, err
+		}
+		for _, piece := range pieces {
+			if documents.plannedLength != nil {
+				tokens := int(documents.plannedLength(piece.Document))
+				list.expectedLengths = append(list.expectedLengths, expectedLength{piece: len(g.refs), tokens: tokens})
+			}
+			g.add(documents, piece.Document, sample)
+			list.offsets = append(list.offsets, piece.Offset)
+		}
+		list.rowEnds[k] = len(list.offsets)
+	}
+	return list, nil
+}
+
+// piecesOf returns the set to read a packed row's documents from, and the pieces that make up the row.
+func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, error) {
+	if s.streams {
+		// A stream's documents have no numbers of their own. To read the 3 pieces of packed row 7, one requests the
+		// rows [7, 7, 7] from the stream.
+		n, err := s.table.stream.Pieces(ctx, row)
+		return s, slices.Repeat([]groups.Piece{{Document: row}}, n), err
+	}
+	pieces, err := s.plan.Group(ctx, row)
+	return s.child, pieces, err
+}
+
+// checkDocumentNulls fails if a document has a null that keep.CheckNull does not allow. A table with Packing.Keep
+// cannot reject nulls itself, because they are valid in the kept columns.
+func (g *gather) checkDocumentNulls() error {
+	for _, ref := range g.refs {
+		t := g.tables[ref.table]
+		if len(t.keep) == 0 {
+			continue
+		}
+		for name, nulls := range g.batches[ref.table].Nulls {
+			if err := keep.CheckNull(name, nulls[ref.row], t.keep, t.opts); err != nil {
+				return g.errorAt(&ref, "%v", err)
+			}
+		}
+	}
+	return nil
+}
+
+// checkLengths fails if a document no longer has the expected number of tokens. tokens is indexed by table.
+func (g *gather) checkLengths(tokens []cells, expectedLengths []expectedLength) error {
+	for _, expected := range expectedLengths {
+		ref := &g.refs[expected.piece]
+		if _, actual := tokens[ref.table].row(ref.row); actual != expected.tokens {
+			return g.errorAt(ref, "the row length has changed from %d to %d since the dataset was packed; "+
+				"keep row lengths constant, or reopen the dataset", expected.tokens, actual)
+		}
+	}
+	return nil
+}
+
+// cutSegments turns pieces into segments. Each piece extends to the end of its document or of its packed row,
+// whichever comes first. Any space left in a row becomes padding.
+func (r *Reader) cutSegments(g *gather, tokens []cells, pieces pieceList) ([]segment, error) {
+	segments := make([]segment, 0, len(pieces.offsets)+len(pieces.rowEnds))
+	rowStart := 0
+	for _, rowEnd := range pieces.rowEnds {
+		free := r.set.packing.Length // the tokens that still fit in this row
+		for piece := rowStart; piece < rowEnd; piece++ {
+			ref, offset := &g.refs[piece], pieces.offsets[piece]
+			_, documentLength := tokens[ref.table].row(ref.row)
+			length := min(free, documentLength-offset)
+			if length <= 0 {
+				return nil, g.errorAt(ref, "the row length has changed since the dataset was packed; reopen the dataset")
+			}
+			if length < documentLength {
+				g.tables[ref.table].warnOfSplit()
+			}
+			segments = append(segments, segment{rowRef: ref, offset: offset, length: length, documentLength: documentLength})
+			free -= length
+		}
+		if free > 0 {
+			segments = append(segments, segment{length: free})
+		}
+		rowStart = rowEnd
+	}
+	return segments, nil
+}

@@ -1,0 +1,22 @@
+package view
+
+// Sizes lists the number of samples in each part of a set.
+type Sizes struct {
+	Shards []int
+	Units  []int // a unit is the data that is downloaded at once: see shards.Table.Units
+}
+
+func oneShard(n int) Sizes { return Sizes{Shards: []int{n}, Units: []int{n}} }
+
+// afterSelection returns the sizes after an ascending selection. selectedBefore must return the number of selected
+// rows before a given row. For example, selecting rows 2, 3 and 15 from shards of sizes [10, 10] gives [2, 1].
+func (s Sizes) afterSelection(selectedBefore func(row int) int) Sizes {
+	countSelected := func(sizes []int) (counts []int) {
+		bounds := prefixSums(sizes)
+		for i := range sizes {
+			counts = append(counts, selectedBefore(bounds[i+1])-selectedBefore(bounds[i]))
+		}
+		return counts
+	}
+	return Sizes{Shards: countSelected(s.Shards), Units: countSelected(s.Units)}
+}

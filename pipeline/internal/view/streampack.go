@@ -1,0 +1,87 @@
+package view
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file sets up packing for a stream. Unlike other tables, a stream packs its own rows as it reads them, so it
+// needs no plan, and remains a leaf of the tree.
+
+// packStream configures a stream to pack its rows.
+func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
+	t := s.table
+	if t == nil { // s is not a single stream
+		return nil, s.errorf("cannot pack a mixture that contains streams; pack each source first, and then mix them")
+	}
+	t.setPacking(p)
+	t.stream.Pack(stream.Packing{
+		Length:   p.Length,
+		Strategy: strategy,
+		Keep:     p.Keep,
+		Fills:    t.fills,
+		Drop:     p.TooLong == drop,
+		LeftOut:  t.warnOfLeftOut,
+		Split:    t.warnOfSplit,
+		Choose: func(columns []shards.Column, data []batch.Column) ([]string, error) {
+			return t.chooseStreamColumns(p.Column, columns, data)
+		},
+	})
+	// Record the packing for saved cursors, so that resuming detects a change.
+	s.addFact("packing to length %d by %s", p.Length, strategy)
+	if p.TooLong == drop {
+		s.addFact("no documents longer than a row")
+	}
+	if len(p.Keep) > 0 { // kept columns count toward the size of a shuffle window, so they affect the order
+		s.addFact("keeping %s", keptNames(p))
+	}
+	s.packing = &p
+	s.tokensPerRow = float64(p.Length)
+	return s, nil
+}
+
+// chooseStreamColumns returns the columns to pack: the tokens, the loss mask, and the lists that have one value per
+// token in most rows. data[i] contains the first rows of the stream for columns[i].
+func (t *table) chooseStreamColumns(tokenColumn string, columns []shards.Column, data []batch.Column) ([]string, error) {
+	packed, candidates, err := t.classifyColumns(tokenColumn, columns)
+	if err != nil {
+		return nil, err
+	}
+	tokens := cellsOf(data[columnIndex(columns, t.tokenColumn)])
+	for _, name := range candidates {
+		votes, someRowsOmit := compareWithTokens(cellsOf(data[columnIndex(columns, name)]), tokens)
+		switch {
+		case someRowsOmit && t.isOptional(name): // the stream adds such optional columns itself
+		case votes >= 0:
+			packed = append(packed, name)
+		default:
+			t.warnOfLengthMismatch(name)
+		}
+	}
+	mask := columnIndex(columns, attentionMask)
+	hasUnusedMask := mask >= 0 && isList(columns[mask]) && t.lossMask != attentionMask
+	if hasUnusedMask && hasZero(data[mask]) {
+		t.opts.Warn(fmt.Sprintf("%s: the rows are padded (attention_mask contains zeros), "+
+			"and packing treats the padding as tokens; %s", t.name, paddingAdvice))
+	}
+	return packed, nil
+}
+
+// compareWithTokens compares the length of each list with the number of tokens in its row. votes is the number of rows
+// that match, minus the number that differ. someRowsOmit is true if a row has tokens, but an empty list.
+func compareWithTokens(lists, tokens cells) (votes int, someRowsOmit bool) {
+	for row := range lists.Rows {
+		_, length := lists.row(row)
+		_, tokenCount := tokens.row(row)
+		votes += keep.LengthVote(length, tokenCount)
+		if length == 0 && tokenCount > 0 {
+			someRowsOmit = true
+		}
+	}
+	return votes, someRowsOmit
+}

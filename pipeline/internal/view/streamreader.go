@@ -1,0 +1,116 @@
+package view
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
+)
+
+// This file has the methods of Reader for sets that contain streams. A stream produces its rows in the background, in
+// several parallel lanes, so a reader must wait for them.
+
+// Describe finds the columns of the streams, and then those of the batches. NewReader leaves that to
+// the caller if there are streams, since it may call their transforms.
+func (r *Reader) Describe(ctx context.Context) error {
+	err := parallel.For(ctx, len(r.tables), parallel.Requests, func(ctx context.Context, i int) error {
+		if s := r.tables[i].stream; s != nil {
+			return s.Describe(ctx)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	r.Columns = nil
+	for _, t := range r.tables { // an earlier call may have failed halfway
+		t.columnMap, t.emptyColumns, t.masks = nil, nil, nil
+	}
+	return r.describe(ctx)
+}
+
+// typedTables returns the tables that have columns. It leaves out opaque streams, whose rows are bytes
+// that only another process understands.
+func (r *Reader) typedTables() []*table {
+	return slices.DeleteFunc(slices.Clone(r.tables), (*table).isOpaque)
+}
+
+func (t *table) isOpaque() bool { return t.stream != nil && t.stream.Opaque() }
+
+// Await waits until the streams have the given samples in memory. It requests all of them before waiting, so
+// that the lanes work in parallel.
+func (r *Reader) Await(ctx context.Context, samples []int) error {
+	if !r.set.streams {
+		return nil
+	}
+	// When a run resumes with a different dataset or settings, the sampler returns -1 for the samples of earlier steps.
+	const unknownSample = -1
+	if slices.Contains(samples, unknownSample) {
+		return fault.Optionf("pipeline: cannot read an earlier step because the dataset or its settings were changed later " +
+			"in the run; to read that step, resume from a state saved before the change")
+	}
+	if err := r.set.checkRange(samples); err != nil {
+		return err
+	}
+	for _, sample := range samples {
+		if leaf, row := r.set.find(sample); leaf.streams {
+			leaf.table.stream.Want(row)
+		}
+	}
+	if err := r.awaitResumeChecks(ctx); err != nil {
+		return err
+	}
+	for _, sample := range samples {
+		if leaf, row := r.set.find(sample); leaf.streams {
+			if err := leaf.table.stream.Await(ctx, row); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// awaitResumeChecks waits until every stream has checked whether its data has changed since the state was saved. That
+// includes streams that the current step does not read from.
+func (r *Reader) awaitResumeChecks(ctx context.Context) error {
+	for _, t := range r.tables {
+		if t.stream == nil {
+			continue
+		}
+		if err := t.stream.AwaitCheck(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Origin describes the file and row of a sample from a stream. It returns "" for other samples.
+func (r *Reader) Origin(sample int) string {
+	if !r.set.streams || !r.set.inRange(sample) {
+		return ""
+	}
+	if leaf, row := r.set.find(sample); leaf.streams {
+		return leaf.table.stream.Origin(row)
+	}
+	return ""
+}
+
+// OpaqueRows returns the row of each sample that is from an opaque stream, and nil for the others.
+func (r *Reader) OpaqueRows(ctx context.Context, samples []int) (_ [][]byte, err error) {
+	rows := make([][]byte, len(samples))
+	if !r.set.streams {
+		return rows, nil
+	}
+	if err := r.Await(ctx, samples); err != nil {
+		return nil, err
+	}
+	for k, sample := range samples {
+		if leaf, row := r.set.find(sample); leaf.streams && leaf.table.isOpaque() {
+			if rows[k], err = leaf.table.stream.Bytes(ctx, row); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return rows, nil
+}

@@ -1,0 +1,138 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file chooses the token column of a table: the list column that is packed, or whose lengths determine the
+// buckets.
+
+// shapeAdvice is the advice for a column of arrays whose shapes vary too much to be read as lists.
+const shapeAdvice = "store arrays that differ only in their first dimension " +
+	"(for example, squeeze arrays of shape (1, n) with [0])"
+
+// chooseTokens sets t.tokenColumn to the requested column, which must satisfy isCandidate. If requested is "", it
+// guesses among the candidates.
+func (t *table) chooseTokens(requested string, columns []shards.Column, isCandidate func(shards.Column) bool) error {
+	var descriptions []string // the name and type of every column, such as "text string"
+	var candidates []string
+	for _, c := range columns {
+		descriptions = append(descriptions, describeColumn(c))
+		if isCandidate(c) {
+			candidates = append(candidates, c.Name)
+		}
+	}
+	t.tokenColumn = requested
+	if slices.Contains(candidates, requested) {
+		return nil
+	}
+	expected := cmp.Or(requested, inputIDs)
+	switch {
+	case slices.Contains(descriptions, expected+" binary"):
+		return fmt.Errorf("pipeline: %s: column %q contains bytes instead of token lists (shards store uint8 lists as "+
+			"bytes); store tokens as uint16 or wider", t.name, expected)
+	case t.hasTensors(expected):
+		return fmt.Errorf("pipeline: %s: column %q contains arrays with inconsistent shapes; "+shapeAdvice, t.name, expected)
+	case requested != "":
+		return fmt.Errorf("pipeline: dataset %s has no token list column named %q; available columns: %q",
+			t.name, requested, descriptions)
+	case len(candidates) == 0:
+		return fmt.Errorf("pipeline: dataset %s has no column that contains token lists (available columns: %q); "+
+			"tokenize the data first", t.name, descriptions)
+	}
+	guess, ok := guessTokenColumn(candidates)
+	if !ok {
+		return fmt.Errorf("pipeline: cannot determine the token column of dataset %s; specify one of the list columns %q",
+			t.name, candidates)
+	}
+	t.tokenColumn = guess
+	return nil
+}
+
+// guessTokenColumn returns the candidate with a conventional name for tokens or, failing that, the only one whose
+// name has no other conventional meaning.
+func guessTokenColumn(candidates []string) (name string, ok bool) {
+	for _, conventional := range []string{inputIDs, "tokens"} {
+		if slices.Contains(candidates, conventional) {
+			return conventional, true
+		}
+	}
+	hasOtherMeaning := func(name string) bool { return name == labels || name == attentionMask || name == positionIDs }
+	remaining := slices.DeleteFunc(slices.Clone(candidates), hasOtherMeaning)
+	if len(remaining) != 1 {
+		return "", false
+	}
+	return remaining[0], true
+}
+
+// hasTensors calls shards.Table.HasTensors if the table has files, and otherwise returns false.
+func (t *table) hasTensors(column string) bool {
+	files, ok := t.Table.(interface{ HasTensors(string) bool })
+	return ok && files.HasTensors(column)
+}
+
+// chooseBucketColumn is chooseTokens for bucketing. It also makes sure that t.lengths can measure the column.
+func (t *table) chooseBucketColumn(requested string) error {
+	columns := t.measurableColumns()
+	isCandidate := isList
+	if requested == "" && slices.ContainsFunc(columns, isRagged) { // when guessing, prefer lists of varying length
+		isCandidate = isRagged
+	}
+	if err := t.chooseTokens(requested, columns, isCandidate); err != nil {
+		if t.mayBeEncodedList(requested) {
+			return t.openForMeasuring(requested)
+		}
+		return err
+	}
+	chosen := t.Columns()[columnIndex(t.Columns(), t.tokenColumn)]
+	if !isList(chosen) && t.mayBeEncodedList(chosen.Name) {
+		return t.openForMeasuring(chosen.Name)
+	}
+	return nil
+}
+
+// measurableColumns returns a copy of the table's columns for chooseTokens, with two kinds changed:
+//   - A generic value that is known to be a fixed-length list becomes "number", the kind of a token list.
+//   - Text in custom data becomes "binary", so that choosing it fails with the error about bytes.
+func (t *table) measurableColumns() []shards.Column {
+	columns := slices.Clone(t.Columns())
+	files, hasFiles := t.Table.(*shards.Table)
+	for i, c := range columns {
+		isFixedLengthList := hasFiles && c.Kind == "value" && slices.Contains(files.OneLength(), c.Name)
+		isCustomText := t.isCustom() && (c.Kind == "string" || c.Kind == "json")
+		if isFixedLengthList {
+			columns[i].Kind = "number"
+		} else if isCustomText {
+			columns[i].Kind = "binary"
+		}
+	}
+	return columns
+}
+
+// mayBeEncodedList reports whether a column may contain lists although its type does not say so. That happens with
+// Options.Whole, which reads lists as generic encoded values.
+func (t *table) mayBeEncodedList(column string) bool {
+	if !t.opts.Whole || column == "" {
+		return false
+	}
+	i := columnIndex(t.Columns(), column)
+	if i < 0 { // the files may have the column even if it is not selected
+		return true
+	}
+	kind := t.Columns()[i].Kind
+	return kind != "string" && kind != "image"
+}
+
+// openForMeasuring sets t.lengths to a second reader of the same rows, which reads the column as plain lists.
+func (t *table) openForMeasuring(column string) error {
+	lists, err := t.openLists(column)
+	if err != nil {
+		return err
+	}
+	t.lengths = lists
+	return nil
+}

@@ -1,0 +1,107 @@
+package view
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file walks the tree of sets. A leaf has a table. A selection (pick) and a grouping (plan) have one child. A
+// join has several children.
+
+func isLeaf(s *Set) bool { return s.table != nil }
+func isJoin(s *Set) bool { return s.children != nil }
+
+// hasPlan reports whether s is a grouping: a set that packs or buckets the rows of its child.
+func hasPlan(s *Set) bool { return s.plan != nil }
+
+// find walks down through selections and joins to the leaf or the grouping that has a sample. It returns that set,
+// and the number of the sample there.
+func (s *Set) find(sample int) (*Set, int) {
+	for {
+		switch {
+		case s.pick != nil:
+			s, sample = s.child, s.pick(sample)
+		case s.children != nil:
+			i := intervalIndex(s.childStarts, sample)
+			s, sample = s.children[i], sample-s.childStarts[i]
+		default:
+			return s, sample
+		}
+	}
+}
+
+// collect returns the topmost sets that satisfy match, from left to right. It includes s itself.
+func (s *Set) collect(match func(*Set) bool) (sets []*Set) {
+	if match(s) {
+		return []*Set{s}
+	}
+	if s.child != nil {
+		return s.child.collect(match)
+	}
+	for _, child := range s.children {
+		sets = append(sets, child.collect(match)...)
+	}
+	return sets
+}
+
+// tables returns the tables of all leaves, from left to right.
+func (s *Set) tables() (tables []*table) {
+	for _, leaf := range s.collect(isLeaf) {
+		tables = append(tables, leaf.table)
+	}
+	return tables
+}
+
+// Tables returns the tables of the set that have files.
+func (s *Set) Tables() (tables []*shards.Table) {
+	for _, t := range s.tables() {
+		if files, ok := t.Table.(*shards.Table); ok {
+			tables = append(tables, files)
+		}
+	}
+	return tables
+}
+
+// hasRemoteFiles reports whether any table must be downloaded.
+func (s *Set) hasRemoteFiles() bool { return slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) }
+
+// markSources sets Set.source in this set and its descendants. Pass noSource at the root.
+func (s *Set) markSources(source int) {
+	s.source = source
+	if s.child != nil {
+		s.child.markSources(source)
+	}
+	for i, child := range s.children {
+		if source == noSource { // s is the outermost join, whose children are the sources
+			child.markSources(i)
+		} else {
+			child.markSources(source)
+		}
+	}
+}
+
+// Close closes the tables and plans of the set. It may be called twice.
+func (s *Set) Close() (err error) {
+	for _, grouped := range s.collect(hasPlan) {
+		grouped.plan.Close()
+	}
+	for _, t := range s.tables() {
+		if t.stream != nil {
+			err = errors.Join(err, t.stream.Close())
+		} else if t.Table != nil && !t.borrowed {
+			err = errors.Join(err, t.Table.Close(), t.lengths.Close())
+		}
+	}
+	return err
+}
+
+// CloseAll closes the sets that aren't nil, after an error.
+func CloseAll(sets []*Set) {
+	for _, s := range sets {
+		if s != nil {
+			_ = s.Close()
+		}
+	}
+}
