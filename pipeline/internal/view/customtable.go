@@ -54,7 +54,7 @@ func (s *customSource) column(i int, opts shards.Options) shards.Column {
 		c.Kind = cmp.Or(s.kinds[i], "binary")
 	}
 	if s.shardsTable != nil { // the data is an open table, whose columns have more details than its batches
-		stored := s.shardsTable.Columns()[i]
+		stored := s.shardsTable.Columns()[i] // the fields are the table's columns, in the same order
 		c.Classes = stored.Classes
 		if stored.Kind == "image" {
 			c.Kind = stored.Kind

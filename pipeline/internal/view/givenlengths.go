@@ -152,7 +152,7 @@ func (t *table) readLengthsInto(ctx context.Context, lengths []float64, lengthTa
 	if custom, ok := lengthTable.(*customTable); ok {
 		// Custom data may have bad rows, which count against Options.SkipBad, and are left out of the batch.
 		return custom.readGoodRows(ctx, rows, t.countUnmeasuredRow, func(b *batch.Batch, goodIndexes []int) {
-			for k, length := range t.lengthValues(b) {
+			for k, length := range t.lengthValues(b, nil) {
 				lengths[goodIndexes[k]] = length
 			}
 		})
@@ -162,14 +162,15 @@ func (t *table) readLengthsInto(ctx context.Context, lengths []float64, lengthTa
 		return fmt.Errorf("pipeline: %s: failed to read the row lengths: %w", t.name, err)
 	}
 	defer b.Release()
-	copy(lengths, t.lengthValues(b))
+	t.lengthValues(b, lengths) // lengths has room for all rows, so it receives the values
 	return nil
 }
 
-// lengthValues returns the values of a single-column batch, with NaN for nulls that have no fill value.
-func (t *table) lengthValues(b *batch.Batch) []float64 {
+// lengthValues returns the values of a single-column batch, with NaN for nulls that have no fill value. It
+// stores them in buffer if that is large enough.
+func (t *table) lengthValues(b *batch.Batch, buffer []float64) []float64 {
 	column := b.Layout.Fields()[0].Name
-	values := batch.Append(make([]float64, 0, len(b.Samples)), b.Column(column))
+	values := batch.Append(buffer[:0], b.Column(column))
 	_, filled := t.fillOf(column)
 	for k, null := range b.Nulls[column] {
 		if null.Any() && !filled {

@@ -59,7 +59,8 @@ func streamFileOptions(cfg stream.Config, use Use) shards.Options {
 	// Without a transform, the user's column names refer to the stored columns.
 	if cfg.Transform == nil {
 		if use.packs() {
-			opts.Optional = slices.Concat(opts.Optional, keep.TokenTypes) // text-only files may not have these columns
+			// These columns mark image tokens, so text-only files may not have them.
+			opts.Optional = slices.Concat(opts.Optional, keep.TokenTypes)
 		} else {
 			opts.Lists = withPadded(cfg.Options)
 		}
