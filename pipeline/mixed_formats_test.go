@@ -84,7 +84,7 @@ func TestMatrixOfAllColumnsRefusesTimesInTwoUnits(t *testing.T) {
 	if err == nil {
 		p.Close()
 	}
-	if err == nil || !strings.Contains(err.Error(), "is read as floats or into a matrix") {
+	if err == nil || !strings.Contains(err.Error(), "is read into a matrix") {
 		t.Fatalf("the error is %v, want one about times in a matrix", err)
 	}
 }

@@ -68,8 +68,8 @@ func (r *Reader) chooseTimeScale(column string, source, finest timeSource) error
 			"but plain numbers in source %d (%s); the numbers are not rescaled, so make sure they use the same unit",
 			column, finestUnit, finest.number, finest.name, source.number, source.name))
 	case !source.canScale(column):
-		return fault.Optionf("pipeline: cannot convert time column %q to a common unit because it is read as floats or "+
-			"into a matrix: source %d (%s) uses %v, but source %d (%s) uses %v; "+
+		return fault.Optionf("pipeline: cannot convert time column %q to a common unit because it is read into a matrix, "+
+			"or its type is not int64 or a narrower integer: source %d (%s) uses %v, but source %d (%s) uses %v; "+
 			"store both in the same unit, or exclude the column with the Options.Columns option",
 			column, source.number, source.name, unit, finest.number, finest.name, finestUnit)
 	default:
@@ -102,7 +102,7 @@ func (t *table) canScale(column string) bool {
 		return false
 	}
 	c := t.Columns()[columnIndex(t.Columns(), column)]
-	return c.Kind == "number" && c.Type < batch.Uint64
+	return c.Kind == "number" && c.Type < batch.Uint64 // the types before Uint64 are the other integers
 }
 
 // scaleTimes converts a time column to the common unit, and returns other columns unchanged. On failure, it also

@@ -178,7 +178,7 @@ def test_times_that_cant_be_converted(tmp_path):
     with pytest.raises(OSError, match="use 0 as the fill value"):
         first(concat([fine, null]), 3, fill=-1)
     assert first(concat([fine, null]), 3, fill=0)["at"].tolist() == [MICROSECONDS * 1000, 0, MICROSECONDS * 1000]
-    with pytest.raises(ValueError, match="is read as floats or into a matrix"):
+    with pytest.raises(ValueError, match="is read into a matrix"):
         first(concat([fine, late]), 2, matrices={"x": ["at"]})
 
 
