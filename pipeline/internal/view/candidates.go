@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file lists the candidates that a Replacer tries for a lost sample. Resumed runs rely on the order of these
-// lists, so it must not change.
+// This file lists the candidates that a Replacer tries for a lost sample, which is one in a missing or corrupt file.
+// Resumed runs rely on the order of these lists, so it must not change.
 
 // replacementSalt makes the shuffles of a Replacer independent of those of the sampling order.
 const replacementSalt = 0x6c6f73745f726f77
@@ -71,11 +71,11 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 	seed := r.Seed ^ replacementSalt
 	return func(yield func(int) bool) {
 		unitCount := len(pool.unitStarts) - 1
-		shiftOfTry := sampler.Shuffled(unitCount).Epoch(seed, epoch)
+		shiftOfTry := sampler.Shuffled(unitCount).Epoch(seed, epoch)        // a permutation of the distances, in units
 		randomSample := sampler.Shuffled(pool.samples).Epoch(seed+1, epoch) // a permutation of all samples
 		for try := range unitCount {
 			candidate := pool.shiftByUnits(sample, shiftOfTry(try))
-			if r.Everywhere {
+			if r.Everywhere { // spread the replacements over all units, instead of taking them from one
 				candidate = randomSample(candidate)
 			}
 			if !yield(candidate) {

@@ -69,7 +69,8 @@ func (s *Set) recordFirstRows(tableCount int) {
 // findFields reads single rows until one succeeds, and records its fields.
 func (s *customSource) findFields(opts shards.Options) error {
 	attempts := s.readAttempts(opts.SkipBad)
-	if len(s.firstRows) == 0 { // no row is selected, but the columns must still be compared with the other sources
+	if len(s.firstRows) == 0 {
+		// No row is selected. Later comparisons with the other sources still need rows to inspect, so use the first ones.
 		s.firstRows = rowRange(0, min(s.rows, 1024))
 	}
 	var firstErr error
@@ -88,9 +89,9 @@ func (s *customSource) findFields(opts shards.Options) error {
 	return fmt.Errorf("pipeline: failed to determine the columns of the dataset: %w", firstErr)
 }
 
-// readAttempts returns the rows to request in each attempt of findFields. It tries one more selected row than may be
-// bad, and then as many rows from the start of the data. For example, if skipBad is 1 and the selection begins with
-// rows 7 and 9, the attempts are [7], [9], [0] and [1].
+// readAttempts returns the rows to request in each attempt of findFields. Up to skipBad rows may be unreadable, so
+// it tries skipBad+1 selected rows, and then as many rows from the start of the data. For example, if skipBad is 1 and
+// the selection begins with rows 7 and 9, the attempts are [7], [9], [0] and [1].
 func (s *customSource) readAttempts(skipBad int) [][]int {
 	if s.rows == 0 {
 		return [][]int{nil} // read empty data once, without any rows

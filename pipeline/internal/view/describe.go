@@ -47,10 +47,12 @@ func (s *Set) Paths() (names []string) {
 	return names
 }
 
-// genericName matches the parts of a path that don't tell one source from another.
+// genericName matches the parts of a path that don't tell one source from another: an empty part, "data",
+// "train", "index" with any extension, and any part that contains a glob character or a hash of 16 hex digits.
 var genericName = lazy.Regexp(`^(|data|train|index(\..*)?)$|[*?\[{]|[0-9a-f]{16}`)
 
-// shortName returns the last distinctive element of a path, which stays the same if the dataset is moved.
+// shortName returns the last distinctive element of a path, which stays the same if the dataset is moved. For
+// example, "/mnt/books/train/*.parquet" gives "books".
 func shortName(path string) string {
 	for _, name := range slices.Backward(strings.Split(strings.ToValidUTF8(path, "_"), "/")) {
 		if !genericName().MatchString(name) {

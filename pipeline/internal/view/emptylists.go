@@ -84,8 +84,9 @@ func isEmptyList(lists *cells, c shards.Column, row int) bool {
 	return items == 0 || isEmptyJSON
 }
 
-// retypeEmptyLists converts placeholder empty lists to the type of r.Columns[commonIndex]. byTable contains the data
-// that g has read for that column, and is updated in place. It fails if a list turns out not to be empty.
+// retypeEmptyLists converts placeholder empty lists to the type of r.Columns[commonIndex]. g has the rows of one
+// step. byTable has their data in that column for each table, and is updated in place. It fails if a list turns out
+// not to be empty.
 func (r *Reader) retypeEmptyLists(g *gather, commonIndex int, byTable []cells) error {
 	if r.whole { // with Options.Whole, each value carries its own type
 		return nil

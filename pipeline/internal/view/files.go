@@ -10,6 +10,9 @@ import (
 )
 
 // This file opens tables of files, and reopens them with fewer columns for packing and bucketing.
+//
+// The options for opening a table depend on its Use. A Direct table builds the final batches itself. With any other
+// Use, a Reader copies the table's rows into the batches, and may bucket or pack them.
 
 // Files opens a table. The caller closes the topmost set.
 func Files(path string, opts shards.Options, use Use) (*Set, error) {

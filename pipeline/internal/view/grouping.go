@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 )
@@ -22,8 +23,8 @@ type histogramFunc = func(shard int) (map[int]int, error)
 // results in the same way.
 func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	results := make([]*Set, len(s.children))
-	// Package orderedopen delivers the warnings of parallel operations in the order of the children. The tables'
-	// context still carries the ordering that was used to open them, which WithoutTurn removes.
+	// Package orderedopen delivers the warnings of parallel operations in the order of the children. To do so, it stores
+	// each child's turn in its context. Remove the turn left from opening the tables, and give them a new one.
 	ctx := orderedopen.WithoutTurn(s.tables()[0].opts.Context)
 	err := orderedopen.Each(ctx, len(results), func(ctx context.Context, i int) (err error) {
 		for _, t := range s.children[i].tables() {
@@ -43,7 +44,8 @@ func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	return Concat(results)
 }
 
-// groupConfig returns the configuration for planning groups of the set's rows. Call chooseTokens first.
+// groupConfig returns the configuration for planning groups of the set's rows. The token column of each table
+// must have been chosen already.
 func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 	tables := s.tables()
 	version := fmt.Sprint(s.facts) // identifies the rows in the plan's cache key
@@ -119,7 +121,7 @@ func (s *Set) planGroups(cfg groups.Config) (_ *Set, err error) {
 		return nil, s.locateInvalidLength(err, cfg)
 	}
 	sizes := Sizes{Shards: plan.Groups, Units: plan.Units(s.sizes.Units)}
-	return &Set{child: s, plan: plan, n: sumOf(plan.Groups), sizes: sizes, properties: s.properties}, nil
+	return &Set{child: s, plan: plan, n: intmath.Sum(plan.Groups), sizes: sizes, properties: s.properties}, nil
 }
 
 // BucketsNeedAll is the error text for a missing or corrupt file in a bucketed dataset.

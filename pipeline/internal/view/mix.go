@@ -6,6 +6,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -104,7 +105,7 @@ func (s *Set) newMixtureOrder(orderer Orderer, length int) (sampler.Order, error
 func (s *Set) setShares(shares []float64) {
 	s.shares = shares
 	s.weights = integerWeights(shares)
-	sum := float64(sumOf(s.weights))
+	sum := float64(intmath.Sum(s.weights))
 	for i, share := range shares {
 		drawn := float64(s.weights[i]) / sum
 		if math.Abs(drawn-share) > share/10 {

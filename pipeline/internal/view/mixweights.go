@@ -3,6 +3,8 @@ package view
 import (
 	"math"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
 // This file has the arithmetic for the weights of a mixture. Shares are weights that add up to 1.
@@ -58,7 +60,7 @@ func integerWeights(shares []float64) []int {
 			atLeast := math.Ceil(share) // 1 for a positive share, and otherwise 0
 			weights[i] = int(max(atLeast, math.Round(share*scale)))
 		}
-		sum := sumOf(weights)
+		sum := intmath.Sum(weights)
 		if sum > maxSum {
 			break
 		}

@@ -19,12 +19,14 @@ func (s *Set) visitNeededRows(samples []int, visit func(table, row int)) {
 		if sample < 0 { // an unknown sample: see sampler.Endless
 			continue
 		}
+		// node is either a leaf with a table, or a set whose plan groups the rows of node.child into packed rows or buckets.
 		node, index := s.find(sample)
+		inStorageOrder := node.scatteredBy == ""
 		switch {
 		case node.streams: // streams do their own prefetching
 		case node.table != nil:
 			visit(node.table.number, index)
-		case node.scatteredBy == "": // a packed row whose documents are in storage order
+		case inStorageOrder: // a packed row of consecutive documents
 			oneRowPerShard := node.plan.WindowShards(index)
 			node.child.visitNeededRows(oneRowPerShard, visit)
 		default: // a packed row or bucket of scattered documents: visit each one, if they have been planned yet

@@ -28,13 +28,6 @@ func intervalIndex(starts []int, x int) int {
 	return next - 1
 }
 
-func sumOf(counts []int) (sum int) {
-	for _, n := range counts {
-		sum += n
-	}
-	return sum
-}
-
 // rowRange returns the numbers from first to end-1.
 func rowRange(first, end int) []int {
 	rows := make([]int, end-first)

@@ -15,6 +15,9 @@ import (
 // a whole source. They are the token type columns (keep.TokenTypes) and those named in Options.Fill. A missing
 // column is read as an empty list, which gather.valuesOf replaces with the fill value for each token.
 //
+// For example, with Options.Fill {"weights": 1}, a document of 3 tokens that has no weights gets [1, 1, 1]. Options.Fill
+// also has an ordinary purpose, which is to replace the nulls in any column.
+//
 // A table has two lists of columns. t.storedColumns lists all columns of its data, and t.effectiveColumns() lists
 // those that it provides for packing.
 
@@ -45,7 +48,10 @@ func (t *table) isOptional(column string) bool {
 func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
-		if t.isOrdinaryFill(name) || r.anySourcePacks(name) {
+		if t.isOrdinaryFill(name) {
+			continue
+		}
+		if r.anySourcePacks(name) { // already found
 			continue
 		}
 		isStored := hasColumn(t.storedColumns, name)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 )
 
@@ -131,7 +132,7 @@ func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
 		s.warn(fmt.Sprintf("%s: dropping %d of %d documents because they exceed the packed length of %d tokens",
 			s.name, dropped, s.Len(), p.Length))
 	}
-	tokens := sumOf(packed.plan.Tokens)
+	tokens := intmath.Sum(packed.plan.Tokens)
 	packed.packing = &p
 	packed.tokensPerRow = float64(tokens) / float64(packed.n)
 

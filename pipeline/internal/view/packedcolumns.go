@@ -125,8 +125,9 @@ func (r *Reader) isHandledSeparately(t *table, name string) bool {
 	if name == t.tokenColumn || name == labels {
 		return true
 	}
-	isGenerated := name == sequenceIndex && (r.addsSequenceIndex() || r.set.packing.Flatten)
-	return isGenerated || r.isOmittedLossMask(t, name) || t.keeps(name)
+	// A stored seq_idx is ignored if packing generates its own, and always with Packing.Flatten.
+	isIgnoredSequenceIndex := name == sequenceIndex && (r.addsSequenceIndex() || r.set.packing.Flatten)
+	return isIgnoredSequenceIndex || r.isOmittedLossMask(t, name) || t.keeps(name)
 }
 
 // addsSequenceIndex reports whether the batches get the column seq_idx.

@@ -27,7 +27,8 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 	if t.Remote() && t.storedLengthsMatchTokens(column, firstShard) { // avoids a download
 		return true, nil
 	}
-	// The first chunk of rows normally decides. Only a rare optional column requires more.
+	// Each row votes +1 if its lengths match, and -1 if they differ. The first chunk of rows normally decides, and a tie
+	// accepts the column. But a rare optional column may be absent from a whole chunk, so for it a tie means "read on".
 	mayBeRare := t.isOptional(column) && !slices.Contains(keep.TokenTypes, column)
 	chunkRows := max(16, min(shardRows[firstShard], 1024))
 	next := t.firstReadableRow()

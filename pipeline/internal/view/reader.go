@@ -21,10 +21,9 @@ type Reader struct {
 	// instead of a column, it is givenLengthsMarker.
 	Tokens string
 
-	// set and rows are the same, unless the set has buckets. A planned step then lists buckets, which set numbers,
-	// and its batch lists the rows in those buckets, which rows numbers.
-	set  *Set
-	rows *Set
+	// These two sets differ only with buckets, where a step lists buckets, but its batch lists the rows in them.
+	set  *Set // defines the sample numbers in steps
+	rows *Set // defines the sample numbers in batches
 
 	tables     []*table
 	alloc      batch.Allocator

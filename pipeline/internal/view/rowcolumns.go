@@ -9,6 +9,9 @@ import (
 
 // This file determines the columns of unpacked batches, whose rows may be plain or bucketed. merge.go builds those
 // batches.
+//
+// r.Tokens is the column that the rows are bucketed by, and t.tokenColumn is the same for one table. Both are "" without
+// buckets, and givenLengthsMarker if the user supplies the lengths.
 
 // ignoredLabel is the label that the loss function ignores.
 const ignoredLabel = -100
@@ -27,7 +30,8 @@ func (r *Reader) describeRows() error {
 	}
 	// Give bucketed batches what Hugging Face transformers models expect: an attention mask, int64 tokens and padding.
 	maskedColumn := r.attentionMaskSource()
-	if maskedColumn != givenLengthsMarker && !hasColumn(r.Columns, attentionMask) {
+	canBuildMask := maskedColumn != givenLengthsMarker
+	if canBuildMask && !hasColumn(r.Columns, attentionMask) {
 		r.addAttentionMask(maskedColumn)
 	}
 	r.widenTokenColumns()
@@ -37,8 +41,7 @@ func (r *Reader) describeRows() error {
 	return r.setPads(r.defaultBucketPads(), isRagged)
 }
 
-// checkSameBucketing fails unless each table is bucketed by the same column (t.tokenColumn) as the first one
-// (r.Tokens). Both are "" without buckets, and givenLengthsMarker if the user supplies the lengths.
+// checkSameBucketing fails unless each table is bucketed by the same column as the first one.
 func (r *Reader) checkSameBucketing() error {
 	for _, t := range r.tables {
 		if t.tokenColumn == r.Tokens {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/base/intmath"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -59,7 +60,7 @@ func (s *Set) checkShardSplit(fraction float64, shardSizes []int) error {
 	if i := slices.IndexFunc(shardSizes, func(n int) bool { return n < 1 || n > s.Len() }); i >= 0 {
 		return s.errorf("cannot split by shard: shard %d has invalid size %d: must be between 1 and %d", i, shardSizes[i], s.Len())
 	}
-	if sum := sumOf(shardSizes); sum != s.Len() {
+	if sum := intmath.Sum(shardSizes); sum != s.Len() {
 		return s.errorf("cannot split by shard: the shard sizes add up to %d %s, but the dataset has %d; "+
 			"recreate the split from the current dataset", sum, s.sampleKind(), s.Len())
 	}
@@ -163,5 +164,5 @@ func (s *Set) pickRuns(runs sampleRuns) *Set {
 		return newStarts[run] + min(runs.lengths[run], row-runs.starts[run])
 	}
 	sizes := s.sizes.afterSelection(selectedBefore)
-	return &Set{child: s, pick: pick, n: sumOf(runs.lengths), sizes: sizes, properties: s.properties}
+	return &Set{child: s, pick: pick, n: intmath.Sum(runs.lengths), sizes: sizes, properties: s.properties}
 }
