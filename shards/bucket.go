@@ -17,9 +17,9 @@ func warnOfUnknownTime(ctx context.Context, found *discover.Found, warn func(str
 	if !source.HasUnknownTime(ctx, first) {
 		return false
 	}
-	warn(first + ": the mount seems to show a placeholder for this file's modification time, so an upload of the same size " +
-		"cannot be detected, and rows cached by an earlier run may be stale; " +
-		"with rclone, use --use-server-modtime instead of --no-modtime, or run shardfeed cache --remove --all after each upload")
+	warn(first + ": cached rows may be stale because the mount does not seem to report real modification times; " +
+		"run shardfeed cache --remove --all whenever the files change, " +
+		"or mount with rclone's --use-server-modtime instead of --no-modtime")
 	return true
 }
 

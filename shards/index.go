@@ -98,7 +98,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 			"use the extension .index, or a different directory", file, job.Path)
 	} else if slices.ContainsFunc(found.Files, source.File.HasSecret) {
 		o.Warn(job.Path + ": passwords and query strings are not stored in an index; " +
-			"upload the index to the same host as the data, and include them in the index URL")
+			"upload the index to the same host as the data, and add the password or query string to the index URL when you open it")
 	}
 	if source.IsRemote(file) && len(found.Files) > 0 && !strings.HasPrefix(found.Files[0].Name, bucketOf(file)) {
 		advice := "upload the data next to the index"
@@ -109,7 +109,8 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	}
 	if slices.ContainsFunc(found.Files, func(f source.File) bool { return f.Tag == "" }) {
 		o.Warn(job.Path + ": the server sends no ETag or Last-Modified header, " +
-			"so changes that keep a file's size may go unnoticed; to use checksums instead, index a local copy and upload that index")
+			"so a modified file may go unnoticed if its size is unchanged; " +
+			"to detect changes with checksums, index a local copy of the data and upload that index")
 	}
 	warnOfUnknownTime(o.Context, found, o.Warn)
 	defer source.TrimCache(o.Context, o.CacheSize)

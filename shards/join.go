@@ -65,7 +65,7 @@ func join(dir string, tables []string) error {
 					return err
 				}
 				if info.Size() != s.Bytes {
-					return &ipcfile.Error{File: to, Batch: -1, Err: fmt.Errorf("file has %d bytes, but expected %d "+
+					return &ipcfile.Error{File: to, Batch: -1, Err: fmt.Errorf("file has %d bytes, but should have %d "+
 						"according to %s; remove %s and write the tables again", info.Size(), s.Bytes, index.Path(), dir)}
 				}
 			} else if err != nil {

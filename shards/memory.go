@@ -16,7 +16,7 @@ import (
 func OpenPart(part format.Part, opts Options) (*Table, error) {
 	opts = opts.withDefaults()
 	if opts.Whole || opts.retyping().Any() {
-		return nil, fault.Optionf("shards: %s: categories and Options.Whole are not supported for in-memory data; "+
+		return nil, fault.Optionf("shards: %s: in-memory data cannot be read with Options.Whole or with category columns; "+
 			"write the rows to a file first", part.Name)
 	}
 	rows, types, err := cache.DecodeInMemory(opts.Context, part, nil, opts.reading())

@@ -64,8 +64,8 @@ func OpenStream(path string, opts Options) (*Stream, error) {
 // newStream is OpenStream. It completes cfg.
 func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stream, err error) {
 	if opts.Checksums {
-		return nil, fault.Optionf("shards: Options.Checksums is not supported for streams because it reads all files up " +
-			"front; run shardfeed verify instead")
+		return nil, fault.Optionf("shards: Options.Checksums is not supported for streams because verifying checksums " +
+			"requires reading all files up front; run shardfeed verify instead")
 	}
 	given := opts
 	found, err := findFor(path, &opts, use)

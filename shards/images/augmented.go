@@ -40,7 +40,7 @@ func (d Decoder) validateAugment() error {
 				"use Decoder.Type, Decoder.Mean and Decoder.Std instead", op)
 		case augment.RandomErasing:
 			if op.Noise && !isFloat(d.valueType()) {
-				return errors.New("images: erasing with noise in Decoder.Augment requires a floating-point type; " +
+				return errors.New("images: RandomErasing with noise requires a floating-point type; " +
 					"set Decoder.Type to float32, float16 or bfloat16")
 			}
 		}
@@ -75,7 +75,7 @@ func (d Decoder) validateAugmentedShape() error {
 }
 
 var errAugmentResizes = errors.New("images: Decoder.Augment must not change the image size; " +
-	"add a final crop or resize to Decoder.Height and Decoder.Width")
+	"add a final crop or resize operation to restore the size")
 
 // augmentStages splits Augment at the first RandomErasing, and returns the conversion that stands
 // for Type there.

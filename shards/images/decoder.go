@@ -168,8 +168,8 @@ func wrong(err error) error {
 		return errors.New("images: the file is truncated")
 	}
 	if errors.Is(err, errWideTIFF) {
-		return fmt.Errorf("images: cannot decode the image: %w; read the column in a transform instead, "+
-			"without setting its mode, type or layout", err)
+		return fmt.Errorf("images: cannot decode the image: %w; decode it yourself in a transform, "+
+			"and do not set a mode, type or layout for this column", err)
 	}
 	if strings.Contains(err.Error(), "unsupported") {
 		return fmt.Errorf("images: %w; convert the image to PNG so that it can be decoded", err)

@@ -27,8 +27,8 @@ func Fit(ctx context.Context, a Attempt, parts []Part, tensors bool, rowsPerShar
 			for k, note := range part.Segments {
 				var own Keys
 				if err := json.Unmarshal(note, &own); err != nil {
-					return fmt.Errorf("output part %s contains corrupt progress records: %w; remove it to write its "+
-						"rows again", part.Name, err)
+					return fmt.Errorf("output part %s contains corrupt progress records: %w; "+
+						"remove that part so that it can be written again", part.Name, err)
 				}
 				if err := use(i, k, own.Keys); err != nil {
 					return err

@@ -48,7 +48,7 @@ func readRecord(name string) (r record, err error) {
 		return record{}, err
 	}
 	if err := json.Unmarshal(r.text, &r); err != nil {
-		return record{}, fmt.Errorf("progress file %s is corrupt: %w; remove %s to write its rows again",
+		return record{}, fmt.Errorf("progress file %s is corrupt: %w; remove directory %s so that it can be written again",
 			name, err, filepath.Dir(name))
 	}
 	return r, nil

@@ -204,7 +204,7 @@ func (a *folderAttempt) parts() ([]Part, error) {
 				return nil, err
 			}
 			if r.text == nil {
-				return nil, fmt.Errorf("directory %s is missing the file %s; remove %s to write its rows again",
+				return nil, fmt.Errorf("directory %s is missing the file %s; remove %s so that this part can be written again",
 					a.segmentDir(i, k), RecordName, part.Name)
 			}
 			part.Segments[k] = r.text

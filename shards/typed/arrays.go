@@ -75,7 +75,7 @@ func (b *builder) end(isNull bool) error {
 	}
 	b.offsets = append(b.offsets, int32(size))
 	if size > math.MaxInt32 {
-		return errors.New("column data exceeds the limit of 2 GiB per record batch; use smaller rows")
+		return errors.New("column data exceeds the limit of 2 GiB per record batch; store less data in each row")
 	}
 	return nil
 }

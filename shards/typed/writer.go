@@ -202,7 +202,7 @@ func (o *output) encoded(c *Column, first, end int) (batch.Column, []bool, error
 		o.ends = append(o.ends, int32(len(o.values)))
 	}
 	if len(o.values) > math.MaxInt32 {
-		return batch.Column{}, nil, fmt.Errorf("the total size of %d rows exceeds the 2 GiB limit; use smaller rows", end-first)
+		return batch.Column{}, nil, fmt.Errorf("the total size of %d rows exceeds the 2 GiB limit; store less data in each row", end-first)
 	}
 	field := batch.Field{Name: o.field.Name, Type: batch.Uint8, Shape: []int{-1}}
 	return batch.Column{Field: field, Rows: end - first, Data: o.values, Offsets: o.ends}, nil, nil

@@ -96,8 +96,8 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	c := &commit{Token: a.token, Plan: a.cfg.Plan, First: a.firstIndex(), Files: map[string][]byte{}}
 	for name, content := range hidden {
 		if !strings.HasPrefix(name, ".") || !fs.ValidPath(name) || strings.Contains(name, "/") || name == histogram.FileName || len(content) == 0 {
-			return nil, fmt.Errorf("%s: cannot upload hidden file %q: it must not be empty, and its name must start "+
-				"with a dot (such as .about), contain no slash, and differ from %q", a.out, name, histogram.FileName)
+			return nil, fmt.Errorf("%s: hidden file %q is empty or has an invalid name; "+
+				"use a name that starts with a dot and has no slashes, such as .about (%q is reserved)", a.out, name, histogram.FileName)
 		}
 		c.Files[name] = content
 	}

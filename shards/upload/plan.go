@@ -42,8 +42,8 @@ func (a *Attempt) storePlan() error {
 			return a.agree(&stored)
 		}
 	}
-	return fmt.Errorf("object storage reports that %s already exists, but the object cannot be found when it is read; "+
-		"check for a caching proxy", a.out.url(planName))
+	return fmt.Errorf("object storage reports that %s already exists, but the object cannot be found; "+
+		"check whether a proxy is serving stale responses", a.out.url(planName))
 }
 
 // checkPlan checks the stored plan without writing one.

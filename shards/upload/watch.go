@@ -50,8 +50,8 @@ func (w *Watcher) Status(ctx context.Context) (planned json.RawMessage, parts []
 		return nil, nil, err
 	}
 	if stored.Parts < 1 || stored.Parts > manifest.MaxParts {
-		return nil, nil, out.damaged(planName, fmt.Errorf("the upload's saved settings have an invalid "+
-			"number of parts %d: must be between 1 and %d", stored.Parts, manifest.MaxParts))
+		return nil, nil, out.damaged(planName, fmt.Errorf("invalid number of parts (%d) in the upload's saved settings: "+
+			"must be between 1 and %d", stored.Parts, manifest.MaxParts))
 	}
 	if stored.Parts == 1 && found.records[0] > 0 { // a new start may have replaced the plan
 		var last record

@@ -45,7 +45,7 @@ func (r *Range) check(name string, low, high float64) error {
 	if r == nil || low <= r[0] && r[0] <= r[1] && r[1] <= high {
 		return nil
 	}
-	return fmt.Errorf("invalid %s range %v: must be a minimum followed by a maximum, both between %v and %v", name, *r, low, high)
+	return fmt.Errorf("invalid %s range %v: must satisfy %v <= min <= max <= %v", name, *r, low, high)
 }
 
 // draw returns a uniform number.

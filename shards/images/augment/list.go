@@ -210,8 +210,8 @@ func (o RandomApply) check(s *state) error {
 		return err
 	}
 	if after.Form != s.Form || after.Channels != s.Channels {
-		return errors.New("a randomly applied operation must not change the image type or the number of channels; " +
-			"move that operation out of RandomApply")
+		return errors.New("operations in RandomApply must not change the image type or the number of channels; " +
+			"move any that do out of RandomApply")
 	}
 	if after.Shape != s.Shape {
 		after.Height = 0

@@ -77,8 +77,8 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 // checkBad fails if more rows were left out than Options.SkipBad allows.
 func (d *dataset) checkBad() error {
 	if d.meta.Bad > d.opts.SkipBad {
-		return fault.Optionf("%s: too many bad rows: more than %d rows cannot be read (%d in total); "+
-			"increase Options.SkipBad to skip them",
+		return fault.Optionf("%s: too many bad rows: more than %d rows cannot be read; "+
+			"to skip them, set Options.SkipBad to at least %d",
 			d.path, d.opts.SkipBad, d.meta.Bad)
 	}
 	return nil

@@ -221,8 +221,8 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 		}
 	}
 	if want := s.opts.Counts[first.Group]; model.Rows != want {
-		return nil, fmt.Errorf("file %s has %d rows, but the shard list in its directory declares %d; select the data "+
-			"files with a glob pattern to ignore the list", model.Name, model.Rows, want)
+		return nil, fmt.Errorf("file %s has %d rows, but the shard list in its directory declares %d; "+
+			"to ignore the shard list, select the data files with a glob pattern", model.Name, model.Rows, want)
 	}
 	groups, columns := make([][]format.Part, len(s.files)), format.Restore(format.Store(model.Columns))
 	row, stored := decode.FixedBytes(columns), decode.Estimator(columns, s.wanted)

@@ -67,8 +67,8 @@ func (d *dataset) loss(ctx context.Context, i int, err error) error {
 		return fmt.Errorf("%w; %v", err, why)
 	}
 	if d.index == nil && d.opts.Counts == nil {
-		err = fmt.Errorf("%w (restore the missing file before resuming from a checkpoint in this epoch: "+
-			"the dataset has no index that records its row count)", err)
+		err = fmt.Errorf("%w (to resume from a checkpoint saved in this epoch, restore the missing file first: "+
+			"without an index, the file's row count is unknown)", err)
 	}
 	lost := &LostError{File: missing.Name, First: -1, Err: err}
 	rows := 0

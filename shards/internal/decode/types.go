@@ -101,7 +101,8 @@ func StoredType(c format.Column) format.Column {
 func misfit(rows, have format.Column) error {
 	need, err := format.Merge(have, rows)
 	if err == nil && (need.Kind != have.Kind || !slices.Equal(need.Shape, have.Shape) || need.Type != have.Type && have.Kind != "" && have.Type.Size() < 8) {
-		err = fmt.Errorf("column %q has type %v in some rows, but type %v in others; nested lists must have the same length",
+		err = fmt.Errorf("column %q has type %v in some rows, but type %v in others; "+
+			"use the same type in all rows, and the same length for all nested lists",
 			have.Name, need, have)
 	}
 	return err

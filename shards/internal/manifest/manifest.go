@@ -70,7 +70,7 @@ func read(path string) (*Manifest, error) {
 	} else if !info.Mode().IsRegular() {
 		return nil, errors.New("the shard list is not a regular file")
 	} else if info.Size() > MaxSize {
-		return nil, fmt.Errorf("the shard list is too large: its file size of %d bytes exceeds the limit of %d; "+
+		return nil, fmt.Errorf("the shard list is too large: %d bytes (the limit is %d); "+
 			"write fewer, larger shards", info.Size(), MaxSize)
 	}
 	f, err := os.Open(path)

@@ -156,7 +156,7 @@ func TestTooLong(t *testing.T) {
 	if err := os.Truncate(name, 1<<40); err != nil { // a sparse file
 		t.Skipf("this file system can't store a sparse file of 1 TiB: %v", err)
 	}
-	if _, err := Read(dir); err == nil || !strings.Contains(err.Error(), "file size of 1099511627776 bytes exceeds the limit of 268435456") {
+	if _, err := Read(dir); err == nil || !strings.Contains(err.Error(), "too large: 1099511627776 bytes (the limit is 268435456)") {
 		t.Error(err)
 	}
 }

@@ -95,7 +95,7 @@ func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcf
 	n := len(slices.Concat(t.members...)) // without packed rows
 	for i, c := range columns[:min(n, len(columns))] {
 		if first := t.columns[i]; c.Field.Name == first.Field.Name && (c.Kind == ipcfile.Value) != (first.Kind == ipcfile.Value) {
-			return nil, file.Err(fmt.Errorf("column %q: %w: the logical type differs from the same column in %s",
+			return nil, file.Err(fmt.Errorf("column %q: %w: the column has a different logical type in %s",
 				c.Field.Name, ErrMeaning, t.shards[0].Name))
 		}
 	}
@@ -108,10 +108,10 @@ func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcf
 			first.Encodings = first.Encodings.Merge(columns[i].Encodings)
 		}
 		if first, c := t.columns[i], columns[i]; c.Unit != first.Unit && c.Recorded && first.Recorded {
-			return nil, file.Err(fmt.Errorf("column %q: %w: the time unit differs from the same column in %s",
+			return nil, file.Err(fmt.Errorf("column %q: %w: the column has a different time unit in %s",
 				c.Field.Name, ErrMeaning, t.shards[0].Name))
 		} else if c.Kind != first.Kind || c.Unit != first.Unit {
-			return nil, file.Err(fmt.Errorf("column %q: %w: the logical type or time unit differs from the same column in %s",
+			return nil, file.Err(fmt.Errorf("column %q: %w: the column has a different logical type or time unit in %s",
 				c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
 		}
 	}

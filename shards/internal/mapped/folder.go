@@ -39,8 +39,8 @@ func (t *Table) readFiles(ctx context.Context, reads []fileRead) error {
 	}
 	for _, r := range reads {
 		if errors.Is(r.err, fs.ErrNotExist) {
-			r.err = fault.Optionf("%w; a media file was moved or deleted after the dataset was listed; "+
-				"restore it, and set Options.CopyFiles if you want to keep copies in the cache", r.err)
+			r.err = fault.Optionf("%w; this media file was moved or deleted after the dataset's files were listed; "+
+				"restore the file; to read cached copies instead of the originals, set Options.CopyFiles", r.err)
 		}
 		if r.err != nil {
 			return &batch.SampleError{Sample: r.sample, Err: fmt.Errorf("shards: %w", r.err)}

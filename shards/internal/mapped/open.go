@@ -224,7 +224,7 @@ func (t *Table) add(file *ipcfile.File, files Files) error {
 		return err
 	}
 	if entry != nil && entry.Rows != s.rows {
-		return fault.MarkUnreadable(file.Err(fmt.Errorf("file has %d rows, but expected %d according to %s",
+		return fault.MarkUnreadable(file.Err(fmt.Errorf("file has %d rows, but should have %d according to %s",
 			s.rows, entry.Rows, index.Path())))
 	}
 	return nil
@@ -307,7 +307,7 @@ func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
 // compare compares a file's size and columns with its manifest.
 func compare(f *ipcfile.File, stored func() ([]ipcfile.Column, error), index *manifest.Manifest, entry *manifest.Shard) error {
 	if entry.Bytes != int64(len(f.Data)) {
-		return f.Err(fmt.Errorf("file has %d bytes, but expected %d according to %s: it was truncated or replaced",
+		return f.Err(fmt.Errorf("file has %d bytes, but should have %d according to %s: it was truncated or replaced",
 			len(f.Data), entry.Bytes, index.Path()))
 	}
 	columns, err := stored()

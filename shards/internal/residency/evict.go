@@ -83,8 +83,7 @@ func (m *manager) reserveForReader(absent []int, needed int) bool {
 		if !m.timedOut && m.Account.Demand().Active > 0 {
 			return false
 		}
-		m.warnSmallCache("the cache is exceeding its size limit because there is not enough space " +
-			"for the shards that a single batch reads")
+		m.warnSmallCache("the cache is exceeding its size limit because the shards needed for a single batch do not fit")
 		m.reserve(absent, cachedir.Forced, keepAll)
 	}
 	m.waitingSince = time.Time{}

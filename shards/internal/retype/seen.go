@@ -59,7 +59,7 @@ func (s Seen) Add(r Options, columns []format.Column) error {
 // CheckCount returns an error if a column has too many categories.
 func CheckCount(column string, names map[string]bool) error {
 	if len(names) > maxCategories {
-		return fault.Optionf("column %q has more than %d categories; do not read it as a category (Options.Types)",
+		return fault.Optionf("column %q has more than %d categories; choose a type other than category for it in Options.Types",
 			column, maxCategories)
 	}
 	return nil

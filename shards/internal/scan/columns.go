@@ -115,7 +115,7 @@ func faultIn(c format.Column, path string) error {
 }
 
 // splitAdvice is for lists of numbers, which Options.Types can't declare.
-const splitAdvice = "open the files with and without this column as separate streams, and mix the streams"
+const splitAdvice = "open the files that have this column and those that do not as separate streams, and mix the streams"
 
 // checkNew handles a column that the head doesn't have. If files may differ, it leaves the column
 // out with a warning, since an unused column must not end a long run. With Options.Whole, it does
@@ -203,14 +203,14 @@ func convert(c, to format.Column) (format.Column, bool) {
 func (h *columns) mismatch(c, to format.Column, b block) error {
 	switch {
 	case c.Kind == to.Kind && !slices.Equal(c.Classes, to.Classes):
-		return fault.Optionf("shards: %s: column %q has classes %q, but has classes %q in %s; "+
+		return fault.Optionf("shards: %s: column %q has classes %q in this file, but %q in %s; "+
 			"list all class names for the column in Options.Categories", b.path, c.Name, c.Classes, to.Classes, h.first)
 	case to.Kind == "" || c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape)+len(to.Shape) == 0 && c.Unit+to.Unit == 0:
 		return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
 			"use Options.Types to specify a type that can represent all values of the column", b.path, c.Name, c, to, h.first)
 	}
 	return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
-		"exclude the column with the Options.Columns option, or convert it; %s", b.path, c.Name, c, to, h.first, useIndex)
+		"convert the column to a single type, or use Options.Columns to exclude it; %s", b.path, c.Name, c, to, h.first, useIndex)
 }
 
 // unify gives all runs of a window the same types, and returns them.

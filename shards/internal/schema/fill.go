@@ -32,8 +32,8 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 	text, hasText := o.FillText[c.Name]
 	named := hasNumber || hasText
 	if hasText && !isText {
-		return f, fault.Optionf("shards: the fill value is a string for non-text column %q; use a number "+
-			"(for a column that is not numeric, 0 gives empty values)", c.Name)
+		return f, fault.Optionf("shards: the fill value is a string for non-text column %q; "+
+			"use a number (if the column is not numeric, use 0 to replace nulls with empty values)", c.Name)
 	}
 	if !named && c.Kind != "image" {
 		v, hasNumber = o.Fill[Others]

@@ -44,7 +44,7 @@ func warnPartial(ctx context.Context, files []File) {
 		if dir := partialSplit().FindString(f.Name); dir != "" && dir != last {
 			last = dir
 			remote.Warnf(ctx, "%s is partial: the Hub converts only the first 5 GB of a large split to Parquet; "+
-				"open the dataset without this revision to read all rows", dir)
+				"to read all rows, open the dataset's original files instead", dir)
 		}
 	}
 }

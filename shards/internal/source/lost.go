@@ -82,7 +82,7 @@ func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 			return fmt.Errorf("another file of the dataset, %s, cannot be read either: %v", other.Name, err)
 		}
 		if err := exists(ctx, f); !errors.Is(err, fs.ErrNotExist) { // the store may just have come back
-			return errors.New("the file was reported missing, but the storage may only have been offline briefly; try again")
+			return errors.New("the storage may have been temporarily unavailable; try again")
 		}
 		return nil
 	}

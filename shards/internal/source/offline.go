@@ -54,7 +54,7 @@ func (l *listing) findOrRecall(ctx context.Context, path string, names []string)
 		return nil, err
 	}
 	if !errors.Is(err, remote.ErrOffline) {
-		remote.Warnf(ctx, "cannot list %s, so using the cached listing from %s: %v", redact.Path(path), info.ModTime().Format(time.DateTime), err)
+		remote.Warnf(ctx, "cannot list %s (using the cached listing from %s instead): %v", redact.Path(path), info.ModTime().Format(time.DateTime), err)
 	}
 	return found, nil
 }

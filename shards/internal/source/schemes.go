@@ -88,7 +88,7 @@ func CheckURL(url string) error {
 	case shown == url || web.IsURL(url):
 		return nil
 	default:
-		return fmt.Errorf("%s: only http:// and https:// URLs can contain a password or a query string; set %s instead",
+		return fmt.Errorf("%s: only http:// and https:// URLs can contain a password or a query string; set %s to provide credentials",
 			shown, s.Credentials)
 	}
 }

@@ -246,7 +246,7 @@ func (s snapshot) siblings(ctx context.Context, dir string, recursive bool, noTr
 	}
 	if len(info.Siblings) >= maxSiblings {
 		remote.Warnf(ctx, "the file listing of %s may be incomplete because the mirror does not support pagination; "+
-			"check the number of rows, or set HF_ENDPOINT to a different server", s.set)
+			"verify that the dataset has the expected number of rows, or set HF_ENDPOINT to a different server", s.set)
 	}
 	for _, f := range info.Siblings {
 		rel, inside := strings.CutPrefix(f.RFilename, dir)

@@ -195,7 +195,7 @@ func (w *s3Write) abort(ctx context.Context, id *string) {
 	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		remote.Warnf(ctx, "%s: failed to abort a multipart upload: %v; "+
-			"its parts stay in the bucket until you or a lifecycle rule abort it", w.url(), err)
+			"the uploaded parts still use storage; to remove them, abort the upload manually or add a lifecycle rule", w.url(), err)
 	}
 }
 
