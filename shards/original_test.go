@@ -122,7 +122,7 @@ func TestOriginals(t *testing.T) {
 	if err != nil || len(parts) != 1 {
 		t.Fatal(parts, err)
 	}
-	if _, err := shards.Open(parts[0], shards.Options{}); err == nil || !strings.Contains(err.Error(), "refers to data in a different file") {
+	if _, err := shards.Open(parts[0], shards.Options{}); err == nil || !strings.Contains(err.Error(), "cache file, which cannot be read on its own") {
 		t.Errorf("a shard of the cache by itself: %v", err)
 	}
 	restore := shards.SetSmall(0)

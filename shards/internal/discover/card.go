@@ -55,8 +55,8 @@ func (d *dataFiles) UnmarshalYAML(n *yaml.Node) error {
 		Split string
 		Path  patterns
 	}
-	wrong := fmt.Errorf("line %d: data_files must be glob patterns, "+
-		"or a list of split and path entries with no duplicate splits", n.Line)
+	wrong := fmt.Errorf("line %d: data_files must be one or more glob patterns, "+
+		"or a list in which each entry has a path and a unique split name", n.Line)
 	if n.Decode(&list) != nil {
 		return wrong
 	}

@@ -135,8 +135,8 @@ func (k *foreignKind) owns(dirs map[string]bool, name string) bool {
 
 // refusal returns the error for a path that has only foreign files.
 func (f foreignFiles) refusal(path string) error {
-	return fault.Optionf("shards: path %s contains %s, whose files (such as %s) are in an unsupported format; "+
-		"%s; to read a file anyway, specify its full path", path, f.kind.name, f.files[0].Name, f.kind.advice)
+	return fault.Optionf("shards: path %s contains %s, whose files (such as %s) cannot be read as a dataset; "+
+		"%s, or pass the full path of a file to read it anyway", path, f.kind.name, f.files[0].Name, f.kind.advice)
 }
 
 // checkForeign refuses a directory if all its rows would come from foreign files. It only warns if

@@ -62,8 +62,8 @@ func savedByDatasets(dir string) (names []string, err error) {
 			if err := in.Value(&files); err != nil || len(files) == 0 {
 				return err
 			}
-			return fmt.Errorf("%w: an old version of the datasets library stored the row order in a separate file; "+
-				"load the dataset and save it again", ipcfile.ErrUnsupported)
+			return fmt.Errorf("%w: the dataset is in an old format that stores the row order in a separate file; "+
+				"load it with the datasets library and save it again", ipcfile.ErrUnsupported)
 		}
 		return in.Skip()
 	})

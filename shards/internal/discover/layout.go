@@ -167,8 +167,8 @@ func (s *search) checkGuess(ctx context.Context, g splitGuess, rels []string, sa
 		}
 		return false, nil
 	case wholeDir && len(g.names) == 1 && g.others != nil && cmp.Or(keywords[g.names[0]], "train") != "train":
-		return false, fault.Optionf("shards: dataset %s has the split %q, but also files that belong to no split, such "+
-			"as %s; set Options.Split to %[2]q to read that split, or to %[4]q to read all files",
+		return false, fault.Optionf("shards: dataset %s has both a %q split and files that belong to no split, such "+
+			"as %s; set Options.Split to %[2]q to read only that split, or to %[4]q to read all files",
 			s.path, g.names[0], g.others[0], EveryFile)
 	}
 	return true, nil

@@ -181,8 +181,8 @@ func checkIceberg(ctx context.Context, t *loggedTable) error {
 		case differs("total-delete-files", 0):
 			return errors.New("the Iceberg table has delete files, which are not supported")
 		case differs("total-data-files", int64(len(files))) || differs("total-files-size", size):
-			return fmt.Errorf("the data files do not match the current Iceberg snapshot in number or total size (found "+
-				"%d files, snapshot lists %s)",
+			return fmt.Errorf("the number or total size of the data files does not match the current Iceberg snapshot "+
+				"(found %d files, expected %s)",
 				len(files), s.Summary["total-data-files"])
 		default:
 			return nil

@@ -110,7 +110,7 @@ func (u *uploads) indexBeside(ctx context.Context, shard, listed source.File) (*
 	index, err := manifest.Parse(dir+manifest.Name, text)
 	if err != nil {
 		return nil, fault.MarkUnreadable(fmt.Errorf("cannot parse shard list %s%s: %w; "+
-			"restore the file, or move it elsewhere and run the write again", dir, manifest.Name, err))
+			"restore the file, or move it away and write the dataset again", dir, manifest.Name, err))
 	}
 	return index, nil
 }

@@ -76,8 +76,8 @@ func (c Column) Convert(to Column) (Column, error) {
 		down := int64(max(1, to.Unit/c.Unit))
 		if c.FinestUnit() > to.Unit || slices.ContainsFunc(times, func(t int64) bool { return t%down != 0 }) {
 			return c, fmt.Errorf("column %q mixes time units %v and %v, "+
-				"and some values are out of range for the finer unit; "+
-				"write all files with the same unit, and avoid INT96 timestamps",
+				"and some values are out of range for the smaller unit; "+
+				"write all files with the same unit, and do not use Parquet's INT96 timestamps",
 				c.Name, max(c.Unit, to.Unit), min(c.Unit, to.Unit))
 		}
 		for i, t := range times {

@@ -82,7 +82,7 @@ func (x *Index) check() error {
 	if err := x.Files.Check(); err != nil {
 		return err
 	} else if f.Folder && !x.Groups.All || x.Groups.All && x.Groups.Lists != nil {
-		return fmt.Errorf("the index groups its files in a way that is invalid for data format %q", x.Format)
+		return fmt.Errorf("the file groups in the index are not valid for data format %q", x.Format)
 	}
 	for _, list := range x.Groups.Lists {
 		if len(list) == 0 || slices.Min(list) < 0 || slices.Max(list) >= x.Listed() {
@@ -105,7 +105,7 @@ func (v *View) check(groups int) error {
 	case len(p.Rows) != n || len(p.Bytes) != n:
 		return fmt.Errorf("the index has %d row counts and %d byte counts, expected %d of each", len(p.Rows), len(p.Bytes), n)
 	case !slices.IsSorted(p.Groups) || p.Groups[0] < 0 || p.Groups[n-1] >= groups:
-		return fmt.Errorf("the index has invalid references to data files: must be sorted and in the range [0, %d)", groups)
+		return fmt.Errorf("the file numbers in the index must be sorted and in the range [0, %d)", groups)
 	case total(p.Rows) < 0 || total(p.Bytes) < 0 || total(p.Rows) != total(v.Shards), v.Units != nil && total(v.Units) != total(v.Shards):
 		return errors.New("the row or byte counts in the index are inconsistent")
 	}

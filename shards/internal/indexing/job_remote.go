@@ -50,7 +50,7 @@ func CheckURL(ctx context.Context, url string) error {
 		return err
 	}
 	if len(below) > 0 {
-		return fmt.Errorf("cannot write the index to %s, which is a prefix of other objects: %w; specify a file name, "+
+		return fmt.Errorf("cannot write the index to %s because it is a directory: %w; specify a file name, "+
 			"such as %s/train.index", url, fs.ErrExist, url)
 	}
 	if _, err := olderIndex(ctx, url); err != nil {

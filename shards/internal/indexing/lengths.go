@@ -37,8 +37,8 @@ func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]hist
 	}
 	for _, name := range columns {
 		if _, ok := ragged[name]; !ok {
-			return nil, fmt.Errorf("%s: cannot store sequence lengths: there is no column %q with lists of numbers; "+
-				"choose one of %q, or tokenize text first", x.Path, name, slices.Sorted(maps.Keys(ragged)))
+			return nil, fmt.Errorf("%s: cannot store sequence lengths: column %q is missing or does not contain lists of numbers; "+
+				"choose one of %q, or tokenize the column first if it contains text", x.Path, name, slices.Sorted(maps.Keys(ragged)))
 		}
 	}
 	measured, err := x.measureAll(ctx, found, slices.DeleteFunc(columns, func(name string) bool { return !ragged[name] }))
@@ -53,7 +53,7 @@ func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]hist
 		groups := histogram.Group(lengths, shards)
 		for _, name := range histogram.Columns(lengths) {
 			if groups == nil {
-				return nil, fmt.Errorf("%s: the stored lengths of column %q do not match the rows in the files; "+
+				return nil, fmt.Errorf("%s: the sequence lengths stored for column %q do not match the data files; "+
 					"write the dataset again", x.Path, name)
 			}
 			for i, group := range groups {

@@ -18,9 +18,9 @@ import (
 const rewritten = "the file was truncated, replaced or touched after it was opened; open the dataset again, and "
 
 var (
-	errRewrittenOnDisk  = errors.New(rewritten + "update files by writing to a temporary name and then renaming")
-	errRewrittenOnMount = errors.New(rewritten + "do not modify files on a mounted file system until the run ends; " +
-		"if the file was replaced before the run and kept its size and modification time, run touch on it")
+	errRewrittenOnDisk  = errors.New(rewritten + "next time write the new data to a temporary file and rename it")
+	errRewrittenOnMount = errors.New(rewritten + "do not modify files on a mounted file system during a run; " +
+		"if the file was replaced earlier without a change in size or modification time, run touch on it so that the change is detected")
 )
 
 // errRewritten returns the error for a file that has changed. A server may drop a replaced file although it is open.

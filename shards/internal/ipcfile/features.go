@@ -301,7 +301,7 @@ func ReadSchema(stream, datasets []byte) (*File, error) {
 // their metadata have more bytes than left. Tables can share the same bytes, and Arrow's
 // reader copies them for each.
 func checkFields(t table, fields, values flatbuffers.VOffsetT, depth int, left *int) error {
-	wrong := errors.New("malformed schema: fields are nested too deeply, or declare more bytes than the schema contains")
+	wrong := errors.New("malformed schema: the fields are nested too deeply, or their total size exceeds the size of the schema")
 	n, field := t.tables(fields)
 	pairs, pair := t.tables(values)
 	if *left -= 16 * (n + pairs); *left < 0 || depth == 0 {

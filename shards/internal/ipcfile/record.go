@@ -254,7 +254,7 @@ func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
 		m.inner = i > 0
 		m.ofRows = !slices.ContainsFunc(c.levels[:i], func(l level) bool { return l.kind != structOf })
 		if !m.ofRows && c.levels[i].isList() && w.hasOwnNulls(m) {
-			return 0, fmt.Errorf("%w: nested lists that contain null lists cannot be represented as a tensor", ErrEncoding)
+			return 0, fmt.Errorf("%w: a nested list cannot be read as a tensor if an inner list is null", ErrEncoding)
 		}
 		if m.ofRows && w.nulls != nil {
 			w.found.Nulls -= w.countedBefore(m)

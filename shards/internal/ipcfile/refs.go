@@ -32,7 +32,7 @@ func (c Column) Refs() bool { return c.refs }
 // SetOriginal maps the file that references refer to. Call it before Values.
 func (s *File) SetOriginal(requests *inflight.Limiter, from source.File) error {
 	if from.Name == "" {
-		return s.Err(errors.New("cannot open a shardfeed cache file as a dataset: it only refers to data in a different file; " +
+		return s.Err(errors.New("this is a shardfeed cache file, which cannot be read on its own; " +
 			"open the original dataset instead"))
 	}
 	s.from, s.Referred = &from, from.Size

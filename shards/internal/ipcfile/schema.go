@@ -616,7 +616,7 @@ func (s *schema) skip(f table, depth int) error {
 	}
 	if err := s.count(f); err != nil {
 		if s.unknown == nil {
-			s.unknown = fmt.Errorf("cannot read columns stored after a column whose type is not recognized: %w", err)
+			s.unknown = fmt.Errorf("an earlier column in the file has an unknown type, so later columns cannot be read: %w", err)
 		}
 		return nil
 	}

@@ -18,7 +18,7 @@ func mixedFormats(a *format.Format, filesA []source.File, b *format.Format, file
 		"select the files with a pattern such as '%s'", filesA[0].Name, a.Name, filesB[0].Name, b.Name, format.PatternOf(likely))
 	table := "metadata" + path.Ext(filesB[0].Name)
 	if a.ImageFolder && isSidecar(a, table) {
-		err = fmt.Errorf("%w; if the table file has one row per image, rename it to %s and list the image names in a "+
+		err = fmt.Errorf("%w; to use the table as metadata for the images, rename it to %s and list the image names in a "+
 			"file_name column", err, table)
 	}
 	return err

@@ -57,6 +57,6 @@ func adviseOnHeadless(err error) error {
 	if !errors.Is(err, errNotNPY) {
 		return err
 	}
-	return fmt.Errorf("%w; copy the file again if it is corrupt, or, if it contains raw tokens, "+
-		"open it separately from the files that have a .npy header", err)
+	return fmt.Errorf("%w; if the file contains raw tokens, open it separately from the files that have a .npy header; "+
+		"otherwise copy it again", err)
 }

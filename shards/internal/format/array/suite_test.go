@@ -40,8 +40,8 @@ func TestNumberedFiles(t *testing.T) {
 	one, two := parttest.NPY("'|u1'", "(1,)", "\x01"), parttest.NPY("'|u1'", "(2,)", "\x02\x03")
 	formattest.Check(t, map[string]formattest.Case{
 		"alike":          {Files: []string{"x_0.npy", one, "x_1.npy", two, "y_0.npy", one, "y_1.npy", two}, Want: "x=1|2|3 y=1|2|3"},
-		"one is plain":   {Files: []string{"x_0.npy", one, "x_1.npy", one, "y.npy", two}, Said: "different numbers in their names and no column"},
-		"unlike numbers": {Files: []string{"x_0.npy", one, "y_00.npy", one}, Said: "different numbers in their names and no column"},
+		"one is plain":   {Files: []string{"x_0.npy", one, "x_1.npy", one, "y.npy", two}, Said: "numbered differently and share no columns"},
+		"unlike numbers": {Files: []string{"x_0.npy", one, "y_00.npy", one}, Said: "numbered differently and share no columns"},
 	})
 }
 

@@ -16,8 +16,7 @@ import (
 func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) error {
 	switch {
 	case (o.EndOfText != 0 || o.Marker != "") && !o.Documents:
-		return fault.Optionf("the end-of-text settings only apply when splitting tokens into documents, " +
-			"which requires Options.Documents")
+		return fault.Optionf("setting Options.EndOfText or Options.Marker requires Options.Documents")
 	case o.Tokens < 0 || o.Tokens > format.MaxBlockBytes/8:
 		return fmt.Errorf("invalid number of tokens per row %d: must be between 1 and %d", o.Tokens, format.MaxBlockBytes/8)
 	case o.Marker != "" && o.Marker != "first" && o.Marker != "last":

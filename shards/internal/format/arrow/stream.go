@@ -37,8 +37,8 @@ func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, e
 		return nil, 0, size, nil
 	}
 	if end = size - 10 - int64(binary.LittleEndian.Uint32(last)); string(last[4:]) != magic || end < 8 {
-		return nil, 0, 0, errors.New("the file has no footer or a corrupt one, so it is probably truncated or its writer was not closed; " +
-			"copy or write it again")
+		return nil, 0, 0, errors.New("the Arrow footer is missing or corrupt, probably because the file is truncated " +
+			"or the writer was not closed; copy or write the file again")
 	}
 	if binary.LittleEndian.Uint32(first[8:]) >= 32 { // a length, or what is before one; else the offset of the schema's table
 		return nil, 8, end, nil
@@ -175,8 +175,8 @@ func (m messages) checkViews(schema *arrow.Schema) error {
 	all := arrow.StructOf(schema.Fields()...)
 	need := viewsIn(all)
 	if need.Records > m.views.Records {
-		return fmt.Errorf("malformed record batch: the Arrow metadata describes %d string or binary view arrays, "+
-			"but the schema has %d",
+		return fmt.Errorf("malformed record batch: found %d string view or binary view arrays, "+
+			"but the schema requires %d",
 			m.views.Records, need.Records)
 	} else if need.Dictionaries > m.views.Dictionaries || need.Dictionaries > 0 && m.others != nil && len(m.dictionaries) < dictionariesIn(all) {
 		return errors.New("a dictionary-encoded string or binary view column is missing buffers; " +

@@ -133,7 +133,7 @@ func (o *options) set(key, value string) (err error) {
 func countSetting(value string) (int, error) {
 	n, err := strconv.Atoi(value)
 	if err != nil || n < 0 {
-		return 0, errors.New("a row number or row count must be a non-negative integer")
+		return 0, errors.New("the value must be a non-negative integer")
 	}
 	return n, nil
 }

@@ -186,7 +186,7 @@ func (t *table) misfit(fields int, text []byte, first bool) error {
 	var cause string
 	switch {
 	case fields > maxFields:
-		return fmt.Errorf("the row has more than %d fields, expected %d as in the first line", maxFields, len(t.names))
+		return fmt.Errorf("the row has more than %d fields, but the first line has %d", maxFields, len(t.names))
 	case bytes.HasPrefix(text, []byte("```")):
 		return errors.New("the line is a Markdown code fence; remove it")
 	case multiline(text):

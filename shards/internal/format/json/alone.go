@@ -28,7 +28,7 @@ func (f *file) decodeAlone(ctx context.Context, p *text.Passage, rows *format.Ro
 	return err
 }
 
-var errNeedsPlan = errors.New("cannot decode JSON rows with differing structures before the schema has been inferred")
+var errNeedsPlan = errors.New("internal error: JSON rows that differ in structure were decoded before the schema was inferred")
 
 // decodeRegular decodes a passage, or fails with errNeedsPlan. Then no row counts as skipped, since the
 // plan may accept it.

@@ -205,6 +205,6 @@ func (r *tarReader) explain(ctx context.Context) {
 			"recreate the archive with tar --sort=name")
 	case r.widest == 1 && columns > 1 && r.sample.rows.Width() > 2:
 		format.Warn(ctx, "each file in the archive is read as a separate row; "+
-			"files form one sample only if they are in the same directory and have the same name up to the first dot")
+			"to group files into one sample, put them in one directory with the same name up to the first dot (7.jpg, 7.cls)")
 	}
 }
