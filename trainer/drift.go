@@ -122,7 +122,7 @@ func (d *DDP[B]) checkDrift(all []report) error {
 		}
 		if float32(r.rate) != float32(all[first].rate) {
 			return fmt.Errorf("trainer: learning rate mismatch at step %d: rank %d has %v, but rank %d has %v; "+
-				"use the same schedule on all ranks, and get its length from loop.Run.Updates or sampler.Distributed.Steps",
+				"use the same schedule and total number of updates on all ranks (see loop.Run.Updates or sampler.Distributed.Steps)",
 				d.steps, rank, float32(r.rate), first, float32(all[first].rate))
 		}
 	}

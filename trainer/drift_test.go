@@ -261,8 +261,8 @@ func TestParamsThatChangeAfterNew(t *testing.T) {
 	}{
 		"unfrozen": {func(_ context.Context, _ *local.Group, m *plane) { m.params[0].Role = trainer.Trained }, "the Role of parameter first.weight changed"},
 		"frozen":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Role = trainer.Frozen }, "the Role of parameter bias changed"},
-		"values":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Value.Host = []float32{1} }, "bias no longer uses the memory"},
-		"gradient": {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Grad.Host = []float32{1} }, "bias no longer uses the memory"},
+		"values":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Value.Host = []float32{1} }, "bias was replaced after trainer.New"},
+		"gradient": {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Grad.Host = []float32{1} }, "bias was replaced after trainer.New"},
 		"a new DDP": {func(ctx context.Context, g *local.Group, m *plane) {
 			trainer.New[points](ctx, g, m, new(optim.SGD), trainer.Config{KeepWeights: true})
 		}, "use only the DDP from the latest"},
@@ -293,7 +293,7 @@ func TestParamsThatChangeAfterNew(t *testing.T) {
 func TestScheduleOverNoUpdates(t *testing.T) {
 	for _, schedule := range []optim.Schedule{optim.Linear(0.1, 0), optim.Cosine(0.1, 0, 0), optim.Warmup(5, 0, optim.Cosine(0.1, -5, 0))} {
 		err := trainOn(t, 2, 1, func(int) (*plane, trainer.Optimizer) { return newPlane(), &optim.SGD{LR: schedule} })
-		wantError(t, err, "total number of updates must be at least 1")
+		wantError(t, err, "check that the total argument is at least 1")
 	}
 }
 

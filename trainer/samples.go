@@ -89,6 +89,6 @@ func (d *DDP[B]) compareSamples(all []report) {
 		}
 	}
 	d.warn("all ranks are training on the same sample indices; "+
-		"unless each rank has its own dataset, set Rank and World in the sampler or pipeline to the group's Rank and Size",
+		"if the ranks share a dataset, split it by setting Rank and World in the sampler or pipeline",
 		"ranks", len(all))
 }

@@ -15,9 +15,9 @@ import (
 // Save warns if there are any. It doesn't communicate, so one rank can call it alone.
 func (d *DDP[B]) Save() ([]Tensor, error) {
 	if d.pending > 0 {
-		d.cfg.Log.Warn("saving a checkpoint in the middle of gradient accumulation, "+
-			"so the gradients of pending steps will be lost on resume; "+
-			"save when DDP.Pending returns 0, or call Flush on all ranks first", "steps", d.pending)
+		d.cfg.Log.Warn("this checkpoint does not include the pending gradients accumulated "+
+			"since the last optimizer update; "+
+			"call DDP.Flush on all ranks before saving, or save when DDP.Pending returns 0", "steps", d.pending)
 	}
 	tensors, err := d.tensors("", d.value)
 	if err != nil {

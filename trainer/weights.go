@@ -188,8 +188,8 @@ func (d *DDP[B]) loaded() bool {
 // warnOfDroppedWeights waits for the first step, since Restore or Load may follow New.
 func (d *DDP[B]) warnOfDroppedWeights() {
 	if d.droppedWeights && !d.loaded() {
-		d.warn("the model's existing weights were reinitialized; " +
-			"to keep them, set KeepWeights in trainer.Config (Run.DDP), or create a new model to train from scratch")
+		d.warn("the model already had weights, but trainer.New reinitialized them; " +
+			"to keep them, set trainer.Config.KeepWeights (Run.DDP.KeepWeights if you use loop.Run)")
 	}
 	d.droppedWeights = false
 }
@@ -208,8 +208,8 @@ func (d *DDP[B]) checkParams() error {
 		}
 		moved := was != Frozen && !p.Value.is(d.value.Slice(at.From, at.To))
 		if moved || was == Trained && !p.Grad.is(d.grad.Slice(at.From, at.To)) {
-			return fmt.Errorf("trainer: parameter %s no longer uses the memory allocated by this DDP; "+
-				"update it in place with Value.Write or trainer.Load, and use only the DDP from the latest trainer.New call",
+			return fmt.Errorf("trainer: the Value or Grad of parameter %s was replaced after trainer.New; "+
+				"change weights in place with Value.Write or trainer.Load, and use only the DDP from the latest trainer.New call",
 				p.Name)
 		}
 	}

@@ -254,7 +254,7 @@ func readName(path string) (step int, err error) {
 	}
 	step, ok := parseName(strings.TrimSpace(string(text)))
 	if !ok {
-		return none, fmt.Errorf("file %s contains %q, but expected a checkpoint name such as step-500", path, text)
+		return none, fmt.Errorf("file %s contains %q, which is not a checkpoint name such as step-500", path, text)
 	}
 	return step, nil
 }
@@ -264,7 +264,7 @@ func readName(path string) (step int, err error) {
 func damaged(dir string, err error) error {
 	all, _ := intact(dir)
 	if len(all) == 0 {
-		return fmt.Errorf("%v; directory %s contains no valid checkpoint, so use a different directory", err, dir)
+		return fmt.Errorf("%v; directory %s contains no valid checkpoint to fall back to; use a different directory", err, dir)
 	}
 	var names []string
 	for _, c := range all {

@@ -200,12 +200,12 @@ func parseHeader(text io.Reader, size int64) ([]entry, error) {
 	end := 0
 	for _, e := range entries {
 		if e.Offsets[0] != end {
-			return nil, fmt.Errorf("tensor %q starts at byte %d, expected %d", e.name, e.Offsets[0], end)
+			return nil, fmt.Errorf("malformed header: tensor %q starts at byte %d, expected %d; tensors must be stored without gaps or overlaps", e.name, e.Offsets[0], end)
 		}
 		end = e.Offsets[1]
 	}
 	if int64(end) != size {
-		return nil, fmt.Errorf("the tensor data ends at byte %d, but the file has %d bytes after the header", end, size)
+		return nil, fmt.Errorf("the header describes %d bytes of tensor data, but the file contains %d", end, size)
 	}
 	return entries, nil
 }
@@ -240,7 +240,8 @@ func (e *entry) check(size int64) error {
 		return fmt.Errorf("tensor %q has unsupported type %q; save it as one of %s",
 			e.name, e.Type, strings.Join(slices.Sorted(maps.Keys(types)), ", "))
 	case e.Offsets[1] != e.Offsets[0]+typ.size*n:
-		return fmt.Errorf("tensor %q of type %s and shape %v ends at byte %d, expected %d", e.name, e.Type, e.Shape, e.Offsets[1], e.Offsets[0]+typ.size*n)
+		return fmt.Errorf("malformed header entry: tensor %q has end offset %d, but its type %s and shape %v require end offset %d",
+			e.name, e.Offsets[1], e.Type, e.Shape, e.Offsets[0]+typ.size*n)
 	case int64(e.Offsets[1]) > size:
 		return fmt.Errorf("the file is truncated: tensor %q ends at byte %d, but only %d bytes follow the header",
 			e.name, e.Offsets[1], size)

@@ -45,7 +45,7 @@ func (t *training) evaluate(ctx context.Context) error {
 	}
 	if isEmpty(sum) {
 		return fmt.Errorf("evaluation: no rows to evaluate: "+
-			"Run.Test has %d samples, but its Read method or pipeline dropped all of them", t.Test.Len())
+			"all %d samples in Run.Test were dropped while loading; check any filters", t.Test.Len())
 	}
 	t.result.Score = sum
 	t.tested = t.ddp.Steps()

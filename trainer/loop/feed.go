@@ -74,9 +74,9 @@ func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.F
 			return nil, fmt.Errorf("loop: cannot use the batch returned by Data.Read: %w", err)
 		}
 		if !b.Place(asked) && !warned.Swap(true) {
-			t.Log.Warn("Data.Read returned a batch whose padding rows cannot be separated from its real rows, " +
-				"so the padding is treated as data; " +
-				"set Batch.Samples, and keep the padding rows at the end of the batch or drop them")
+			t.Log.Warn("padding rows are treated as real data because Data.Read changed the order or number of rows; " +
+				"set Batch.Samples to the sample index of each row, " +
+				"and keep any padding rows at the end")
 		}
 		return b, nil
 	}

@@ -56,8 +56,8 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 	if dropsLast(p) {
 		r.DropLast = true
 	} else if r.DropLast && hasStreams(p) && !p.(streamPipeline).Endless() && epochSteps(own, true) < own.Steps() {
-		return errors.New("loop: Run.DropLast would discard rows of the stream in Run.Data after each epoch; " +
-			"set the pipeline's Config.DropLast instead, which carries them over to the next epoch")
+		return errors.New("loop: Run.DropLast would lose the last rows of each epoch because Run.Data is a stream; " +
+			"set the pipeline's Config.DropLast instead, which keeps those rows for the next epoch")
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (r *Run) warnOfOtherClasses() {
 			if other := slices.Index(known[column], name); other >= 0 && other != number {
 				r.Log.Warn("a class has different label indices in Run.Data and Run.Test, "+
 					"so evaluation metrics that use these labels will be wrong; "+
-					"use the same classes for both datasets, such as train and val subdirectories of one directory",
+					"use the same list of classes for both datasets",
 					"column", column, "class", name, "Data", other, "Test", number)
 				return
 			}

@@ -57,7 +57,7 @@ func (r *Run) checkRanks(g trainer.Group) error {
 	case rank == g.Rank() && world == g.Size():
 	case r.Order.Rank == 0 && world == 1: // to a sampler, that is the same as leaving both out
 		if g.Rank() == 0 {
-			r.Log.Warn("Run.Order.World is 1, but is ignored because the samples are always split among all ranks; omit Run.Order.World",
+			r.Log.Warn("ignoring Run.Order.World = 1 because samples are always split across all ranks; remove the setting",
 				"ranks", g.Size())
 		}
 	default:
@@ -93,8 +93,8 @@ func (r *Run) checkTest(g trainer.Group) error {
 		return nil
 	}
 	if test, ok := r.Test.(streamPipeline); ok && test.Endless() {
-		return errors.New("loop: cannot evaluate on the endless stream in Run.Test; " +
-			"read its files with pipeline.Files, or set Streaming.Length")
+		return errors.New("loop: Run.Test is an endless stream, so evaluation would never finish; " +
+			"set Streaming.Length, or use pipeline.Files instead of pipeline.Stream")
 	}
 	if r.Test.Len() == 0 {
 		return errors.New("loop: Run.Test has no samples; check the data source, or omit Run.Test to skip evaluation")

@@ -268,7 +268,7 @@ func (t *training) checkRows(ctx context.Context) error {
 	}
 	t.hasRows = rows[0] > 0
 	if !t.hasRows && t.ddp.Steps() == t.stop {
-		return errors.New("loop: no rows were used for training: the Read method or pipeline of Run.Data dropped every sample")
+		return errors.New("loop: no rows were used for training: all samples in Run.Data were dropped while loading; check any filters")
 	}
 	return nil
 }

@@ -133,8 +133,8 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 		}
 		if l.count == 1 {
 			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, got 1; "+
-				"increase the batch size, or drop a short last batch with DropLast "+
-				"(if the per-rank batch size is 2, set Tail to sampler.Drop)", l.Name)
+				"increase the batch size, or avoid incomplete batches "+
+				"by enabling DropLast and setting Tail to sampler.Drop", l.Name)
 		}
 		if l.count > 0 {
 			l.track()

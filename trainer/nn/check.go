@@ -117,7 +117,7 @@ func warnOfZeros(l Layer) error {
 	}
 	if len(params) > 0 {
 		slog.Warn("nn: all parameters in a container layer are 0 after Init; "+
-			"its Init method must call Init on each nested layer", "layer", nameOf(l), "first", params[0].Name)
+			"the container's Init method must call Init on each nested layer", "layer", nameOf(l), "first", params[0].Name)
 	}
 	return nil
 }
@@ -148,5 +148,5 @@ func usedTwice(layer string) error {
 }
 
 // errUsedTwice does no harm without gradients.
-var errUsedTwice = errors.New("the same layer instance is used twice, but stores only its last input for the backward pass; " +
+var errUsedTwice = errors.New("the same layer instance is used twice, which would produce incorrect gradients; " +
 	"create a new layer for each use")

@@ -133,7 +133,7 @@ func TestMaxPool2DIsTheTwin(t *testing.T) {
 		planes := 1 + r.IntN(5)
 		x := random(r, 2, planes*l.Height*l.Width)
 		if min(l.Height, l.Width) < l.Size {
-			if _, err := l.Forward(&Pass{}, x); err == nil || !strings.Contains(err.Error(), "layer: invalid MaxPool2D window") {
+			if _, err := l.Forward(&Pass{}, x); err == nil || !strings.Contains(err.Error(), "layer MaxPool2D: invalid window") {
 				t.Errorf("%+v: %v", l, err)
 			}
 			continue
@@ -229,16 +229,16 @@ func all(params []*trainer.Param) (v []float32) {
 
 func TestBadRows(t *testing.T) {
 	for want, l := range map[string]Layer{
-		"layer l expects 48 input values per row, but got 49":            &Conv2D{Name: "l", In: 3, Out: 5, Height: 4, Width: 4, Kernel: 3},
-		"layer MaxPool2D expects images of size 4×4, but got 49":         &MaxPool2D{Height: 4, Width: 4, Size: 2},
-		"layer: invalid MaxPool2D window 3×3 for input size 49×1":        &MaxPool2D{Height: 49, Width: 1, Size: 3},
-		"layer: invalid MaxPool2D window 0×0 for input size 7×7":         &MaxPool2D{Height: 7, Width: 7},
-		"layer l expects 3 channels of equal size, but got 49":           &BatchNorm{Name: "l", Channels: 3},
-		"layer l: In (3), Out (5) and Kernel (0) must all be at least 1": &Conv2D{Name: "l", In: 3, Out: 5, Height: 4, Width: 4},
-		"layer l expects 0 channels of equal size":                       &BatchNorm{Name: "l"},
-		"layer: invalid Dropout.P 1.5: must be between 0 and 1":          &Dropout{P: 1.5},
-		"layer: invalid Dropout.P -0.1":                                  &Dropout{P: -0.1},
-		"layer: invalid Dropout.P NaN":                                   &Dropout{P: math.NaN()},
+		"layer l expects 48 input values per row, but got 49":               &Conv2D{Name: "l", In: 3, Out: 5, Height: 4, Width: 4, Kernel: 3},
+		"layer MaxPool2D expects images of size 4×4, but got 49":            &MaxPool2D{Height: 4, Width: 4, Size: 2},
+		"layer MaxPool2D: invalid window 3×3 for input size 49×1":           &MaxPool2D{Height: 49, Width: 1, Size: 3},
+		"layer MaxPool2D: invalid window 0×0 for input size 7×7":            &MaxPool2D{Height: 7, Width: 7},
+		"layer l expects 3 channels of equal size, but got 49":              &BatchNorm{Name: "l", Channels: 3},
+		"layer l: In (3), Out (5) and Kernel (0) must all be at least 1":    &Conv2D{Name: "l", In: 3, Out: 5, Height: 4, Width: 4},
+		"layer l expects 0 channels of equal size":                          &BatchNorm{Name: "l"},
+		"layer Dropout: invalid probability P=1.5: must be between 0 and 1": &Dropout{P: 1.5},
+		"layer Dropout: invalid probability P=-0.1":                         &Dropout{P: -0.1},
+		"layer Dropout: invalid probability P=NaN":                          &Dropout{P: math.NaN()},
 	} {
 		allocate(l.Params())
 		if _, err := l.Forward(&Pass{Train: true}, Matrix{2, 49, make([]float32, 98)}); err == nil || !strings.Contains(err.Error(), want) {

@@ -29,7 +29,7 @@ func (l *Dropout) name() string { return "Dropout" }
 
 func (l *Dropout) output(in shape) (shape, error) {
 	if !(l.P >= 0 && l.P <= 1) {
-		return shape{}, fmt.Errorf("layer: invalid Dropout.P %v: must be between 0 and 1", l.P)
+		return shape{}, fmt.Errorf("layer Dropout: invalid probability P=%v: must be between 0 and 1", l.P)
 	}
 	return in, nil
 }

@@ -104,8 +104,8 @@ func checkValues(params []*trainer.Param) error {
 				"use gpu.Classifier or a CPU process group", p.Name)
 		}
 		if p.Value.Len() != p.Len() {
-			return fmt.Errorf("nn: parameter %s is not initialized (shape %v, but %d values); "+
-				"call trainer.New or trainer.Load after the last change to Net", p.Name, p.Shape, p.Value.Len())
+			return fmt.Errorf("nn: parameter %s is not initialized (it has shape %v but holds %d values); "+
+				"add all layers to the model's Net, then call trainer.New or trainer.Load", p.Name, p.Shape, p.Value.Len())
 		}
 	}
 	return nil

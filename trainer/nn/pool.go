@@ -35,11 +35,11 @@ func (l *MaxPool2D) name() string { return "MaxPool2D" }
 func (l *MaxPool2D) output(in shape) (shape, error) {
 	height, width := l.OutputSize()
 	if l.Size < 1 || height*width == 0 {
-		return shape{}, fmt.Errorf("layer: invalid MaxPool2D window %d×%d for input size %d×%d: "+
+		return shape{}, fmt.Errorf("layer MaxPool2D: invalid window %d×%d for input size %d×%d: "+
 			"the window must be at least 1×1 and fit inside the padded input", l.Size, l.Size, l.Height, l.Width)
 	}
 	if l.Stride < 0 || l.Padding < 0 || l.Padding > l.Size/2 {
-		return shape{}, fmt.Errorf("layer: invalid MaxPool2D Stride %d or Padding %d: "+
+		return shape{}, fmt.Errorf("layer MaxPool2D: invalid Stride %d or Padding %d: "+
 			"both must be non-negative, and Padding must be at most half of Size (%d)", l.Stride, l.Padding, l.Size)
 	}
 	channels, err := in.channels(l.name(), l.Height, l.Width)

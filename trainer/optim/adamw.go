@@ -54,7 +54,7 @@ func (o *AdamW) Update(u trainer.Update) error {
 		return err
 	}
 	if u.Step < 0 {
-		return fmt.Errorf("optim: invalid Step %d: must be non-negative", u.Step)
+		return fmt.Errorf("optim: invalid Update.Step %d: must be non-negative", u.Step)
 	}
 	step, rate, err := o.begin(u, settings{o.LR, o.WeightDecay, o.Decay, o.Clip})
 	if err != nil {

@@ -114,7 +114,7 @@ func (m *memory) span(name string, like trainer.Floats) (trainer.Floats, error) 
 func (m *memory) restore(optimizer string, state map[string][]float32, names ...string) error {
 	for _, name := range slices.Sorted(maps.Keys(state)) {
 		if !slices.Contains(names, name) {
-			return fmt.Errorf("optim: %s has no state named %q; the state was saved by a different optimizer", optimizer, name)
+			return fmt.Errorf("optim: the saved state is from a different optimizer: it contains %q, which %s does not use", name, optimizer)
 		}
 	}
 	if len(state) == 0 {
@@ -173,7 +173,7 @@ func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, e
 	rate = m.rate(u.Step, s.lr)
 	if math.IsNaN(rate) {
 		return Step{}, 0, fmt.Errorf("optim: the learning rate at step %d is NaN; "+
-			"if you use a Linear or Cosine schedule, its total number of updates must be at least 1", u.Step)
+			"if you use a Linear or Cosine schedule, check that the total argument is at least 1", u.Step)
 	}
 	if rate < 0 || math.IsInf(rate, 1) {
 		return Step{}, 0, fmt.Errorf("optim: the learning rate at step %d is %v, but must be finite and non-negative",
@@ -227,7 +227,7 @@ func (m *memory) check(u trainer.Update) error {
 		}
 	}
 	if !(math.Abs(u.Scale) <= math.MaxFloat32) {
-		return fmt.Errorf("optim: invalid Scale %v: must be a finite float32", u.Scale)
+		return fmt.Errorf("optim: invalid Update.Scale %v: must be a finite float32", u.Scale)
 	}
 	end := 0
 	for _, p := range u.Params {

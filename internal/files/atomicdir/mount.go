@@ -13,7 +13,7 @@ import (
 )
 
 // ErrKept marks the error of Rename if the file system can't move the files. The files are left in place.
-var ErrKept = errors.New("the output could not be moved into place, but the written files are kept")
+var ErrKept = errors.New("the move failed, but the written files are kept")
 
 // rename is os.Rename. Tests replace it.
 var rename = os.Rename
@@ -110,7 +110,7 @@ func Move(from, to string) error {
 	}
 	if err := moveFiles(from, to); err != nil {
 		return fmt.Errorf("cannot create %s: the file system cannot rename directories or files (%v): %w; "+
-			"move the files from %s manually, and write to a local disk next time", to, cause(err), ErrKept, from)
+			"copy the remaining files from %s manually, and write to a local disk next time", to, cause(err), ErrKept, from)
 	}
 	_ = os.RemoveAll(from) // it has only empty directories
 	return nil

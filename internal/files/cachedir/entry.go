@@ -206,7 +206,7 @@ func ChunkFiles(dir string) []string { return chunkLayout.List(dir).Files }
 // RemoveChunk removes a decoded chunk, so that it can be decoded again.
 func RemoveChunk(dir string) error {
 	if info, err := os.Lstat(filepath.Dir(dir)); err == nil && !info.IsDir() {
-		return fmt.Errorf("%s is a link or file that was not created by shardfeed; move it out of the cache directory", filepath.Dir(dir))
+		return fmt.Errorf("cache entry %s is a file or a symbolic link, not a directory; move it out of the cache directory", filepath.Dir(dir))
 	}
 	return chunkLayout.Vacate(dir)
 }

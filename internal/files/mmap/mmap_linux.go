@@ -45,7 +45,7 @@ var maxMaps = sync.OnceValue(func() int {
 // memory.
 func explain(err error) error {
 	if errors.Is(err, unix.ENOMEM) {
-		return fmt.Errorf("%w: a process can map at most %d files; if that limit was reached, "+
+		return fmt.Errorf("%w: the process may have reached its limit of %d memory mappings; "+
 			"increase vm.max_map_count (sysctl -w vm.max_map_count=1048576), or write fewer, larger shards", err, maxMaps())
 	}
 	return err

@@ -75,7 +75,7 @@ func TestSpace(t *testing.T) {
 // If there are too many mappings, the system's error is about memory.
 func TestExplain(t *testing.T) {
 	err := explain(unix.ENOMEM)
-	if !errors.Is(err, unix.ENOMEM) || !strings.Contains(err.Error(), fmt.Sprintf("a process can map at most %d files; if that limit was reached, increase vm.max_map_count", maxMaps())) {
+	if !errors.Is(err, unix.ENOMEM) || !strings.Contains(err.Error(), fmt.Sprintf("the process may have reached its limit of %d memory mappings; increase vm.max_map_count", maxMaps())) {
 		t.Error(err)
 	}
 	if n := MaxFiles(); n < 1000 || n >= maxMaps() {

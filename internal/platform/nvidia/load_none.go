@@ -7,7 +7,7 @@ import "errors"
 // Supported reports whether this build can load libraries.
 const Supported = false
 
-var errUnsupported = errors.New("GPU support requires Linux on amd64 or arm64, and a build without the static and noopenblas tags")
+var errUnsupported = errors.New("this build does not support GPUs; use a Linux amd64 or arm64 binary built without the static and noopenblas tags")
 
 func dlopen(string) (uintptr, error) { return 0, errUnsupported }
 

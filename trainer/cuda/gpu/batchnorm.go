@@ -62,8 +62,8 @@ func (l *batchNorm) forward(n *network, x matrix) matrix {
 		l.moments(n)
 		if l.count == 1 {
 			n.fail(errors.New("expected more than 1 value per channel when training, got 1; " +
-				"increase the batch size, or drop a short last batch with DropLast " +
-				"(if the per-rank batch size is 2, set Tail to sampler.Drop)"))
+				"increase the batch size, or avoid incomplete batches " +
+				"by enabling DropLast and setting Tail to sampler.Drop"))
 		}
 		if l.count > 0 {
 			n.launch("track", l.Channels, l.list(listInvStd), l.value(bnMean), l.value(bnVar), l.value(bnBatches), l.list(listMean), l.list(listM2), l.count)

@@ -18,7 +18,7 @@ func checkAllocated(params []*trainer.Param) error {
 	for _, p := range params {
 		if p.Value.Len() != p.Len() {
 			return fmt.Errorf("gpu: parameter %s is not initialized; "+
-				"call trainer.New or trainer.Load after the last change to Net", p.Name)
+				"add all layers to the model's Net, then call trainer.New or trainer.Load", p.Name)
 		}
 	}
 	return nil

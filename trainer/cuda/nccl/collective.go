@@ -259,7 +259,7 @@ func (g *Group) await(f *pendingCall) error {
 				g.ranks.Tell(g.explain(err))
 			} else if f.limit > 0 && time.Since(begin) > f.limit {
 				g.ranks.Tell(fmt.Errorf("nccl: %s did not finish within %v although all ranks called it: %w; "+
-					"a GPU or a link between GPUs may be hung, so try NCCL_P2P_DISABLE=1",
+					"a GPU or its interconnect may be hung; try disabling peer-to-peer transfers with NCCL_P2P_DISABLE=1",
 					f.name, f.limit, context.DeadlineExceeded))
 			}
 		}

@@ -147,8 +147,8 @@ func meetNodes(ctx context.Context, node, size int, addr, secret string, nproc i
 	defer cancel()
 	store, err := rendezvous.Join(ctx, rendezvous.World{Rank: node, Size: size, Addr: addr, Token: secret})
 	if err != nil {
-		return nil, fmt.Errorf("launch: failed to connect the %d nodes at %s: %w; "+
-			"in this error, \"rank N\" means node N", size, addr, err)
+		return nil, fmt.Errorf("launch: failed to connect the %d nodes at %s "+
+			"(each \"rank\" here is a node): %w", size, addr, err)
 	}
 	n := &nodes{store: store, node: node, size: size}
 	if err := n.set(ctx, "node", node, nodeInfo{nproc}); err != nil {

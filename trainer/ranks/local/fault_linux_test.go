@@ -210,7 +210,7 @@ func TestEarlyEnd(t *testing.T) {
 						}
 						switch {
 						case how == "close" && strings.Contains(found.Error, fmt.Sprintf("rank %d has left the group (pid %d)", victim, ranks[victim].Process.Pid)):
-						case when == "connect" && strings.Contains(found.Error, fmt.Sprint("closed its port before it replied to rank ", rank)):
+						case when == "connect" && strings.Contains(found.Error, fmt.Sprintf("the port closed before rank %d received a reply", rank)):
 						case found.Dead != nil && found.Dead.Rank == victim && found.Dead.PID == ranks[victim].Process.Pid:
 						default:
 							t.Errorf("rank %d does not name rank %d: %s", rank, victim, found.Error)

@@ -152,7 +152,7 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 		return g.Err()
 	case <-time.After(timeout):
 		return fmt.Errorf("local: %v (call %d) failed because rank %d aborted the group; "+
-			"see that rank's output for the cause (rank 0 is not responding, and may be suspended or hung)",
+			"the cause is unknown because rank 0 is not responding (it may be suspended or hung); see the output of the rank that aborted",
 			op, number, g.barrier.Breaker())
 	}
 }

@@ -115,7 +115,7 @@ func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err er
 	}
 	if loopback(n.Addr) && n.Host != hostname() {
 		retry = fmt.Errorf("%w; rank 0 published a loopback address, which other machines cannot reach; "+
-			"for a multi-node run, set LOCAL_RANK and LOCAL_WORLD_SIZE", retry)
+			"for a multi-node run, set LOCAL_RANK and LOCAL_WORLD_SIZE so that rank 0 publishes its host name instead", retry)
 	}
 	return first, fmt.Errorf("the rendezvous file may be stale: it was written by rank 0 (%v), "+
 		"and connecting to %s failed: %w", n, n.Addr, retry), nil

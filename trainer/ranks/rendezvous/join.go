@@ -92,8 +92,8 @@ func Join(ctx context.Context, w World) (*Store, error) {
 		return nil, fmt.Errorf("rendezvous: invalid rank %d or world size %d: "+
 			"the world size must be between 1 and %d, and the rank must be in [0, world size)", w.Rank, w.Size, maxRanks)
 	case w.Size > 1 && w.Addr+w.File+w.Agent == "":
-		return nil, fmt.Errorf("rendezvous: rank %d of %d has no address for rank 0; "+
-			"on all ranks, set MASTER_ADDR and MASTER_PORT (with mpirun -x, if you use MPI), "+
+		return nil, fmt.Errorf("rendezvous: rank %d of %d does not know the address of rank 0; "+
+			"set MASTER_ADDR and MASTER_PORT on all ranks (mpirun exports them with -x), "+
 			"or set World.Addr or World.File", w.Rank, w.Size)
 	}
 	timeout := joinTimeout
@@ -203,8 +203,8 @@ func (s *Store) listen(ctx context.Context, own addrfile.File) error {
 	}
 	if own.Secret+s.world.Token == "" && !loopback(l.Addr().String()) {
 		slog.Warn("the rendezvous port is unauthenticated, so anyone who can reach it can join the run; "+
-			"set SHARDFEED_TOKEN (SHARDFEED_RDZV_SECRET for shardfeed launch) "+
-			"to the same long, random value on all nodes", "port", l.Addr().(*net.TCPAddr).Port)
+			"set SHARDFEED_TOKEN to the same long, random value on all nodes "+
+			"(if you use shardfeed launch, set SHARDFEED_RDZV_SECRET instead)", "port", l.Addr().(*net.TCPAddr).Port)
 	}
 	if err := s.server.Listen(l); err != nil || own.Secret == "" {
 		return err
@@ -238,7 +238,7 @@ func (w World) listen() (net.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("rendezvous: rank 0 cannot listen on %s: %w; "+
-			"specify a free port in MASTER_PORT or the URL on all ranks, or let shardfeed launch choose one", w.Addr, err)
+			"on all ranks, specify a free port in MASTER_PORT or the rendezvous URL, or let shardfeed launch choose one", w.Addr, err)
 	}
 	return l, nil
 }
@@ -269,7 +269,7 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 		if wasDropped && errors.Is(retry, syscall.ECONNREFUSED) {
 			s.world.report("failed", 0)
 			return first, fmt.Errorf("rendezvous: rank 0 at %s has probably exited: "+
-				"it closed its port before it replied to rank %d; "+
+				"the port closed before rank %d received a reply; "+
 				"see the output of rank 0 for the cause", s.world.Addr, s.world.Rank)
 		}
 		droppedBy = ""
@@ -305,7 +305,7 @@ func (s *Store) dialAddr(ctx context.Context) (first wire.Message, retry, err er
 	s.link, first, retry = wire.Dial(ctx, s.world.Addr, s.world.hello(), s.secrets)
 	if errors.Is(retry, wire.ErrForeign) {
 		return first, nil, fmt.Errorf("rendezvous: a program other than rank 0 is listening at %s (%w); "+
-			"specify a different port in MASTER_PORT or the URL on all ranks", s.world.Addr, retry)
+			"on all ranks, specify a different port in MASTER_PORT or the rendezvous URL", s.world.Addr, retry)
 	}
 	return first, retry, s.rejected(first)
 }

@@ -392,7 +392,7 @@ func TestWrongWorld(t *testing.T) {
 		{World{Rank: 2, Size: 2, Addr: "localhost:1"}, "invalid rank 2 or world size 2"},
 		{World{Rank: -1, Size: 2, Addr: "localhost:1"}, "invalid rank -1 or world size 2"},
 		{World{Size: 1 << 40, Addr: "localhost:1"}, "between 1 and 1048576"},
-		{World{Size: 2}, "has no address for rank 0; on all ranks, set MASTER_ADDR"},
+		{World{Size: 2}, "does not know the address of rank 0; set MASTER_ADDR and MASTER_PORT on all ranks"},
 		{World{Size: 2, Addr: "localhost"}, "localhost"},
 	} {
 		if _, err := Join(soon(t), c.w); err == nil || !strings.Contains(err.Error(), c.want) {

@@ -78,7 +78,7 @@ func (m *Memory) Ticket() []byte {
 func Open(text []byte) (m *Memory, err error) {
 	m = new(Memory)
 	if err := json.Unmarshal(text, &m.ticket); err != nil {
-		return nil, fmt.Errorf("invalid shared memory handle %.100q; run the same program on every rank", text)
+		return nil, fmt.Errorf("received an invalid shared memory handle %.100q from another rank; check that all ranks run the same program", text)
 	}
 	path := fmt.Sprintf("/proc/%d/fd/%d", m.ticket.PID, m.ticket.FD)
 	// O_PATH has no effect on devices and does not block on pipes.
@@ -89,7 +89,7 @@ func Open(text []byte) (m *Memory, err error) {
 	defer found.Close()
 	if err := m.check(found); err != nil {
 		return nil, fmt.Errorf("file %s is not this run's shared memory: %w; "+
-			"run all ranks as the same user in the same container, and use a port that no other program listens on",
+			"run all ranks as the same user in the same container, and check that no other program uses the rendezvous port",
 			path, err)
 	}
 	if m.file, err = os.OpenFile(self(found), os.O_RDWR, 0); err != nil {
