@@ -75,8 +75,8 @@ def measure(test: str, cases: str, neon: bool) -> dict[str, float]:
     names = re.findall(r"^BenchmarkKernel/(\S+)", output, re.MULTILINE)
     if run.returncode != 0 or len(names) != len(counts):
         raise SystemExit(
-            f"The qemu run failed or is incomplete. Its log has {len(counts)} cases, and the benchmark "
-            f"printed:\n{output}"
+            f"The benchmark failed or did not finish under qemu ({len(counts)} cases were logged). Benchmark "
+            f"output:\n{output}"
         )
     return {name: count / PIXELS for name, count in zip(names, counts)}
 

@@ -34,8 +34,8 @@ def require_unix() -> None:
     """Raise NotImplementedError on Windows."""
     if not is_unix():
         raise NotImplementedError(
-            "Loader, Dataset and Stream require Linux or macOS, as does write() with source files or a transform. "
-            f"{USE_WSL}, or use DataLoader instead."
+            "Loader, Dataset and Stream require Linux or macOS. So does write() when it reads source files or runs a "
+            f"transform. {USE_WSL}, or use DataLoader instead."
         )
 
 

@@ -455,9 +455,9 @@ class Dataset(_Base):
                 if number not in self._skipped:
                     self._skipped.add(number)
                     warn(
-                        f"Skipping row {number}: {error}. Row {other} is used instead. Replacements can come from "
-                        "anywhere in this Dataset, so exclude any validation rows with Dataset.select() or "
-                        "Dataset.split()."
+                        f"Skipping row {number}: {error}. Row {other} is used instead. Any row of this Dataset can be "
+                        "used as a replacement. To keep validation rows out of training, remove them with "
+                        "Dataset.select() or Dataset.split()."
                     )
             number = other
             rows, k = self._fetch([number]), 0

@@ -268,9 +268,9 @@ class Source:
         transformed = [name for name in self.transform if name in images]
         if not transformed:
             raise ValueError(
-                "native=True requires a transform for an image column, but none of the transformed columns "
-                f"{list(self.transform)} contains images (image columns: {images}). Declare the image column with the "
-                "images option, or remove native=True."
+                "native=True requires a transform for an image column, but transform only covers the columns "
+                f"{list(self.transform)}, and the image columns are {images}. If a transformed column contains images, "
+                "declare it with the images option. Otherwise, remove native=True."
             )
         self.native_columns = [
             name for name in transformed if image_options.allows_rgb_image(image_options.of(options, name))

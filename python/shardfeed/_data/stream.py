@@ -142,9 +142,9 @@ class Stream:
 
         def __len__(self) -> NoReturn:
             raise TypeError(
-                "A Stream has no len() because its rows are not counted. Read it with shardfeed.Loader instead of a "
-                "DataLoader, and pass length=n to the Stream if you need len(loader). To count the rows, use "
-                "shardfeed.Dataset(path)."
+                "A Stream has no len() because its rows are not counted in advance. To count them, use "
+                "shardfeed.Dataset(path). To train on a Stream, use shardfeed.Loader instead of a DataLoader. If you "
+                "need len(loader), pass length=n to the Stream."
             )
 
         def __getitem__(self, index: object) -> NoReturn:

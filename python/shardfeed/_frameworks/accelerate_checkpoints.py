@@ -214,9 +214,9 @@ def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -
     between_epochs = all(map(_is_from_the_end_of_an_epoch, files))
     if not between_epochs:
         warn(
-            "The checkpoint was saved with use_stateful_dataloader, and the loader's position cannot be restored "
-            "without that option. Keep the option enabled until the epoch ends, then resume from a checkpoint saved "
-            "at the end of an epoch."
+            "The loader's position cannot be restored, because the checkpoint was saved mid-epoch with "
+            "use_stateful_dataloader=True and that option is now off. Resume with use_stateful_dataloader=True. You "
+            "can turn it off once you have a checkpoint saved at the end of an epoch."
         )
     for adapter in adapters:
         if not between_epochs or _shuffles_with_default_generator(adapter):  # load_state restores that generator
@@ -298,8 +298,8 @@ def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *arg
             _try_state(dataloader, state, num_batches)
         elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and needs_state(dataloader):
             warn(
-                f"The loaded state is from the end of an epoch of {loaded.given} batches, so skip_first_batches will "
-                f"skip the first {num_batches} batches of the next epoch. Pass num_batches=0 to train on the whole "
+                f"skip_first_batches will skip the first {num_batches} batches of the next epoch, because the saved "
+                f"epoch was already complete ({loaded.given} batches). Pass num_batches=0 to train on the whole next "
                 "epoch."
             )
     return original(dataloader, num_batches, *args, **kwargs)

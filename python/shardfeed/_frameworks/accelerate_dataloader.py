@@ -83,8 +83,8 @@ def _keep_iterator(source: Any, built: Any) -> bool:
         return False
     if getattr(built, "use_stateful_dataloader", False):
         warn(
-            "use_stateful_dataloader replaces shardfeed's iterator with torchdata's. Disable the option to use "
-            "shardfeed's iterator."
+            "Batches will be loaded by torchdata instead of shardfeed, because Accelerate's use_stateful_dataloader "
+            "option is enabled. Disable the option to use shardfeed."
         )
         return False
     if type(new) is not sys.modules["torch.utils.data"].DataLoader and dataloader_class(new) is None:

@@ -31,7 +31,7 @@ def _jax_array(name: str, array: ArrayLike) -> object:
     copy = array.astype(narrow)  # JAX may use the memory that it gets for ever
     if array.dtype.kind in "iu" and narrow != array.dtype and (copy != array).any():
         warn(
-            f"JAX truncates the {array.dtype} values in {name} to {narrow}. "
+            f"Some {array.dtype} values in {name} overflow when JAX converts them to {narrow}. "
             'Call jax.config.update("jax_enable_x64", True), or use as_="numpy".'
         )
     return jax.numpy.asarray(copy)

@@ -102,9 +102,9 @@ def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) ->
         if loader._keeps_position():
             raise
         warn(
-            "The Loader cannot load its state from the checkpoint, and starts the next epoch without it. To continue "
-            "in the saved order, create the Loader with the same data and arguments as in the run that saved the "
-            f"checkpoint. Cause: {error}"
+            "The Loader's state could not be restored from the checkpoint, so the next epoch may use a different "
+            "sample order. To keep the original order, create the Loader with the same data and arguments as when the "
+            f"checkpoint was saved. Cause: {error}"
         )
     warn_of_old_cycles(loop, loader, states[0]["epoch"])
     _warn_of_the_rest(loop, loader, states[0])
@@ -120,9 +120,9 @@ def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> N
     limits = loop._combined_loader.limits
     if len(limits) == 1 and 0 < state["batch"] < limits[0]:
         warn(
-            f"The resumed Stream skips the rest of an epoch, because Lightning ended epoch {state['epoch']} after "
-            f"{state['batch']} of {limits[0]} batches. To resume exactly, use a checkpoint saved by "
-            "ModelCheckpoint(every_n_train_steps=...), or create the Stream without a length."
+            f"Lightning ended epoch {state['epoch']} after {state['batch']} of {limits[0]} batches, so the resumed "
+            "Stream will skip the remaining batches of that epoch. To resume without skipping, use a checkpoint saved "
+            "by ModelCheckpoint(every_n_train_steps=...), or create the Stream without a length."
         )
 
 

@@ -263,9 +263,9 @@ def _read_again(loop: Any) -> None:
             _note_checkpoint(loop, checkpoint["loops"]["fit_loop"]["state_dict"])
     except Exception as error:
         warn(
-            "The DataLoader's position was not restored. shardfeed was imported after Lightning had loaded the "
-            f"checkpoint, and reading the file again with weights_only=True failed with {type(error).__name__}. "
-            "Import shardfeed before you call fit."
+            "The DataLoader's position was not restored, because shardfeed was imported after Lightning loaded the "
+            "checkpoint. Import shardfeed before you call fit(). (shardfeed tried to reload the checkpoint with "
+            f"weights_only=True, which raised {type(error).__name__}.)"
         )
         resumes.positioned.update(loader._position().times for loader in filter(is_ours, _loaders(loop)))
 

@@ -92,7 +92,7 @@ def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> Non
     if abs(shift_in_batches) >= accumulation:
         warn(
             f"The checkpoint was saved at epoch {state.epoch:g}, but Trainer will resume at epoch {resumed_epoch:g} "
-            f"and {'skip' if shift_in_batches > 0 else 'repeat'} the rows in between, because it assumes a constant "
-            f"{steps_per_epoch} steps per epoch. Resume with the same dataset and global batch size. With "
-            "dataloader_drop_last, also keep gradient_accumulation_steps."
+            f"and {'skip' if shift_in_batches > 0 else 'repeat'} the rows in between. Trainer assumes that the saved "
+            f"run also had {steps_per_epoch} steps per epoch. Resume with the same dataset and global batch size. If "
+            "dataloader_drop_last is set, also use the same gradient_accumulation_steps."
         )

@@ -203,9 +203,9 @@ def check_code(
             transformed = transform is not None
         if transformed and ("Mean" in fields or "Std" in fields):
             raise ValueError(
-                f"mean and std cannot be combined with a transform on column {name!r}, because normalization would run "
-                "first. Normalize at the end of the transform, or pass a dict of per-column transforms that omits this "
-                "column."
+                f"mean and std cannot be combined with a transform on column {name!r}, because the transform would "
+                "receive normalized images. Remove mean and std, and normalize at the end of the transform. If the "
+                "transform does not need this column, pass transform as a dict with only the other columns."
             )
         if fields.get("Type") == "bfloat16" and not tensors:
             if has_code:

@@ -36,8 +36,8 @@ def files_of_stream(stream: Stream) -> Files:
     files = stream._files
     if not isinstance(files, Streamed) or files.length:
         raise TypeError(
-            "write() stores each row once, so it does not support a Stream with a fixed length, packing or multiple "
-            "sources. Write a plain Stream, then pack or mix the output."
+            "write() does not support a Stream with a fixed length, or a packed or mixed Stream. Write a plain Stream "
+            "first, then apply length, pack() or mix() when you read the output."
         )
     return Files.changed(files)
 

@@ -187,9 +187,9 @@ class _Driver:
         used = sum(part.used for part in parts.values())
         if self._length is not None and used != self._length:
             raise ValueError(
-                f"The Dataset has {self._length} rows, but reading its files separately produced {used} rows in the "
-                "executor's workers. skip_bad may have dropped rows whose column types differ between files. Run "
-                "`shardfeed index` and pass the index to write()."
+                f"The Dataset has {self._length} rows, but the executor's workers read {used} rows from its files. "
+                "This can happen with skip_bad if column types differ between files. Run `shardfeed index` and pass "
+                "the index to write(), so that all workers use the same column types."
             )
 
     def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:
@@ -224,8 +224,8 @@ class _Driver:
             else "The rows from different workers could not be compared"
         )
         warn(
-            f"{_WORKERS_DIFFER}. {verdict}. If the output could depend on which worker produced it, delete "
-            f"{self._settings.path} and write it again with identical workers."
+            f"{_WORKERS_DIFFER}. {verdict}. If these differences could affect the output, delete {self._settings.path} "
+            "and write it again with identical workers."
         )
 
     def _checks(self, numbers: list[int], parts: dict[int, target.PartStatus]) -> list[Check]:

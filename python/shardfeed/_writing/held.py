@@ -139,8 +139,8 @@ class HeldScan:
                 yield HeldRows.of(block["number"], group.number, block["first"], block["rows"], block["file"], names)
         if self._next < span.start:
             raise ValueError(
-                f"Expected the source to have at least {span.start} rows, but it has {self._next}. Use the same "
-                "source as when the write was started."
+                f"Expected the source to have at least {span.start} rows, but it has {self._next}. Make sure that the "
+                "source has not changed since the write started."
             )
 
     def _open(self, calls: Calls) -> bool:

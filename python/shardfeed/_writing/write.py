@@ -131,5 +131,5 @@ def _check_executor(executor: object, tasks: object, part: object) -> None:
     elif isinstance(executor, type) or not callable(getattr(executor, "submit", None)):
         raise TypeError(f"executor must be an object with a submit() method, such as a Dask Client or a ProcessPoolExecutor(), but got {executor!r}.")
     elif part is not None:
-        raise ValueError("The `part` argument cannot be combined with `executor`. Omit `part`, and use `tasks` to set the "
-                         "number of parts.")
+        raise ValueError("The `part` argument cannot be combined with `executor`. Omit `part`, and use `tasks` to set "
+                         "how many tasks the write is split into.")

@@ -178,7 +178,7 @@ def test_mask_of_another_size(tmp_path, transform):
         (dict(dtype="float32", mean=(1, 2)), {}, " mean has 2 values"),
         (dict(dtype="float32", std=(1, 0, 1)), {}, "invalid std "),
         (NORM, {}, "set dtype to float32"),
-        (dict(dtype="float32", **NORM), dict(transform=dict), "normalization would run first"),
+        (dict(dtype="float32", **NORM), dict(transform=dict), "would receive normalized images"),
         (dict(mean=float("nan")), {}, "mean must contain only finite numbers, but got nan"),
         (dict(layout="nchw"), {}, "layout must be"),
         (dict(dtype="float64"), {}, "dtype must be"),

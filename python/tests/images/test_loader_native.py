@@ -289,7 +289,7 @@ def test_the_switch(photos, monkeypatch):
         ({"data": range(4)}, "use shardfeed.DataLoader"),
         ({"transform": None}, "a dict that maps column names to transforms"),
         ({"transform": dict}, "a dict that maps column names to transforms"),
-        ({"transform": {"label": float}}, r"image columns: \['image'\]"),
+        ({"transform": {"label": float}}, r"image columns are \['image'\]"),
         ({"images": Images(mode="gray")}, "a different mode, layout or dtype"),
         ({"images": Images(layout="chw")}, "a different mode, layout or dtype"),
         ({"native": "yes"}, "must be True or False"),

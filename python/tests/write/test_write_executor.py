@@ -393,7 +393,7 @@ def test_workers_with_different_settings(monkeypatch):
     for executor in Serial(before=move_to_worker), Serial():
         with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
             shardfeed.write("out", path, transform=multiplied, executor=executor, resume=True)
-    with pytest.raises(ValueError, match="started with an executor; pass any executor to write"):
+    with pytest.raises(ValueError, match="without an executor, .* started with one; pass an executor to write"):
         shardfeed.write("out", path, transform=multiplied, resume=True)
 
 
@@ -570,7 +570,7 @@ def test_a_task_of_the_earlier_driver_has_other_code():
 def test_a_dataset_with_other_rows_than_its_files(monkeypatch):
     data = shardfeed.Dataset(corpus(2))
     monkeypatch.setitem(data._table, "rows", 139)
-    with pytest.raises(ValueError, match="The Dataset has 139 rows, but reading its files separately produced 140"):
+    with pytest.raises(ValueError, match="The Dataset has 139 rows, but the executor's workers read 140 rows"):
         written(data, executor=Serial())
 
 

@@ -176,7 +176,7 @@ def test_a_resume_refuses_an_input_that_gives_fewer_rows(monkeypatch):
     Path(".out.writing/0/1/saved").unlink()
     monkeypatch.setenv("COUNT", "5")
     monkeypatch.setenv("FAILS_AT", "-1")
-    with pytest.raises(ValueError, match="row 100 produced more than 10 output rows in the previous run"):
+    with pytest.raises(ValueError, match="row 100 now produces fewer output rows .* previous run, .* more than 10;"):
         shardfeed.write("out", range(200), transform=cut, rows_per_shard=110, num_workers=0, resume=True)
 
 

@@ -86,7 +86,7 @@ func newDataSpeed(cmd *cobra.Command, s bench.Speed) dataSpeed {
 // epoch depends on what the caches hold, and the best setting on chance.
 func (r dataResult) speed() (bench.Result, error) {
 	if len(r.Settings) == 0 {
-		return bench.Result{}, errors.New("the benchmark only had time to measure the first epoch; increase --time")
+		return bench.Result{}, errors.New("the benchmark ran out of time before it could measure steady-state throughput; increase --time")
 	}
 	name := fmt.Sprintf("%s in batches of %d", r.Data, r.BatchSize)
 	if r.StepTime > 0 {

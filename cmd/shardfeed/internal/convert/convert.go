@@ -207,7 +207,7 @@ func withMissingSource(sources []string, err error) error {
 		isPlainPath := !strings.ContainsAny(source, ":*?[{")
 		if _, missing := os.Lstat(source); isPlainPath && os.IsNotExist(missing) {
 			return fmt.Errorf("source %s does not exist; "+
-				"pass the input as an argument and the output with --out (the output check also failed: %w)", source, err)
+				"pass the input as an argument and the output with --out (additional error: %w)", source, err)
 		}
 	}
 	return err

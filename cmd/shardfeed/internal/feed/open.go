@@ -246,7 +246,7 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		switch list := c.Ragged() && (c.Kind == "number" || c.Kind == "bool"); {
 		case named && !list:
 			return nil, fmt.Errorf("cannot pad column %q because it does not contain variable-length lists of numbers; "+
-				"remove it from the pad argument, or store arrays that differ only in their first dimension", c.Name)
+				"remove it from the pad argument (arrays can be padded only if they differ in just their first dimension)", c.Name)
 		case !named && list && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name): // max_length has made it ragged
 			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
 			continue

@@ -101,8 +101,8 @@ func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
 	}
 	switch {
 	case starting != "" && o.isRank():
-		return cli.Usagef("--%s only applies when this command starts the training processes itself, "+
-			"but this process is already a rank of a distributed job (%s is set); omit the flag", starting, cmp.Or(rendezvous.RankVariable(), "--init-method"))
+		return cli.Usagef("--%s cannot be used because this process is already a rank of a distributed job "+
+			"(%s is set); omit the flag", starting, cmp.Or(rendezvous.RankVariable(), "--init-method"))
 	case starting != "" && o.compare != "":
 		return cli.Usagef("--%s cannot be combined with --compare, which starts its own ranks", starting)
 	}
@@ -221,8 +221,8 @@ func (o *options) chooseDevice(f *pflag.FlagSet) error {
 		return err
 	}
 	if o.launch.Nodes > 1 && !on.GPU {
-		return fmt.Errorf("training on %d machines uses NCCL and requires one GPU per rank (%s); "+
-			"run shardfeed doctor for details, or start the ranks with mpirun to train on CPUs", o.launch.Nodes, on.Why)
+		return fmt.Errorf("training on %d machines uses NCCL and requires one GPU per rank, but the CPU was selected (%s); "+
+			"check the GPUs with shardfeed doctor, or launch the job with mpirun to train on CPUs", o.launch.Nodes, on.Why)
 	}
 	o.why = on.Why
 	o.device.Hint()

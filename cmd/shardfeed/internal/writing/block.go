@@ -216,7 +216,7 @@ func readPiece(sent sentPiece, in io.Reader, declared *coltype.Type, all []colty
 		size = int(p.Offsets[p.Rows]) * p.Item().RowBytes()
 	}
 	if size < 0 || size > math.MaxInt32 {
-		return p, fmt.Errorf("a batch of %d rows is too large (%d bytes); the maximum row size is 1 GiB", p.Rows, size)
+		return p, fmt.Errorf("a batch of %d rows is too large to write (%d bytes); keep each row under 1 GiB", p.Rows, size)
 	}
 	p.Data = make([]byte, size)
 	if _, err := io.ReadFull(in, p.Data); err != nil {

@@ -96,7 +96,7 @@ func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, a
 	w := output.Writer{Write: func(a output.Attempt, recorded output.Part) error { return p.write(ctx, a, recorded) }}
 	_, err = p.run(ctx, w, !p.Driven)
 	if err == nil && p.interrupted {
-		return fmt.Errorf("write to %s was interrupted, and a concurrent writer completed it: %w", out, ErrOvertaken)
+		return fmt.Errorf("the write to %s stopped before storing all of its rows: %w", out, ErrOvertaken)
 	}
 	return err
 }

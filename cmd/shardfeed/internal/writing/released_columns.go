@@ -102,7 +102,7 @@ func mergeColumn(old, now column) (merged column, err error) {
 		return merged, nil
 	case len(now.Shape) == 0 || len(old.Shape) == 0 || typed && !slices.Equal(now.Shape[1:], old.Shape[1:]):
 		return old, fmt.Errorf("column %q has shape %v, but had shape %v in earlier rows; "+
-			"make all dimensions except the first equal, or return PIL images", now.Name, now.Shape, old.Shape)
+			"only the first dimension may vary, so pad or resize the arrays (for images, return PIL images instead)", now.Name, now.Shape, old.Shape)
 	case !typed && (old.isBytes() || now.isBytes()):
 		return old, fmt.Errorf("column %q mixes lists with text, bytes or images; convert the values to a single type", now.Name)
 	case old.Empty && !now.Empty:

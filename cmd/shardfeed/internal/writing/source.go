@@ -69,8 +69,8 @@ func minus[T int | int32](values []T, n T) []T {
 func (p *part) storedOf(s sourceRows) (int, error) {
 	stored := p.all.Begun
 	if stored > 0 && (s.Rows <= stored || s.sourceRow(stored) > 0) {
-		return 0, refuse("cannot resume: source row %d produced more than %d output rows in the previous run, "+
-			"but produces fewer now; use the same source and transform, or remove %s to start again",
+		return 0, refuse("cannot resume: source row %d now produces fewer output rows than in the previous run, "+
+			"when it produced more than %d; use the same source and transform, or remove %s to start again",
 			p.First+p.all.Used, stored, p.work.dir)
 	}
 	return stored, nil

@@ -86,8 +86,8 @@ func withoutSecrets(f job.Fingerprint) job.Fingerprint {
 func (j Job) check(s state, dir string) error {
 	switch stored, own := s.Plan[executorKey], j.Plan[executorKey]; {
 	case stored != "" && own == "":
-		return refuse("the executor argument is required to resume the write in %s, which was started with an executor; "+
-			"pass any executor to write(), or %s", dir, job.StartAgain(dir))
+		return refuse("cannot resume the write in %s without an executor, because it was started with one; "+
+			"pass an executor to write(), or %s", dir, job.StartAgain(dir))
 	case stored != "" && own != stored: // a resume takes the stored token
 		return refuse("%s is in use by a more recent call to write(); "+
 			"wait for that call to finish, or call write() again with resume=True", dir)

@@ -557,7 +557,7 @@ def check_lightning_in_the_middle_of_an_epoch():
 
 def check_lightning_with_another_loader():
     whole = unbroken(in_lightning, make=loader)
-    advice = ["starts the next epoch without it", "same data and arguments"]
+    advice = ["next epoch may use a different sample order", "same data and arguments"]
     assert_warns(advice, in_lightning, BETWEEN, whole, make=partial(loader, seed=1))
     assert_exact(in_lightning, BETWEEN, whole, make=loader)
 

@@ -141,7 +141,7 @@ def loads_the_default_checkpoint_of_lightning():
         by_lightning(load(OTHER, allow_changes=False), **second, reload_dataloaders_every_n_epochs=1)
         == plain([(OTHER, 16)])[8:]
     )
-    with pytest.warns(UserWarning, match="starts the next epoch without it"):
+    with pytest.warns(UserWarning, match="next epoch may use a different sample order"):
         assert by_lightning(Loader("c", 4), **second) == take(Loader("c", 4), 30)[15:]
 
 

@@ -79,7 +79,8 @@ var pillowModes = map[images.Mode]string{"": "RGB", images.RGB: "RGB", images.RG
 // become an array.
 func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if len(file) == 0 {
-		return errors.New("the image data is empty; if the dataset refers to external image files, call save_to_disk to embed them")
+		return errors.New("the image data is empty; if this is a Hugging Face dataset that stores only image paths, " +
+			"call save_to_disk to embed the images")
 	}
 	e.decoder.Frame = e.frames.Of(e.decoder.Column, file)
 	d := e.decoder

@@ -91,7 +91,7 @@ func DecodePhoto(dst, photo []byte) error {
 	line, file, _ := bytes.Cut(photo, []byte("\n"))
 	var t decodeSpec
 	if err := json.Unmarshal(line, &t); err != nil {
-		return errors.Join(errors.New("feed: malformed image decoding parameters"), err)
+		return errors.Join(errors.New("feed: internal error: malformed image decoding parameters"), err)
 	}
 	d, err := t.Images.Decoder(t.Seed)
 	if err != nil {
