@@ -23,16 +23,17 @@ func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, repor
 }
 
 // ReplaceBadFrom wraps read so that bad samples, such as corrupt images, are replaced instead of
-// causing an error. The replacement is the first readable sample that others yields, so steps and epochs
-// keep their length, and a resumed run reads the same data. For a sampler.Distributed d, pass
-// d.Allowed().After as others.
+// causing an error. Steps and epochs thus keep their length.
+//
+// The function others yields the candidates to replace a bad sample, and the first readable one is used, so a
+// resumed run reads the same data. For a sampler.Distributed d, pass d.Allowed().After.
 //
 // read must identify a bad sample by returning a *[SampleError]. report is called once for each
 // bad sample, never concurrently. If report returns an error, the read fails with that error; use this
 // to limit the number of replacements.
 //
 // Cancellations, timeouts, and machine or network failures such as too many open files do not mean that
-// a sample is bad, so these errors are returned. So is a SampleError for a sample outside the step.
+// a sample is bad, so these errors are returned. A SampleError for a sample outside the step is returned too.
 //
 // ReplaceBadFrom does not know sample lengths. With sampler.Bucketed and sampler.Packed, others should
 // only yield samples that are no longer than the bad one. A pipeline with Options.SkipBad respects the
@@ -50,7 +51,7 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 	return func(ctx context.Context, original Step) (T, error) {
 		// Each failed attempt identifies one more bad sample. Retry until the step has none.
 		for {
-			step, err := r.repair(ctx, original)
+			step, err := r.repair(ctx, original) // replaces the samples that are known to be bad
 			if err != nil {
 				var zero T
 				return zero, err

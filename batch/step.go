@@ -39,10 +39,10 @@ type Plan struct {
 	// Group is set if Samples yields the indices of groups, such as packed rows, instead of samples.
 	// It returns a function that lists the samples of a group. Len, Padded and Size then count groups.
 	Group func(epoch int) (samples func(group int) []int)
-	// Leftover is the number of samples or groups in this rank's last step, if that step is incomplete
-	// on any rank. DropLast omits them even if this rank's batch is full, so that all ranks have the
-	// same number of steps. For example, if Size is 4 and two ranks end with 4 and 3 samples, their
-	// Leftover is 4 and 3, and both drop that step.
+	// Leftover is the number of samples or groups that DropLast omits on this rank, so that all ranks have the
+	// same number of steps. It is the size of this rank's last step, if that step is incomplete on any rank.
+	// For example, if Size is 4 and two ranks end with 4 and 3 samples, their Leftover is 4 and 3, and both
+	// drop that step.
 	Leftover int
 }
 
@@ -163,7 +163,7 @@ func (p Plan) split(all iter.Seq[int], yield func(samples []int, padded int) boo
 	}
 }
 
-// newBuffer returns an empty slice with capacity for a step and the padding after it. The limit saves
+// newBuffer returns an empty slice with capacity for a step and the padding after it. It caps that capacity, to save
 // memory if Size is much larger than the epoch.
 func (p Plan) newBuffer() []int {
 	const maxReserved = 1 << 16

@@ -15,10 +15,10 @@ type tree struct {
 	keys    []keyField      // the fields, flattened for decoding JSON objects
 	finders sync.Pool       // caches the field-to-column matches (*finder) of earlier batches
 
-	hasUnmarshaler bool // some type in the tree has an Unmarshal method, so the file format matters
+	hasUnmarshaler bool // whether some type in the tree decodes itself with an Unmarshal method
 
-	// fieldsErr is normally nil. It is set if only the type's UnmarshalJSON method can decode a row, and
-	// says why the fields cannot be used, for example because none is exported.
+	// fieldsErr is normally nil. Otherwise it says why the fields cannot be used, for example because none is
+	// exported. Only the type's UnmarshalJSON method can then decode a row.
 	fieldsErr error
 }
 
@@ -45,7 +45,8 @@ func objectTreeOf(t reflect.Type) (*tree, error) {
 func scanTreeOf(t reflect.Type) (*tree, error) {
 	root, err := rowTreeOf(t)
 	if err != nil && methodsOf(t).json {
-		return &tree{member: member{typ: t, path: cmp.Or(t.Name(), "struct")}, hasUnmarshaler: true, fieldsErr: err}, nil
+		withoutFields := member{typ: t, path: pathOfRoot(t)}
+		return &tree{member: withoutFields, hasUnmarshaler: true, fieldsErr: err}, nil
 	}
 	return root, err
 }
@@ -56,7 +57,7 @@ func buildTree(root member, cache *sync.Map) (*tree, error) {
 	if t.Kind() != reflect.Struct {
 		return nil, fmt.Errorf("batch: row type %v is not a struct", t)
 	}
-	root.path = cmp.Or(t.Name(), "struct")
+	root.path = pathOfRoot(t)
 	if err := root.addFields(t, scope{}); err != nil {
 		return nil, err
 	}
@@ -70,6 +71,9 @@ func buildTree(root member, cache *sync.Map) (*tree, error) {
 	cache.Store(t, built)
 	return built, nil
 }
+
+// pathOfRoot returns the name of a row type in error messages, which is "struct" for an anonymous type.
+func pathOfRoot(t reflect.Type) string { return cmp.Or(t.Name(), "struct") }
 
 // addColumns adds the columns of the member, and of those within it, to a set.
 func (m *member) addColumns(dst map[string]bool) {

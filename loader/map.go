@@ -26,8 +26,8 @@ import (
 // After the loop body, Map releases both the result and the retained item. prepare may return the item itself,
 // which is then released only once. It may also return the result of calling [batch.Batch.Move] on the item.
 //
-// If releasing the result also releases the item, prepare must call Retain on the item, or it is released twice.
-// Examples of such a result are a struct that embeds the item, and a modified shallow copy of the item.
+// Map cannot detect other results whose Release also releases the item, such as a struct that embeds the item, or a
+// modified shallow copy. For such a result, prepare must call Retain on the item, or the item is released twice.
 //
 // To measure how long the loop waits, use a [Mapper].
 func Map[S, T any](ctx context.Context, source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error), cfg Config) iter.Seq2[T, error] {
@@ -37,7 +37,8 @@ func Map[S, T any](ctx context.Context, source func(context.Context) iter.Seq2[S
 // Mapper is [Map] with the statistics of a [Loader]. Several loops may use it at once, if its source allows that.
 //
 // If the source is a Loader or a pipeline, watch the Mapper's statistics to see whether your loop waits for data.
-// The source's statistics only say how long the Mapper waited for the source, and count a slow prepare as Work.
+// The source's statistics treat the Mapper as their loop: Wait is the time that the Mapper waited for the source, and
+// a slow prepare shows up as Work.
 type Mapper[T any] struct {
 	loader *Loader[T]
 	plan   planner[T]
@@ -68,8 +69,8 @@ func (m *Mapper[T]) Pace() Pace { return m.loader.Pace() }
 // prefetching. The planner reserves a task before reading each item, because an item cannot be put back.
 func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error)) planner[T] {
 	return func(ctx context.Context, r *run[T], at *stepPosition) error {
-		// unstarted is a semaphore with one entry for each item that no worker has started on. The size of such
-		// items is unknown, so their number stays limited by the initial prefetch depth, even if the depth grows.
+		// unstarted is a semaphore with one entry for each item that no worker has started on, including the item
+		// being read. The memory of these items cannot be measured, so the limit does not grow with the prefetch depth.
 		unstarted := make(chan struct{}, r.pacer.Settings.Depth+1)
 		reserved, err := r.reserveTask(ctx, unstarted)
 		if err != nil {
@@ -101,7 +102,7 @@ func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 func (r *run[T]) reserveTask(ctx context.Context, unstarted chan<- struct{}) (*task[T], error) {
 	select {
 	case unstarted <- struct{}{}:
-	case <-ctx.Done():
+	case <-ctx.Done(): // awaitFreeTask returns the error
 	}
 	return r.awaitFreeTask(ctx)
 }

@@ -57,7 +57,7 @@ type PoolStats struct {
 type slab struct {
 	mem      []byte
 	lent     int  // number of bytes that the last Get handed out
-	returned bool // Put was called since then
+	returned bool // whether Put was called after the last Get
 }
 
 // NewPool returns an empty pool. The caller closes it after the last Put and
@@ -68,7 +68,8 @@ func NewPool(dev Device, cfg PoolConfig) *Pool {
 	return p
 }
 
-// Unlimited reports whether a is this pool and the pool has no limit. See batch.Batch.Unlimited.
+// Unlimited reports whether the pool has no limit, which lets a loader prefetch more: see batch.Batch.Unlimited.
+// a is the batch's allocator. If that is a wrapper around the pool, it may add a limit, so the answer is false.
 func (p *Pool) Unlimited(a batch.Allocator) bool { return a == batch.Allocator(p) && p.cfg.Limit == 0 }
 
 // Get returns a slab of n bytes, aligned to batch.Align and not zeroed. The
@@ -116,8 +117,8 @@ func sizeClass(n int) int {
 }
 
 // Put returns a slab to the pool. It panics if b is not exactly what Get
-// returned, or if the slab is already free. After Close, call Close again to
-// free the slab.
+// returned, or if the slab is already free. If the pool is already closed, the
+// slab stays allocated until the next call of Close.
 func (p *Pool) Put(b []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -149,8 +150,8 @@ func (p *Pool) Stats() PoolStats {
 }
 
 // Close frees all slabs. It fails if some are still in use, which means that a
-// batch was not released. These stay valid; after they were returned, call
-// Close again to free them.
+// batch was not released. Those slabs stay valid. To free them, return them
+// with Put and call Close again.
 func (p *Pool) Close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

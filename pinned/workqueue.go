@@ -5,12 +5,12 @@ import "sync"
 // workQueue stands in for a CUDA stream: it runs functions one after the other on a goroutine.
 //
 // Its queue is unbounded, so push never blocks. A function may only wait for
-// functions pushed before it, in any queue. So one of them can always run, and
-// queues never deadlock.
+// functions pushed before it, in any queue. So the oldest unfinished function can
+// always run, and queues never deadlock.
 //
 // The queue is a linked list instead of a buffered channel, for the sake of the race detector. A buffered
 // channel also synchronizes receives with later sends, which would hide some missing waits in user code.
-// The list only synchronizes in one direction, from push to the goroutine, so all of them are reported.
+// The list only synchronizes in one direction, from push to the goroutine, so every missing wait is reported.
 type workQueue struct {
 	mu   sync.Mutex    // protects last
 	last *link         // the empty link that the next push fills; nil once the queue is stopped
@@ -35,8 +35,8 @@ func newWorkQueue() *workQueue {
 // run calls the queued functions, starting at current, until the queue is stopped.
 func (q *workQueue) run(current *link) {
 	defer func() {
-		// If run exits before the end of the queue, current.do has called runtime.Goexit.
-		if reachedEnd := current.do == nil; !reachedEnd {
+		// If current.do has ended this goroutine with runtime.Goexit, as t.FailNow does, continue on a new one.
+		if exitedEarly := current.do != nil; exitedEarly {
 			go q.run(current.next)
 		}
 	}()

@@ -41,8 +41,8 @@ type Config struct {
 	// The global batch is then BatchSize × World × Accumulation, or GlobalBatch if that is set. An optimizer
 	// step contains the same samples however its global batch is divided.
 	//
-	// Steps, Epochs, Cursor and Resume count batches. All ranks get the same number of batches, so even with
-	// sampler.Uneven, a rank that has too few samples is padded.
+	// The Pipeline's Steps, Epochs, Cursor and Resume count batches, not optimizer steps. All ranks get the same
+	// number of batches, so a rank that has too few samples is padded even if Tail is sampler.Uneven.
 	//
 	// To resume in the middle of an optimizer step, the batch size, World, Accumulation and the dataset must be
 	// unchanged. Accumulation cannot be combined with Sampler or [Dataset.Bucket].
@@ -81,7 +81,7 @@ type Config struct {
 	//     named sources or contains a [Stream].
 	//   - A removed source keeps its position in case it is added again.
 	//   - A source with appended files first finishes its old rows. The new files must sort after the old ones.
-	//     The source cannot use a selection, a split or row weights, because the old rows would be renumbered.
+	//     Such a source must have no selection, split or row weights, because its old rows would be renumbered.
 	//   - Only the outermost mixture can change.
 	//
 	// For a [Stream], you may also change the transform, the packed length or Streaming.Lanes, or replace a
@@ -92,9 +92,9 @@ type Config struct {
 	AllowChanges bool
 	// Origins gives each batch its batch.Batch.Origins, which locate each row's documents in the files.
 	//
-	// Origins cost an extra read if bad rows were skipped in a file, or in a small neighboring file. The cache
-	// does not record which rows were skipped, so each process rereads the file the first time it needs an
-	// origin.
+	// Origins normally need no extra reads. But the cache does not record which bad rows were skipped. So if any
+	// were skipped in a file, or in a small neighboring file, each process rereads the file the first time it
+	// needs an origin in it.
 	Origins bool
 
 	// Options say how to read the files. Open sets their Context.
@@ -129,8 +129,8 @@ type Config struct {
 	Workers int
 	// Prefetch is the number of batches that are read ahead of the training loop. 0 chooses it automatically:
 	//
-	//   - It starts at two per worker, or up to 32 if batches are small. For images, it starts at no more than 1 GiB
-	//     or 4 batches, whichever is more.
+	//   - It starts at two per worker, or at up to 32 batches if they are small.
+	//   - For images, that initial number is limited to the batches that fit in 1 GiB, or to 4 if fewer fit.
 	//   - It doubles, up to 16 per worker, whenever the training loop waits for data although workers have been idle.
 	//   - It does not grow with a [Stream], a pinned.Pool with a limit, or a custom allocator.
 	Prefetch int
@@ -144,13 +144,13 @@ type Config struct {
 // maxPrefetch is the upper limit for Config.Prefetch and Config.Workers.
 const maxPrefetch = 4096
 
-// prepare sets defaults and validates the options. checkPlanOptions validates the batch size, ranks and order.
+// prepare sets defaults and validates the options, except the batch size, ranks and order: see checkPlanOptions.
 func (c *Config) prepare() error {
 	c.Workers = cmp.Or(c.Workers, cores.OfRank(c.localRanks()))
 	if c.Warn == nil {
 		c.Warn = func(message string) { slog.Warn(message) }
 	}
-	c.Warn = onceEach(c.Warn) // a table may be opened twice
+	c.Warn = onceEach(c.Warn) // the same files may be opened twice, which would repeat their warnings
 	if c.Alloc == nil {
 		c.Alloc = batch.Heap
 	}

@@ -52,7 +52,7 @@ func (f *failureLog) losses() *view.Losses { return f.lost.Load() }
 
 // addBad counts a single bad sample. It fails if there are too many.
 func (f *failureLog) addBad(bad *batch.SampleError) error {
-	if errors.Is(bad, errLostSample) {
+	if errors.Is(bad, errLostSample) { // already counted with its shard
 		return nil
 	}
 	f.mu.Lock()
@@ -80,12 +80,13 @@ func (f *failureLog) addBad(bad *batch.SampleError) error {
 	return nil
 }
 
-// limit returns the number of rows that may be skipped. The source of a lost shard may have its own, higher SkipBad.
+// limit returns the number of rows that may be skipped. That is Options.SkipBad, unless a lost shard belongs to a
+// dataset that was opened with a higher SkipBad of its own.
 func (f *failureLog) limit(losses *view.Losses) int { return max(f.cfg.SkipBad, losses.SkipBad) }
 
 // addLoss counts the rows of a lost shard. If they cannot be skipped, it returns an error with advice for the user.
 func (f *failureLog) addLoss(lost *shards.LostError) error {
-	if f.hasBuckets() {
+	if f.hasBuckets() { // a dataset that is batched by length (Dataset.Bucket) cannot skip whole shards
 		return errors.New(view.BucketsNeedAll)
 	}
 	f.mu.Lock()

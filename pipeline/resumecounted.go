@@ -27,7 +27,7 @@ func (r resumer) resumeCounted(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, c, err
 	}
-	// An order is "recorded" if it depends on more than the options, such as on the choices of "streaming:auto".
+	// A cursor records the run state if its order depends on more than the options, as "streaming:auto" does.
 	currentOrder := r.fresh.sampler.Cursor(0, 0).Order
 	if runstate.IsRecorded(c.Order) || runstate.IsRecorded(currentOrder) {
 		return r.resumeRunState(c)
@@ -36,7 +36,7 @@ func (r resumer) resumeCounted(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if mismatch == nil { // the usual case
 		return r.fresh, at, nil
 	}
-	if supportsChanges := r.cfg.Sampler == nil && r.cfg.Select == nil; !supportsChanges {
+	if r.cfg.Sampler != nil || r.cfg.Select != nil { // with these options, the dataset must be unchanged
 		return nil, c, mismatch
 	}
 	// The dataset may have changed in a way that the run state supports.
@@ -72,7 +72,8 @@ func (r resumer) resumeSame(c sampler.Cursor) (sampler.Cursor, error) {
 		c.Order, d.Data = savedOrder, "" // the datasets match, so remove both descriptions
 	}
 	at, err := d.Resume(withinEpoch(c, d))
-	if err != nil && c.Order != d.Order.String() { // an older release may have found other rows in the same files
+	if err != nil && c.Order != d.Order.String() {
+		// An order's name includes its number of rows, and an older release may have read other rows from these files.
 		err = r.withOldReleaseAdvice(err)
 	}
 	return at, err

@@ -21,9 +21,9 @@ func (d *openData) arrangeStreams(p *plan) {
 	}
 	workers := d.cfg.Workers
 	if d.hasForeignTransform() {
-		workers *= 2 // so that the other processes find their next rows ready
+		workers *= 2 // the transform runs in other processes, so keep a second call queued for each
 	}
-	if d.transforms == nil {
+	if d.transforms == nil { // limits the concurrent transform calls of all streams
 		d.transforms = semaphore.NewWeighted(int64(workers))
 	}
 	for s, component := range p.stream.streams() { // a component is the stream's entry in the mixture
@@ -59,8 +59,7 @@ func (d *openData) bufferedRows(p *plan, sourceID, weight int) int {
 
 	slotDrift := p.stream.slotDrift(sourceID, p.stream.starts[sourceID]) // includes marginPerSlot rows for each slot
 	if hasLargeRows && len(p.stream.Components) == 1 {
-		// Without a mixture, no slot gets far ahead, so save memory by reducing the margin to 1 row per slot. With 4
-		// slots per lane, that is 4 rows instead of 16.
+		// Without a mixture, no slot gets far ahead. So save memory by reducing the margin to 1 row per slot.
 		slotDrift -= (marginPerSlot - 1) * p.stream.Slots / lanes
 	}
 	return rowsInFlight/lanes + slotDrift
@@ -78,6 +77,7 @@ func (s *streamPlan) slotDrift(sourceID int, start bookmark.Start) int {
 		slowest, fastest := start.Passed[lane], start.Reached[lane]
 		distance = max(distance, fastest-slowest)
 	}
-	margin := marginPerSlot*s.Slots/s.Sources[sourceID].Lanes + 2
+	const spareRows = 2 // a fixed extra, which also covers the rounding of the division
+	margin := marginPerSlot*s.Slots/s.Sources[sourceID].Lanes + spareRows
 	return distance + margin
 }

@@ -65,7 +65,7 @@ func (d Distributed) Validate() error {
 		add("sampling order %v has negative length %d", d.Order, d.Order.Len())
 	case d.Contiguous() && slotsOf(d.Order) != d.Global: // a streaming order has one slot per row of its global batch
 		add("global batch size %d does not match the size that the streaming order was created with (%d)", d.Global, slotsOf(d.Order))
-	case problems == nil && d.totalPositions() < 0: // the sum has overflowed
+	case problems == nil && d.totalPositions() < 0: // adding the padding overflows an int
 		add("sampling order %v is too long to be padded; set Tail to Drop or Uneven", d.Order)
 	}
 	if problems != nil {
@@ -90,7 +90,7 @@ func (d Distributed) checkGlobal() {
 }
 
 // Len returns the number of samples that this rank reads in an epoch, including
-// padding. For the orders Bucketed and Packed, it counts batches or rows.
+// padding. With the order Bucketed it counts batches instead, and with Packed it counts packed rows.
 func (d Distributed) Len() int {
 	d.check()
 	own := d.rankPositions()
@@ -173,7 +173,7 @@ func (d Distributed) Batches() batch.Plan {
 	p := batch.Plan{Samples: d.indices, Len: d.Len(), Padded: d.Padded(), Size: PerRank(d.Global, d.World, d.Rank)}
 	if d.World > 1 {
 		// Tell the plan how many samples DropLast omits, so that all ranks stop at the same step.
-		// A single rank leaves this at 0, so that the caller may change Size.
+		// A single rank needs no Leftover, which would become wrong if the caller changed the plan's Size.
 		p.Leftover = p.Len - d.fullSteps()*p.Size
 	}
 	if o, ok := d.Order.(*groups); ok {
@@ -184,7 +184,7 @@ func (d Distributed) Batches() batch.Plan {
 
 // fullSteps returns the number of steps in which every rank has a full batch.
 func (d Distributed) fullSteps() int {
-	// The rank that reads the last position of each step is the first to run out of samples.
+	// A step is full once its last position is filled, so count the full batches of the rank that reads that position.
 	last := d
 	last.Rank = (d.Global - 1) % d.world()
 	return last.Len() / PerRank(d.Global, d.World, last.Rank)

@@ -4,7 +4,8 @@ package sampler
 // row of the global batch: slot i is row i of every full step. Streaming orders are slotted, and so are
 // subsets and mixtures of them.
 type slotted interface {
-	// slots returns the global batch size, or 0 for a subset or mixture that contains no streaming order.
+	// slots returns the global batch size. A subset or mixture without a streaming order also implements this
+	// interface, but returns 0 and does not count as slotted.
 	slots() int
 	// slotSequences returns the samples of all slots, epoch after epoch.
 	slotSequences(seed uint64) slotLookup
@@ -44,6 +45,7 @@ func epochStartInSlot(order Order, slots, slot, epoch int) int {
 	if slotsOf(order) > 0 {
 		return slotLayout{length: order.Len(), slots: slots, epoch: epoch}.samplesInEarlierEpochs(slot)
 	}
-	// Find the smallest k for which k*slots + slot reaches the start of the epoch.
-	return (epoch*order.Len() + slots - 1 - slot) / slots
+	// Find the smallest k for which k*slots + slot >= epochStart.
+	epochStart := epoch * order.Len()
+	return (epochStart - slot + slots - 1) / slots
 }

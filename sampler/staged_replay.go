@@ -19,7 +19,7 @@ type replayResult struct {
 	assigners []assigner // one for each component
 }
 
-// sourceQueues holds the queue of each source that is part of the last stage, by Source.ID.
+// sourceQueues holds the queue of each source, by Source.ID. Sources that the last stage no longer has need no queue.
 type sourceQueues map[uint64]sourceQueue
 
 // replay removes the samples that the past stages read from each source's queue, and sets up the last stage
@@ -49,7 +49,8 @@ func (queues sourceQueues) update(sources []Source, slots int, seed uint64) {
 		queue := queues[id] // as the previous stage left it, or the zero value for a new source
 		queue.seed = sourceSeed(id, seed)
 		queue.slots = slots
-		// If the source grew in the middle of an epoch, read the new rows before starting the next epoch.
+		// If the source grew in the middle of an epoch, queue its new rows as a short extra epoch, so that they are
+		// read before the next whole one.
 		added := source.Rows - queue.rows
 		midEpoch := len(queue.partlyRead) > 0
 		if added > 0 && midEpoch {
@@ -69,7 +70,8 @@ func (o *staged) removeReadSamples(queues sourceQueues, stageIndex int, seed uin
 	s := o.stages[stageIndex]
 	schedule := newSchedule(s.mixture, o.global, o.evenly, seed)
 	drawsAtStart, drawsAtEnd := schedule.drawsBefore(s.startTime), schedule.drawsBefore(s.endTime)
-	// Unless it used StreamingEvenly, the first stage ran as a plain mixture, which has no assigners.
+	// The first stage normally ran as a plain mixture, in which each slot reads its own samples without an assigner.
+	// With StreamingEvenly, it used assigners like the later stages.
 	wasPlainMixture := stageIndex == 0 && !o.evenly
 	for i, c := range s.components {
 		queue, stillUsed := queues[c.sourceID]

@@ -77,9 +77,11 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 	if g, tokens, err = p.cfg.group(ctx, w); err != nil {
 		return g, 0, err
 	}
-	// If the groups were counted earlier, as from histograms, the actual lengths must give the same counts.
+	// The window may have been counted earlier, for example from the length histograms in the dataset's metadata.
+	// The actual lengths must then give the same counts.
 	alreadyCounted := p.Groups[i] > 0
-	matchesCounts := len(g.ends) == p.Groups[i] && tokens == p.Tokens[i]
+	numGroups := len(g.ends)
+	matchesCounts := numGroups == p.Groups[i] && tokens == p.Tokens[i]
 	if alreadyCounted && !matchesCounts {
 		return g, 0, fmt.Errorf("pipeline: %s: the token counts of rows %d to %d do not match the stored lengths in the dataset's metadata; "+
 			"rewrite the dataset or rebuild its index", p.cfg.Name, w.first, w.end-1)
@@ -90,11 +92,12 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 
 // Lengths returns the length of each document, and the capacity of a group. It reads the lengths again.
 func (p *Plan) Lengths(ctx context.Context) (lengths []float64, size float64, err error) {
-	if p.cfg.Strategy == GivenLengths {
+	if p.cfg.Strategy == GivenLengths { // the caller supplies the lengths, which may be fractional
 		lengths, err = p.cfg.Given(ctx)
 		return lengths, p.cfg.GivenSize, err
 	}
-	tokens, err := p.cfg.Lengths(ctx, 0, p.windows[len(p.windows)-1].end)
+	numDocuments := p.windows[len(p.windows)-1].end
+	tokens, err := p.cfg.Lengths(ctx, 0, numDocuments)
 	lengths = make([]float64, len(tokens))
 	for i, n := range tokens {
 		lengths[i] = float64(n)

@@ -18,19 +18,20 @@ import (
 // consists of windows (ranges of documents). Each window has groups (packed rows or buckets), and each group
 // is a list of pieces of documents.
 //
-// The directory has the counts in about.json, and one file for each window (see windowfile.go).
+// The directory has one file for each window (see windowfile.go). It also has about.json with the counts: the
+// numbers of groups and tokens in each window.
 type store struct {
 	dir     string // the cache directory; "" with Config.InMemory
 	source  string // the dataset that the plan belongs to
 	opts    shards.Options
 	account *cachedir.Account // tracks the files against the cache size limit; nil with Config.InMemory
-	// readers has the reader of each window: an open file or the data in memory. If it is nil, load tries to open
-	// the window's file.
+	// readers has the reader of each window: an open file or the data in memory. If a reader is nil, load tries to
+	// open the window's file.
 	readers []atomic.Pointer[io.ReaderAt]
 }
 
-// openFiles counts the files that all stores of the process keep open. Beyond maxOpen, a file is
-// opened for each group.
+// openFiles counts the files that all stores of the process keep open. Once it reaches maxOpen, load opens and
+// closes any other file on each call.
 var openFiles atomic.Int64
 
 // maxOpen leaves most descriptors to the rest of the program.
@@ -97,7 +98,7 @@ func (s *store) saveCounts(c Counts) {
 	}
 }
 
-// save stores the groups of a window.
+// save stores the groups of a window in its file, or else in memory.
 func (s *store) save(window int, g grouping) {
 	data := g.encode()
 	if !s.inMemory() && s.writeFile(window, data) {
@@ -112,11 +113,12 @@ func (s *store) writeFile(window int, data []byte) bool {
 	name, size := s.file(window), int64(len(data))
 	// Reserve cache space. The file is written even if it exceeds the limit, at the expense of other cached data.
 	s.account.Take(cachedir.Claim{Dir: name, Bytes: size})
+	const pinned = false // the store does not pin its files against eviction
 	if s.create() != nil || cachedir.WriteFile(name, data) != nil {
-		s.account.Settle(name, 0, false) // cancel the reservation
+		s.account.Settle(name, 0, pinned) // cancel the reservation
 		return false
 	}
-	s.account.Settle(name, size, false) // replace the reservation with the bytes written
+	s.account.Settle(name, size, pinned) // replace the reservation with the bytes written
 	return true
 }
 

@@ -36,7 +36,7 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 	}
 	switch {
 	case o.Crop == "random":
-		var scale, ratio [2]float64
+		var scale, ratio [2]float64 // zero selects the default range
 		copy(scale[:], o.Scale)
 		copy(ratio[:], o.Ratio)
 		d.Crop = images.RandomWithin(random, scale, ratio)
@@ -44,18 +44,20 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 		d.Crop = func(_, _ int, from, _ image.Point) image.Rectangle { return image.Rectangle{Max: from} }
 	case o.Crop != "none" && o.Height > 0 && o.Resize == 0:
 		// This is "center", the default: the largest centered region that has the output's aspect ratio.
+		// With Resize, the decoder needs no Crop, because it takes the center of the resized image by default.
 		d.Crop = images.Center(0)
 	}
 	// Let the decoder validate the remaining options, and rewrite its error to use the public option names.
-	if _, err := decodedFields(d, batch.Field{Name: "image", Type: batch.Uint8, Shape: []int{-1}}); err != nil {
+	encodedFiles := batch.Field{Name: "image", Type: batch.Uint8, Shape: []int{-1}} // a stand-in for a real column
+	if _, err := decodedFields(d, encodedFiles); err != nil {
 		message := strings.TrimPrefix(err.Error(), "images: ")
 		return d, errors.New(strings.ReplaceAll(message, "Decoder.", "Images."))
 	}
 	return d, nil
 }
 
-// maskDecoder returns the decoder of a segmentation mask, which gets the crop and the flip of the primary image,
-// the one that it belongs to. It returns an error if the mask's own options conflict with those.
+// maskDecoder returns the decoder of a segmentation mask with the options o. The mask is cropped and flipped like the
+// image that it belongs to, whose options are primary. It returns an error if o conflicts with primary.
 func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, error) {
 	if option := o.conflictWith(primary); option != "" {
 		return images.Decoder{}, fmt.Errorf("the option Images.%s differs between the mask and its image; "+
@@ -104,7 +106,7 @@ func (o Options) conflictWith(primary Options) (option string) {
 // not resized, their sizes.
 func decodedFields(d images.Decoder, f batch.Field) ([]batch.Field, error) {
 	d.Column = f.Name
-	d.Photo = "" // a mask's decoder names its image's column here, but the layout below has only f
+	d.Photo = "" // for a mask, Photo names the column of its image; clear it, since the layout below lacks that column
 	layout, err := batch.NewLayout([]batch.Field{f}, 0)
 	if err == nil {
 		layout, err = d.Layout(layout)

@@ -55,7 +55,7 @@ func isRange(bounds []float64, limit float64) bool {
 
 // checkColumns returns an error for options that cannot apply to the columns.
 func (o Options) checkColumns(columns []shards.Column) error {
-	topLevel, _ := o.forColumn("")
+	topLevel, _ := o.forColumn("") // o without its per-column options
 	if topLevel.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
 		return fault.Optionf("pipeline: image options are set, but no column contains images; remove Config.Images, " +
 			"Images.Height and Images.Flip, or select an image column")
@@ -92,7 +92,7 @@ func (o Options) checkColumnType(c shards.Column) error {
 }
 
 // checkAugment rejects an Augment that would have no effect, would change a mask, or would move pixels
-// that other columns of the row refer to.
+// that other columns of the row refer to. decoders has an entry for each column that is decoded as images.
 func (o Options) checkAugment(columns []shards.Column, decoders map[string]images.Decoder) error {
 	topLevelIsUsed := false // whether any column uses the top-level Augment
 	for _, c := range columns {
@@ -105,6 +105,7 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 			return fault.Optionf("pipeline: column %q: Images.Augment cannot be combined with Images.Encoded, "+
 				"which disables decoding; remove one of the two options", c.Name)
 		}
+		// A mask accompanies another image column, and has a name that suggests a prediction target.
 		looksLikeMask := len(decoders) > 1 && isTargetImage(c.Name)
 		if looksLikeMask && !hasOwnOptions {
 			return fault.Optionf("pipeline: column %q appears to contain segmentation masks, "+
@@ -125,7 +126,8 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 	return nil
 }
 
-// checkNoDependents returns an error if another column may refer to the pixels of a column, which the operation op moves.
+// checkNoDependents returns an error if the operation op, by moving the pixels of a column, may misalign it with
+// another column, such as a second image or a list of bounding boxes.
 func checkNoDependents(column, op string, columns []shards.Column, decoders map[string]images.Decoder) error {
 	for _, other := range columns {
 		_, decoded := decoders[other.Name]

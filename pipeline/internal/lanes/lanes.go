@@ -10,8 +10,8 @@ import "math"
 const RankBytes = 2_000_000_000
 
 const (
-	firstBatchDivisor = 4    // the first batch may need 1/4 of the rows and bytes
-	maxLanes          = 1024 // the maximum target, unless the world size is larger
+	firstBatchDivisor = 4    // the first batch may wait for at most 1/4 of all rows and bytes
+	maxLanes          = 1024 // a larger global batch does not raise the number of lanes to aim for
 	enoughLanes       = 64   // this many lanes shuffle sorted data well enough for training
 )
 
@@ -44,7 +44,7 @@ func Choose(sources []Source, global, world int) []int {
 	for c := nextToGrow(all); c != nil; c = nextToGrow(all) {
 		moreLanes := min(global, nextLaneCount(c.lanes, world))
 		newCost := spent.minus(c.costOf(c.lanes, world)).plus(c.costOf(moreLanes, world))
-		if newCost.exceeds(limit, spent) {
+		if newCost.exceeds(limit, spent) { // some part of the cost has grown, and is above its limit
 			c.wanted = c.lanes // stop adding lanes to this source
 			continue
 		}
@@ -72,11 +72,11 @@ func targetLanes(s Source, global, world int) int {
 func costLimit(all []*sourceLanes) cost {
 	var total cost // the cost of all data
 	for _, c := range all {
-		const unlimitedLanes = math.MaxInt32 // which need every unit
-		total = total.plus(c.costOf(unlimitedLanes, 1))
+		const unlimitedLanes, world = math.MaxInt32, 1 // with this many lanes, the first batch needs every unit
+		total = total.plus(c.costOf(unlimitedLanes, world))
 	}
 	limit := cost{rows: total.rows / firstBatchDivisor, bytes: total.bytes / firstBatchDivisor, rankBytes: RankBytes}
-	if limit.bytes > 0 && len(all) > 1 {
+	if hasFiles := limit.bytes > 0; hasFiles && len(all) > 1 {
 		limit.rows = math.MaxInt64 // rows of different sources are not comparable, so limit only the bytes
 	}
 	return limit

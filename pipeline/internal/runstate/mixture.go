@@ -11,6 +11,7 @@ import (
 
 // This file resumes a run over a mixture, which draws rows from several sources by weight. It compares the saved
 // state (c.saved) with the state that a new run would have (c.now), and builds the state to resume with (c.result).
+// The run resumes at position c.at. That is normally where it was saved, but a program can rewind it to an earlier one.
 //
 // The history of a mixture is a list of stages: periods with fixed sources, weights and epoch length. A component is
 // one source's entry in a stage. If the mixture has changed, the result gets a new stage.
@@ -25,7 +26,8 @@ func (c *comparison) continueMixture() error {
 	if err != nil {
 		return err
 	}
-	// Start from a copy of the saved state. It lacks the history if the run was rewound to before its last stage.
+	// Start from a copy of the saved state. If the run was rewound to before its last stage, the copy has only that
+	// stage, and no record of when sources grew.
 	c.result.State = c.saved.rewoundTo(c.at)
 	if err := c.updateSources(ids); err != nil {
 		return err
@@ -131,7 +133,7 @@ func (c *comparison) updateHistory(stage Stage) {
 		for i, component := range stage.Components { // fingerprint all files, for later resumes to compare with
 			c.result.Sources[component.ID].Files = listing(c.datasets[i].Set, math.MaxInt)
 		}
-	default: // nothing has changed, so the saved history is still valid, even if the run was rewound
+	default: // nothing has changed, so the saved history is still valid; put back whatever rewoundTo has dropped
 		c.result.Stages = c.saved.Stages
 		for id, source := range c.saved.Sources {
 			c.result.Sources[id].Grown = source.Grown
@@ -139,7 +141,7 @@ func (c *comparison) updateHistory(stage Stage) {
 	}
 }
 
-// streamingBatchChanged reports whether the saved run streams, and used a different global batch size.
+// streamingBatchChanged reports whether the saved run used a streaming order, built for a different global batch size.
 func (c *comparison) streamingBatchChanged() bool {
 	return c.savedStreamingBatch() > 0 && c.savedStreamingBatch() != c.data.Global
 }
@@ -148,7 +150,8 @@ func (c *comparison) streamingBatchChanged() bool {
 // It returns 0 if the run reads no source in a streaming order.
 func (c *comparison) savedStreamingBatch() int {
 	for _, component := range c.saved.last().Components {
-		if batch := c.saved.Sources[component.ID].Order.Global; batch > 0 && component.Weight > 0 {
+		batch := c.saved.Sources[component.ID].Order.Global // 0 unless the order is a streaming one
+		if batch > 0 && component.Weight > 0 {
 			return batch
 		}
 	}

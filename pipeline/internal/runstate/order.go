@@ -48,8 +48,8 @@ func (s *State) buildMixture(data Data) (sampler.Order, error) {
 		}
 	}
 	if len(stages) == 1 {
-		// The length becomes part of the order's name, which is saved. For a mixture that has never changed, that
-		// name must contain the length that the user specified (0 if omitted), rather than the computed one.
+		// The mixture has never changed. Its order's name, which includes the epoch length, must then match the names
+		// in saved cursors. They have the length that the user specified (0 if omitted), not the computed one.
 		stages[0].Length = data.Set.GivenLength()
 	}
 	for id, builder := range builders {
@@ -60,7 +60,8 @@ func (s *State) buildMixture(data Data) (sampler.Order, error) {
 
 // sourceBuilder builds the orders that a current source had in successive stages. They differ if the source has grown,
 // or if its lanes (the number of shards that are read in parallel) have changed. For example, a source that grew from
-// 6 to 8 rows has an order of 6 rows in the earlier stages. The next stage has one of 8, and one of the 2 added rows.
+// 6 to 8 rows has an order of 6 rows in the earlier stages. The next stage needs two orders: one for all 8 rows, and
+// one for just the 2 added rows, which finish the source's interrupted epoch.
 type sourceBuilder struct {
 	saved  Source    // records when the source has grown
 	set    *view.Set // the current rows

@@ -50,13 +50,13 @@ func (s *Stream) learnColumns(r *result) error {
 		}
 	}
 	if s.columns != nil {
-		s.learnOptional(r)
+		s.learnOptional(r) // adds the columns that only some documents have
 	}
 	return nil
 }
 
-// describeColumns returns the columns of a result. A column with the name, type and shape of a stored one keeps
-// the stored column's Kind, unless the transform is foreign.
+// describeColumns returns the columns of a result. Their Kind is "number" by default. A column with the name, type
+// and shape of one in the files inherits that column's Kind, unless the transform is foreign (runs in another process).
 func (s *Stream) describeColumns(r *result) (columns []shards.Column) {
 	stored := s.Head().Columns() // the columns of the files
 	for _, c := range r.columns {
@@ -105,7 +105,7 @@ func (s *Stream) choosePackedColumns(r *result, columns []shards.Column) error {
 		}
 		c := columns[i]
 		c.Shape = append([]int{-1}, c.Shape[1:]...) // documents vary in length
-		// A transform in another process (Python) may return a different integer width from each call.
+		// A foreign (Python) transform may return a different integer width from each call, so declare the widest.
 		fitsInInt64 := c.Type < batch.Uint64 // excludes Uint64 and the floats, which follow it
 		if s.Foreign && fitsInInt64 {
 			c.Type = batch.Int64

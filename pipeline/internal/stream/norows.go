@@ -11,8 +11,8 @@ import (
 // manyDropped is how many consecutive rows a filter may drop before it is suspected of dropping everything.
 const manyDropped = 1_000_000
 
-// dropWatch watches the output of a lane (one of a stream's parallel readers), which would otherwise read its files
-// forever. A pass is one reading of the lane's files.
+// dropWatch keeps a lane (one of a stream's parallel readers) from reading its files forever without producing a row.
+// A pass is one reading of the lane's files.
 type dropWatch struct {
 	lane               *lane
 	lastPassWithOutput int // the last pass that produced a row; initially the starting pass
@@ -27,7 +27,8 @@ func (w *dropWatch) check(sec *section) error {
 	if stream.Packed() && sec.tokens == 0 { // empty documents fill no packed row
 		hasOutput = false
 	}
-	// A backlog has the rows left over from before a resume. It is normal for the transform to drop all of them.
+	// A backlog has the input rows left over from before a resume. It is normal for the transform to drop all of
+	// them, so a section of the backlog counts as progress too.
 	if hasOutput || sec.InBacklog() {
 		w.lastPassWithOutput = sec.Pass
 		w.droppedRows = 0
@@ -50,11 +51,12 @@ func (w *dropWatch) check(sec *section) error {
 // input files".
 func (s *Stream) noRowsError(rows string) error {
 	dropsLong := s.packing != nil && s.packing.Drop
+	hasSeenTokens := s.columns != nil // a packed stream learns its columns from the first document with tokens
 	switch {
-	case dropsLong && s.columns != nil:
+	case dropsLong && hasSeenTokens:
 		return fault.Optionf("pipeline: stream %s has nothing to pack: every document in %s is empty or longer than %d tokens; "+
 			"increase the packed length, or unset Packing.TooLong to keep long documents", s.name, rows, s.packing.Length)
-	case s.Transform == nil:
+	case s.Transform == nil: // then only packing can have dropped the rows
 		return fault.Optionf("pipeline: stream %s has no tokens to pack in %s; check that the token column is not empty",
 			s.name, rows)
 	case s.packing != nil:

@@ -23,8 +23,8 @@ type Bookmark struct {
 type Bookmarks struct {
 	Marks   []Bookmark
 	Changed []int // the IDs of the sources that are known to have changed
-	// Allowed has the IDs of the sources that may have changed unnoticed, in the lanes of other ranks, because an
-	// earlier resume allowed changes. Only older releases add IDs to the list. The current release just saves it again.
+	// Allowed has the IDs of the sources that may have changed unnoticed. Older releases listed a source here when a
+	// resume allowed changes, since a change could hide in another rank's lanes. This release only preserves the list.
 	Allowed []int
 	// OwnOnly means that the rank needs only the bookmarks of its own lanes, because it resumes from its own cursor
 	// in a new reader process. Python requests this by adding ownWord, which is never saved.
@@ -83,7 +83,8 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 			}
 		}
 	}
-	// Earlier releases did not count the documents that a change skipped. Mark those counts as unknown.
+	// A bookmark counts the documents that were skipped because its source changed, but those from older releases
+	// do not. AfterChange marks their count as unknown, and leaves recent bookmarks as they are.
 	for i, mark := range b.Marks {
 		if slices.Contains(b.Changed, mark.ID) {
 			b.Marks[i].Bookmark = mark.AfterChange()
@@ -107,7 +108,8 @@ func (b *Bookmarks) addWord(word string, sources []Source) error {
 		b.Allowed = append(b.Allowed, id)
 		return nil
 	}
-	originalPackedLength := sources[id].firstLength() // the default for old bookmarks that store none
+	// A bookmark stores the length of the stream's packed rows. Old ones do not, and get the stream's original length.
+	originalPackedLength := sources[id].firstLength()
 	mark, err := bookmark.Parse(rest, originalPackedLength)
 	if err != nil {
 		return fmt.Errorf("sampler: the saved state is corrupt: %w", err)

@@ -45,8 +45,8 @@ func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessSta
 	newSlots := n.Slots * factor
 	stage.Restarts = changedIDs
 	if slotsWereEverSplit := newSlots > n.firstSlots(); slotsWereEverSplit {
-		// A stream uses the run's initial slots until it is restarted. So also restart the streams that this resume
-		// adds, whose IDs follow the saved ones.
+		// The streams that this resume adds should use the split slots, but every stream uses the run's initial
+		// slots until it is restarted. So restart the added streams too. Their IDs follow the saved ones.
 		for id := len(saved); id < len(n.Sources); id++ {
 			if isStream := n.Sources[id].Lanes > 0; isStream {
 				stage.Restarts = append(stage.Restarts, id)
@@ -62,8 +62,9 @@ func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessSta
 
 // splitFactor returns the factor by which the number of slots grows if the given streams have new numbers of lanes.
 //
-// A rank reads all lanes of its slots, so more lanes help only if there are enough slots. splitFactor picks the
-// smallest factor that distributes the new lanes evenly, up to one slot per row of the global batch.
+// The work is divided among ranks by slot, so more lanes help only if there are enough slots. splitFactor picks the
+// smallest factor that makes the slots a multiple of each new number of lanes. If there is none, it picks the largest
+// possible factor, which leaves each slot at least one row of the global batch.
 // For example, with 4 slots and a global batch of 32, a change to 16 lanes gives the factor 4.
 func (n *Next) splitFactor(d Data, changedIDs []int) int {
 	slotsDivideBatch := d.Global%n.Slots == 0

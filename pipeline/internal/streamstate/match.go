@@ -21,7 +21,7 @@ func (n *Next) matchSources(d Data) error {
 	hasMovedUnnamedSource := false
 	for i, source := range sources {
 		var err error
-		if ids[i] < 0 {
+		if isNew := ids[i] < 0; isNew {
 			err = n.addSource(d, source)
 		} else {
 			err = n.continueSource(d, source, ids[i])
@@ -34,8 +34,9 @@ func (n *Next) matchSources(d Data) error {
 			hasMovedUnnamedSource = true
 		}
 	}
+	// A source's name or index normally identifies it. If neither does, the state must list the current IDs.
 	n.Mixed = nil
-	if hasMovedUnnamedSource { // otherwise each source's name or index identifies it
+	if hasMovedUnnamedSource {
 		n.Mixed = ids
 	}
 	return nil
@@ -66,7 +67,8 @@ func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
 	return ids
 }
 
-// hasData reports whether a source has the files or the rows of a saved one.
+// hasData reports whether a source has the data of the saved source id. A stream must have its files. Any other
+// source must have the same facts: a text that describes its number of rows and its settings.
 func (n *Next) hasData(d Data, source view.Source, id int) bool {
 	saved := n.Sources[id]
 	if s := source.Stream(); s != nil {
@@ -104,8 +106,8 @@ func (n *Next) continueSource(d Data, source view.Source, id int) error {
 	return nil
 }
 
-// updateFacts returns an error if a source's settings differ from the saved ones. A stream's packed length and
-// Packing.TooLong may differ, and are recorded as changes.
+// updateFacts compares a source's facts with the saved ones. If only a stream's packed length or Packing.TooLong
+// differs, it records the change and saves the new facts. Any other difference is an error.
 func (n *Next) updateFacts(source view.Source, saved *Source, facts string) error {
 	if facts == saved.Facts {
 		return nil

@@ -29,13 +29,14 @@ def map_leaves(function: Callable[[Any], Any], value: Any, is_leaf: Callable[[ob
     if isinstance(value, Mapping):
         items, rebuild = list(value.values()), _mapping
     elif hasattr(type(value), "__dataclass_fields__"):
+        # A field with init=False may be unset, and then counts as None.
         items, rebuild = [getattr(value, field.name, None) for field in dataclasses.fields(value)], _dataclass
     elif isinstance(value, Sequence):
         items, rebuild = list(value), _sequence
     else:
         return function(value)
     mapped = [map_leaves(function, item, is_leaf) for item in items]
-    if all(map(operator.is_, items, mapped)):
+    if all(map(operator.is_, items, mapped)):  # nothing has changed
         return value
     return rebuild(value, mapped)
 
@@ -60,7 +61,7 @@ def _mapping(original: Any, values: list[object]) -> object:
             changed.update(items)
             return changed
         return type(original)(items)
-    except TypeError:  # PyTorch also falls back to a dict
+    except TypeError:  # the type cannot be rebuilt, so fall back to a dict, as PyTorch does
         return items
 
 
@@ -72,7 +73,7 @@ def _dataclass(original: Any, values: list[object]) -> object:
 
 
 def _sequence(original: Any, values: list[Any]) -> object:
-    if isinstance(original, tuple) and hasattr(original, "_fields"):
+    if isinstance(original, tuple) and hasattr(original, "_fields"):  # a named tuple
         return type(original)(*values)
     try:
         if isinstance(original, MutableSequence):
@@ -81,5 +82,5 @@ def _sequence(original: Any, values: list[Any]) -> object:
                 changed[index] = value
             return changed
         return type(original)(values)
-    except TypeError:  # PyTorch also falls back to a list
+    except TypeError:  # the type cannot be rebuilt, so fall back to a list, as PyTorch does
         return values

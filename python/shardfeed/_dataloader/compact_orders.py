@@ -24,8 +24,9 @@ _MAX_INT32 = 2**31 - 1
 
 def randperm(count: int, **options: Any) -> torch.Tensor:
     """Call torch.randperm. For a large result, tolist() returns an array that shares the tensor's memory."""
-    is_supported = LARGE <= count <= _MAX_INT32 and set(options) == {"generator"}
-    if not is_supported or not torch.empty(0).is_cpu:  # the default device may be a GPU
+    # The samplers pass only `generator`. An array cannot back a tensor if torch's default device is a GPU.
+    can_use_array = LARGE <= count <= _MAX_INT32 and set(options) == {"generator"} and torch.empty(0).is_cpu
+    if not can_use_array:
         return torch.randperm(count, **options)
     # Let torch write the permutation into an array's memory, and override tolist on this one tensor.
     rows = array("i", [0]) * count
@@ -40,7 +41,7 @@ class _Torch:
     randperm = staticmethod(randperm)
 
     def multinomial(self, *args: Any, **options: Any) -> torch.Tensor:
-        """Call torch.multinomial. For a flat CPU result, tolist() returns a memoryview of the tensor."""
+        """Call torch.multinomial. For a 1-D CPU result, tolist() returns a memoryview instead of a copy."""
         order = torch.multinomial(*args, **options)
         if order.is_cpu and order.dim() == 1:
             rows = order.numpy().data

@@ -1,15 +1,17 @@
 """Decide whether resuming must replay the saved iteration, that is, run the samplers through it again.
 
-A replay brings stateful samplers to the end of a finished epoch, but it could undo changes that the program has made to
-them. To tell these cases apart, History keeps checksums of the samplers' state_dicts from the start of the run and from
-load_state_dict. It turns them into Facts, which select a rule in resume_rules.py.
+After a finished epoch, newly created samplers need a replay to reach their saved state. But if the program has already
+changed them, for example with set_epoch, a replay could undo that change. To tell these two cases apart, History keeps
+checksums of the samplers' state_dicts ("states") from the start of the run and from load_state_dict. It turns them into
+Facts, which select a rule in resume_rules.py.
 
 `saved` is always the Record from the checkpoint. These of its fields are used here:
 
   - epoch: the sampler's `epoch` attribute, or None if it has none.
   - drew: whether the sampler used random numbers for its first batch.
   - over: whether the saved iteration had no batches left.
-  - ended: whether, in addition, the sampler's iterator had ended. Both are true if the training loop broke out early.
+  - ended: whether, in addition, the sampler's iterator had ended. Breaking out of the loop sets `over` and `ended`.
+  - latest_states: the samplers' states at the checkpoint. Old checkpoints have only their checksum.
   - sampler_states.start: each sampler's state when the iteration began, or None for one that could not be saved.
   - sampler_states.origin and .now: checksums of the states at the start of the run, and at the checkpoint.
 """
@@ -63,7 +65,7 @@ class History:
             return True
         if saved.epoch is not None:  # if the program has set an epoch, we can read it and set it again afterwards
             return True
-        # Advancing the samplers would overwrite an epoch that the program has set.
+        # Without an `epoch` attribute, a set epoch would be lost. So advance only if the program cannot have set one.
         return not self._program_may_have_set_epoch(samplers)
 
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
@@ -74,7 +76,7 @@ class History:
     def _program_may_have_set_epoch(self, samplers: SamplerStack) -> bool:
         """Report whether a change in the samplers' states may come from the program's call to set_epoch.
 
-        We assume so if a sampler has that method and this loader has not iterated yet, which would also change them.
+        We assume so if a sampler has that method, unless this loader has iterated, which explains the change too.
         """
         return samplers.epoch_sampler is not None and not self._has_iterated
 
@@ -83,7 +85,7 @@ class History:
         rule = rule_for(self._facts(saved, record, samplers))
         if rule.warning:
             warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size))
-        if rule.action is Action.REPLAY_IF_SUSPENDED:
+        if rule.action is Action.REPLAY_IF_SUSPENDED:  # let an unfinished iterator run the code after its last yield
             return not saved.ended
         return rule.action is Action.REPLAY
 

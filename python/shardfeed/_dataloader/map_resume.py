@@ -67,11 +67,12 @@ class ResumedMapIteration(ReplayedMapIteration):
             problem = self._move_to(saved, old_share, has_generators, program_state)
             is_over = self._find_out_if_over(saved, problem, is_resharded=old_share is not None)
             can_continue = may_be_empty or not is_over
+            # Continue the saved iteration, unless the program has set a later epoch. An earlier one raises ValueError.
             if can_continue and not resume_checks.check_epoch_is_later(saved, program_state.epoch):
                 if problem:  # a mismatch is an error only if the saved iteration continues
                     raise ValueError(problem)
                 return True
-            # A mismatch still deserves a warning if the sampler's next epochs depend on this one.
+            # The next epoch starts. A mismatch still deserves a warning if that epoch depends on the saved one.
             depends_on_history = samplers.epoch_sampler is None or saved.has_sampler_states
             if problem and is_over and depends_on_history:
                 resume_warnings.warn_of_sampler(saved, self.record)
@@ -100,6 +101,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         else:
             problem = self._replay_resharded(saved, old_share, has_generators)
         needs_no_more_indices = saved.exhausted or saved.over or skips_rest
+        # Make the Lockstep's remaining calls. It defers the last one to the next batch, unless none will be drawn.
         self._indices = self._lockstep.finish(self._indices, starts_now=needs_no_more_indices)
         self._samplers.set_own_states(saved.now.own if has_generators else program_state.own)
         return problem
@@ -110,14 +112,14 @@ class ResumedMapIteration(ReplayedMapIteration):
             return saved.over
         has_more = not saved.left and self._queue_next_batch()
         if is_resharded:
-            # A new world size may make the epoch a step longer or shorter. Trust the saved record, so that the epoch
-            # ends exactly once.
+            # A new world size may make the epoch a step longer or shorter. Trust the saved record over has_more, so
+            # that the training loop sees the end of this epoch exactly once.
             return saved.over
         return not has_more
 
     def _queue_next_batch(self) -> bool:
-        """Draw one more batch and keep it as the next task. Report False if the epoch has none left."""
-        if self.record.first is None:  # the saved run had not started the epoch
+        """Report whether the epoch has another batch. To find out, draw that batch, and keep it as the next task."""
+        if self.record.first is None:  # the saved run had not started the epoch, so all of it is left
             return True
         task = self.task()
         if task is not None:
@@ -133,8 +135,8 @@ class ResumedMapIteration(ReplayedMapIteration):
         samplers, record, lockstep = self._samplers, self.record, self._lockstep
         self._attributes = sampler_states.Attributes(samplers)
         may_load_states = saved.has_sampler_states and record.is_own(saved)
-        # The Lockstep is active if the sampler may communicate. It could then receive data from a rank whose state is
-        # not loaded yet, and still yield the right first batches. So always undo attempt 1, and make attempt 2.
+        # The Lockstep is active if the sampler may communicate. Attempt 1 is then unreliable even if it matches, since
+        # the sampler may have received data from a rank whose state is not loaded yet. So undo it, and make attempt 2.
         must_replay_from_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
 
         # Attempt 1: replay the samplers as the program created them.
@@ -156,11 +158,11 @@ class ResumedMapIteration(ReplayedMapIteration):
             if self._needs_latest_states(saved, problem, states_differed):
                 return self._continue_from_latest(saved, problem, skips_rest)
 
-        # If the run can proceed although the samplers are not in the saved states, warn. A mismatch does not stop it
-        # after another rank's finished epoch, since none of those batches will be delivered.
+        # Warn if the samplers are not in the saved states. If there is a problem, leave the reporting to resume, except
+        # after another rank's finished epoch, for which resume has no warning.
         is_other_ranks_finished_epoch = saved.over and not record.is_own(saved)
-        can_proceed = not problem or is_other_ranks_finished_epoch
-        if can_proceed and sampler_states.differ(samplers, saved):
+        may_warn = not problem or is_other_ranks_finished_epoch
+        if may_warn and sampler_states.differ(samplers, saved):
             resume_warnings.warn_of_lost_states(saved, record)
         return problem
 
@@ -205,13 +207,15 @@ class ResumedMapIteration(ReplayedMapIteration):
             self._attributes.restore()
         self._replay(saved, saved.sampler_states)
         if saved.first_checksum is not None and saved.first_checksum != self.record.first_checksum:
-            # The states may have contained a position in the previous epoch. The replay has consumed it, so try again.
+            # The states may have contained a position in the previous epoch, so that the replay only finished that
+            # epoch. Replay once more, without loading them again.
             self._replay(saved)
 
     def _continue_from_latest(self, saved: Record, problem: str, skips_rest: bool) -> str:
         """Continue from the samplers' latest states (see sampler_trial.py). Return the problem, if any."""
         samplers, record = self._samplers, self.record
-        # If the saved run had not started its iterator, starting it here would be a call that other ranks do not make.
+        # The trial runs this iterator to its end. Use an empty one if the saved run had drawn nothing, because starting
+        # the real one could make a collective call that the other ranks do not make.
         replayed = iter(()) if saved.first is None else self._indices
         # The trial finds out whether the latest states include a position. It advances the samplers, so replay again.
         trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
@@ -227,7 +231,7 @@ class ResumedMapIteration(ReplayedMapIteration):
             # The replay produced different indices, so the prefetched batches must come from the saved record.
             prefetched = self._undelivered_batches(saved)
             has_saved_indices = all(number in saved.recent for number in prefetched)
-            if not has_saved_indices or is_position_unknown:
+            if not has_saved_indices or is_position_unknown:  # the remaining batches cannot be restored
                 return problem or resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
             if is_unchecked:
                 warn(sampler_trial.UNCHECKED)

@@ -52,7 +52,7 @@ def read_fields(state: dict[str, Any], samplers: SamplerStack) -> SavedFields:
         if has_workers:
             main = state["_snapshot"]["_main_snapshot"]
             readers = list(state["_snapshot"]["_worker_snapshots"].values())
-        else:
+        else:  # the main process reads the Dataset itself
             main = state
             readers = [state]
         batches_at_snapshot = int(main["_sampler_iter_yielded"])
@@ -62,7 +62,7 @@ def read_fields(state: dict[str, Any], samplers: SamplerStack) -> SavedFields:
             base_seed=main.get("_base_seed"),
             sampler_state=main["_index_sampler_state"],
             iterator_state=main["_sampler_iter_state"],
-            is_v0_10=main["_sampler_iter_state"] is None,
+            is_v0_10=main["_sampler_iter_state"] is None,  # in 0.10, BatchSampler's iterator has no state
             batches_at_snapshot=batches_at_snapshot,
         )
     except (KeyError, TypeError, AttributeError) as error:
@@ -70,6 +70,7 @@ def read_fields(state: dict[str, Any], samplers: SamplerStack) -> SavedFields:
             f"The state is corrupt, or was not saved by torchdata 0.10 or 0.11 ({error!r}).", WITHOUT_STATE
         ) from None
     is_iterable = samplers.outer is samplers.dataset  # an IterableDataset takes the place of the sampler
+    # torchdata saves a "fetcher_state" only for an IterableDataset.
     if is_iterable or any(reader.get("fetcher_state") is not None for reader in readers):
         raise load_error(
             "Loading a torchdata state requires a map-style Dataset; IterableDataset is not supported.",
@@ -84,7 +85,7 @@ def read_fields(state: dict[str, Any], samplers: SamplerStack) -> SavedFields:
 
 
 def _unwrap_batch_sampler(fields: SavedFields, samplers: SamplerStack) -> SavedFields:
-    """If the states are those of torchdata's BatchSampler, replace them with its sampler's, which they contain."""
+    """If the saved loader used torchdata's BatchSampler, return the fields of the sampler inside it."""
     if fields.is_v0_10:  # in 0.10, BatchSampler's state is saved as the sampler's
         if not iterates_as(samplers.outer, BATCHING):  # a custom batch sampler's own state is stored in the same place
             return fields
@@ -109,7 +110,7 @@ def matching_sampler(fields: SavedFields, samplers: SamplerStack) -> Any:
     has_batch_sampler = fields.rows_at_snapshot is not None
     sampler: Any = getattr(samplers.outer, "sampler", None) if has_batch_sampler else samplers.outer
 
-    # The only supported iterator state is that of torchdata's RandomSampler, which has no state of its own.
+    # Only one iterator state is supported: that of torchdata's RandomSampler, whose sampler_state is always None.
     shuffle_keys = {"generator", "yielded"}
     has_shuffle = isinstance(fields.iterator_state, Mapping) and set(fields.iterator_state) == shuffle_keys
     has_only_shuffle = has_shuffle and fields.sampler_state is None

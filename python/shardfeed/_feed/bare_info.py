@@ -2,7 +2,8 @@
 
 An image is "bare" if Go has decoded it and sent only the pixels. Its info, Pillow's metadata dict, is empty even if the
 file has EXIF data. But shardfeed.write may store the original file, including that data. A program that calls
-info.pop("exif", None), or sees that there is no "exif", concludes that the image is clean. So write must strip it.
+info.pop("exif", None), or sees that there is no "exif", concludes that the image is clean. BareInfo records such calls,
+so that shardfeed.write can strip that metadata from the file.
 """
 
 from __future__ import annotations
@@ -13,11 +14,12 @@ ALL_METADATA = "*"  # in a set of removed keys, this stands for all keys
 
 
 class BareInfo(dict[Any, Any]):
-    """The info of a bare image. It records the keys that the program has removed, or has found to be absent."""
+    """The info of a bare image. It behaves as a plain dict, but records the metadata to strip."""
 
-    removed: frozenset[str] = frozenset()
+    removed: frozenset[str] = frozenset()  # the keys that the program has removed, plus "exif" if it looked for that
 
     def __reduce__(self) -> tuple[object, ...]:
+        """Pickle as a plain dict. originals.py saves `removed` separately."""
         return dict, (dict(self),)
 
     def __contains__(self, key: object) -> bool:
@@ -26,7 +28,7 @@ class BareInfo(dict[Any, Any]):
         return super().__contains__(key)
 
     def get(self, key: Any, default: Any = None) -> Any:
-        return self[key] if key in self else default
+        return self[key] if key in self else default  # unlike dict.get, this calls __contains__
 
     def pop(self, key: Any, *default: Any) -> Any:
         self.removed |= {key}

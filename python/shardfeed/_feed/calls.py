@@ -188,13 +188,13 @@ class Calls(Caller):
         Instead of repeating unchanged values, the block can refer to the rows that were last fetched on this socket.
         """
         message = _EncodedRequest({"Put": len(block)})
-        message.text += block.data
+        message.text += block.data  # the raw bytes follow the JSON
         return int(self._exchange(message, warnings.append, waits_for_data=False))
 
     def send(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Send several buffers in order, without joining them first. jobs.py sends its results this way."""
         with self._closing_on_error():
-            # One system call usually sends everything. The loop skips those bytes, and sends whatever is left.
+            # One sendmsg call usually sends everything. The loop skips the bytes that it sent, and sends the rest.
             fits_one_call = sum(map(len, pieces)) <= MOST_BYTES
             to_skip = self.socket.sendmsg(pieces[:_MAX_BUFFERS]) if fits_one_call else 0
             for piece in pieces:
@@ -285,7 +285,8 @@ def timeout_fields(timeout: float) -> dict[str, int]:
         return {}
     # Never shorten the reader process's own I/O timeout. It prefetches, so it should keep retrying through an outage
     # that the training loop may never notice.
-    return {"OpenTimeout": int(1e9 * timeout), "Timeout": int(1e9 * max(timeout, _DEFAULT_IO_TIMEOUT))}
+    io_timeout = max(timeout, _DEFAULT_IO_TIMEOUT)
+    return {"OpenTimeout": int(1e9 * timeout), "Timeout": int(1e9 * io_timeout)}  # in nanoseconds
 
 
 def awaited(calls: Calls, pid: int, **fields: object) -> str:
@@ -293,7 +294,7 @@ def awaited(calls: Calls, pid: int, **fields: object) -> str:
 
     calls must be a new connection, because the one that timed out is unusable. This function closes it.
     """
-    calls.limit(5, lambda _: TimeoutError())
+    calls.limit(timeout=5, timed_out=lambda _: TimeoutError())
     with calls.socket:
         try:
             return str(calls.call({"Waiting": True, **fields}))
@@ -314,13 +315,13 @@ def timeout_error(who: str, timeout: float, is_open: bool, cause: str) -> Runtim
 
 def error_of(failure: dict[str, str]) -> Exception:
     """Convert a failure response from the reader process to an exception."""
-    if failure["kind"] == "transform":  # The response carries an exception that one of our workers pickled.
+    if failure["kind"] == "transform":  # The response carries a pickled Failure, which wraps the transform's exception.
         error: Exception = pickle.loads(b64decode(failure["exception"]))
-        vars(error)["where"] = failure["error"]
+        vars(error)["where"] = failure["error"]  # the file and row, which only the reader process knows
     else:
         error = _ERRORS[failure["kind"]](failure["error"])
     if not failure.get("of_row"):
-        vars(error)["_of_reader"] = True
+        vars(error)["_of_reader"] = True  # tells is_of_reader that no single row is to blame
     return error
 
 

@@ -69,11 +69,11 @@ class Count:
         """Report whether the next iteration resumes the saved run, rather than starting an evaluation or a new run."""
         if self.skipped:  # the user has called Loader.skip, which is relative to the resumed position
             return True
-        if not self.asked:
-            return has_streams(reader)  # without its state, a Stream would repeat its first rows
+        if not self.asked:  # there is no counted position
+            return has_streams(reader)  # only a Stream resumes anyway, since it would otherwise repeat its first rows
         # The usual case: a program that resumes asks for a position after the start of the run.
         is_past_start = self.epoch > 0 or self.skip > 0
-        # Otherwise, resume only if the data needs its saved state, and the program has not called set_epoch.
+        # A position of (0, 0) may also mean that set_epoch was never called, so that only the state has the epoch.
         return is_past_start or _needs_saved_epoch(position, reader)
 
     def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
@@ -136,7 +136,7 @@ class Count:
         """Warn if resuming at (epoch, batch) repeats more batches than prefetching can explain."""
         repeated = (state["epoch"] - epoch) * epoch_length + state["batch"] - batch
         if repeated > _READ_AHEAD:
-            # A program that has skipped nothing so far may still discard batches inside its training loop.
+            # If the program has skipped nothing, defer the warning: its training loop may yet discard those batches.
             give_warning = warn if self.skip else resumes.warn_unless_loop_skips
             give_warning(
                 f"Training resumes after {batch} batches of epoch {epoch}, but the Loader was saved after "
@@ -147,7 +147,7 @@ class Count:
     def _try_load(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Load a state and return True. If it is incompatible, either raise ValueError, or warn and return False."""
         try:
-            # has_epoch says whether a custom sampler has set_epoch. Loaders with a custom sampler save no record.
+            # has_epoch is about custom samplers, which never get here because their Loaders save no record.
             position.load(state, reader, has_epoch=False)
         except ValueError as error:
             if not _may_ignore(state, position, reader):
@@ -169,8 +169,8 @@ def record(position: Position, reader: Reader, count: Count | None, program_accu
     if count is not None and count.saved is not None:  # the loaded record has not been used yet, so it is still current
         return count.saved
     shift = 0 if count is None else count.shift
-    # The user can also jump ahead with Loader.skip, which the program does not count. In that case, record an epoch
-    # length of 0. It will not match the real length on resume, so the saved position will be used.
+    # After a jump with Loader.skip, which the program does not count, the next resume must use the saved position.
+    # Force that by recording an epoch length of 0, which cannot match the real length.
     batches = 0 if position.has_skipped else reader.table["batches"]
     return {"state": position.state(reader), "batches": batches, "accumulation": program_accumulation, "shift": shift}
 
@@ -194,8 +194,9 @@ def parts(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tup
 def needs_state(reader: Reader) -> bool:
     """Report whether the sampling order may depend on the run's history, so that only a saved state can restore it."""
     request = reader.request
-    if request["OwnSampler"]:
+    if request["OwnSampler"]:  # the user's sampler decides the order
         return False
+    # The state records past changes of a mixture, the choices of "streaming:auto", and a Stream's read positions.
     return bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
 
 
@@ -230,8 +231,8 @@ def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bo
     if needs_state(reader):
         return False  # only the state can restore the sampling order
     if reader.table["sources"]:
-        # The data is a mixture. With a different order, skipping would lose each source's position. So ignore the
-        # state only if the order is the same, and it is the global batch size that has changed.
+        # The data is a mixture, where skipping batches of a different order would lose each source's position. So
+        # tolerate only one cause of the incompatibility: a new global batch size within the same run.
         return bool(same_run and state["global_batch"] != current["global_batch"])
     return True  # the normal case: a single dataset
 

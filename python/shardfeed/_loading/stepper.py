@@ -25,8 +25,8 @@ class Stepper:
     def __init__(self, reader: Reader, runner: Runner, times: Times) -> None:
         self._reader, self._runner, self._times = reader, runner, times
         self.table: dict[str, Any] = reader.table  # the Go process's description of the data
-        self.options = reader.source.files.options if reader.source.files else {}
-        self.skip_bad = reader.source.skip_bad
+        self.options = reader.source.files.options if reader.source.files else {}  # how the files are read
+        self.skip_bad = reader.source.skip_bad  # the number of bad rows that may be skipped
         runner.drops = True  # the collator receives None in place of each dropped or bad row
 
     @property
@@ -52,7 +52,7 @@ class Stepper:
         return str(self._reader.calls().call({"Stamp": True}))
 
     def steps(self, span: range, size: Callable[[], int]) -> Generator[Step, None, None]:
-        """Yield steps that cover the rows in span, merging consecutive Loader steps up to size() rows each."""
+        """Yield steps that cover span. Each merges consecutive Loader steps, up to size() rows, which may change."""
         steps = self._steps(span)
         with closing(steps):
             for step in steps:
@@ -82,7 +82,8 @@ class Stepper:
     ) -> Generator[tuple[Step, Any], None, None]:
         """Yield each step with its collated batch.
 
-        With has_one_worker, at most one worker is started. seed_warning is issued if the first row uses random numbers.
+        With has_one_worker, at most one worker is started. seed_warning is the text of the warning to show if the
+        user's code draws random numbers for the first row.
         """
         self._runner.has_one_worker = has_one_worker
         self._runner.seed_warning = seed_warning

@@ -64,7 +64,8 @@ class Lifetime:
     def run(self, function: Callable[[], _T]) -> _T:
         """Call a function that uses the resources, and keep them from being released during the call.
 
-        If the loader is closed, raise RuntimeError. This replaces any exception from the function, even StopIteration.
+        Raise RuntimeError if the loader is already closed. If it is closed during the call, a result is still returned,
+        but any exception, even StopIteration, is replaced with that RuntimeError.
         """
         thread = get_ident()
         try:
@@ -80,7 +81,7 @@ class Lifetime:
                 self._busy.remove(thread)
             if self.closed:
                 self._release_if_idle()
-        raise self._error()  # reached only if the loader was closed before the call, or during one that failed
+        raise self._error()  # reached only if the loader is closed
 
     def close(self) -> None:
         """Release the resources now or, if they are in use, when the last call to run returns."""
@@ -163,8 +164,9 @@ class Loop(Generator[Any, None, None]):
         try:
             self._lifetime.run(self._batches.close)
         except RuntimeError:
-            if not self._lifetime.closed:
-                raise
+            if self._lifetime.closed:  # closing the Loader also closes the generator
+                return
+            raise
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         if not is_finalizing():  # during interpreter shutdown, this module's globals may be gone

@@ -35,7 +35,7 @@ class PickledRows:
         """Pickle a row."""
         try:
             self._pickles.append(dumps(row, in_band=None))
-        except Failure as failure:  # torch and NumPy are incompatible, which is not the row's fault
+        except Failure as failure:  # means that the installed torch and NumPy are incompatible, so don't blame the row
             raise failure.error from None
         except Exception as error:
             raise TypeError(
@@ -69,7 +69,8 @@ def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
     """Return a checksum of a value that is the same in every process and on every machine.
 
     Strings, bytes and integers are hashed by value. Floats and images may be rounded differently on other machines, so
-    only their shape is hashed. For other objects, only the type is hashed. The constants 1 to 6 distinguish the types.
+    only their shape is hashed. For other objects, only the type is hashed. Here and in the helpers, the constants
+    1 to 6 are arbitrary tags that distinguish the types.
     """
     if isinstance(value, str):
         return crc32(value.encode(errors="surrogatepass"), 1)
@@ -107,15 +108,16 @@ def _of_list(items: Sequence[Sample], depth: int) -> int:
             return crc32(struct.pack(f"<{len(items)}q", *items), _of_shape([len(items)]))
         except (struct.error, TypeError):  # not all items are 64-bit integers
             pass
-    if not depth or set(map(type, items)) == {float}:
+    if not depth or set(map(type, items)) == {float}:  # nested too deeply, or all floats
         return _of_shape([len(items)])
     return crc32(struct.pack(f"<{len(items)}I", *[digest(item, depth - 1) for item in items]), 5)
 
 
 def _of_array(values: Array) -> int:
     """Return the digest of an array: of its values if they are integers other than pixels, or else of its shape."""
-    is_image = values.ndim > 1 and values.dtype.kind == "u" and values.itemsize <= 2
-    if values.dtype.kind not in "biu" or is_image:
+    is_image = values.ndim > 1 and values.dtype.kind == "u" and values.itemsize <= 2  # uint8 or uint16
+    has_integers = values.dtype.kind in "biu"  # boolean, signed or unsigned
+    if is_image or not has_integers:
         return _of_shape(values.shape)
     return crc32(numpy.ascontiguousarray(values, "<i8").tobytes(), _of_shape(values.shape))
 

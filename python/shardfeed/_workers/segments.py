@@ -61,9 +61,9 @@ class Allocator(MappedFiles):
     def __init__(self) -> None:
         super().__init__()
         self._descriptors: list[int] = []  # the descriptor of each file
-        self.new_files: list[int] = []  # those of them that a worker has yet to send to the training process
+        self.new_files: list[int] = []  # the descriptors that a worker has yet to send to the training process
         self._end = 0  # the offset of the unallocated space in the last file
-        # Outside Linux, the files are on disk. This records how many bytes are reserved there for each segment.
+        # The bytes of disk space reserved for each segment. None on Linux, where the files are in memory, not on disk.
         self._reserved: dict[Segment, int] | None = None if is_linux() else {}
 
         self._batches = 0  # the number of finished batches
@@ -109,7 +109,7 @@ class Allocator(MappedFiles):
         return Location(file, self._descriptors[file], offset, self._last_was_cold)
 
     def end_batch(self) -> None:
-        """Do nothing. A subclass must call _finish_batch once per batch, either here or when it sends the batch."""
+        """Hook for subclasses, which must call _finish_batch once per batch: either here or when they send it."""
 
     def trim(self) -> None:
         """Release the pages of all free segments."""

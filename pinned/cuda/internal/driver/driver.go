@@ -63,14 +63,15 @@ func (e *Error) Error() string { return fmt.Sprintf("cuda: %s: %v", e.Call, e.Co
 // Unwrap returns the code.
 func (e *Error) Unwrap() error { return e.Code }
 
-// Failed converts an error from Call or from package cu to an *[Error] that names the call. It returns nil if err
-// is nil.
+// Failed converts an error from Call, or from the CUDA bindings in package cu, to an *[Error] that names the call.
+// An error that contains no code is only prefixed with that name. Failed returns nil if err is nil.
 func Failed(call string, err error) error {
 	if err == nil {
 		return nil
 	}
 	for e := err; e != nil; e = errors.Unwrap(e) {
-		if v := reflect.ValueOf(e); v.Kind() == reflect.Int { // gorgonia's error code type is an unexported int
+		// Package cu does not export the type of its codes, so accept any error that is an int.
+		if v := reflect.ValueOf(e); v.Kind() == reflect.Int {
 			return &Error{call, Code(v.Int())}
 		}
 	}
@@ -99,7 +100,7 @@ var start = sync.OnceValue(func() error { return Call("cuInit", 0) })
 // Ready initializes the driver, once. If that fails, the error says what to do.
 func Ready() error {
 	_, err := nvidia.Driver()
-	if !nvidia.Supported {
+	if !nvidia.Supported { // this build cannot load libraries, and err says so
 		return fmt.Errorf("cuda: %w: %w", err, NoLibrary)
 	}
 	if err != nil {
@@ -134,8 +135,8 @@ func Visible() string {
 	return ""
 }
 
-// UUID returns the UUID of a device. Package cu calls an older function, which
-// gives all MIG instances of a GPU the same one.
+// UUID returns the UUID of a device. It bypasses package cu, whose older driver call
+// gives the same UUID to all MIG instances (partitions) of a GPU.
 func UUID(device int) (string, error) {
 	var id [16]byte
 	err := Call("cuDeviceGetUuid_v2", uintptr(unsafe.Pointer(&id)), uintptr(device))
