@@ -21,6 +21,7 @@ type keyField struct {
 func (m *member) keyFields(indices []int) (fields []keyField) {
 	for _, f := range m.members {
 		path := append(slices.Clip(indices), f.index)
+		// The libraries that write Parquet and CSV omit a field that is tagged "-", so the data may lack its key.
 		skippedByWriter := f.tag.Get("parquet") == "-" || f.tag.Get("csv") == "-"
 		isOptional := f.omitsEmpty || canBeNil(f.typ) || skippedByWriter
 		if !f.isFlattened() {
@@ -61,7 +62,7 @@ func (t *tree) fieldFor(key string) (index int, best keyMatch) {
 		case strings.EqualFold(f.key, key):
 			return i, otherCase
 		case key == cmp.Or(tagName(f.tag, "parquet"), f.name):
-			index, best = i, parquetName
+			index, best = i, parquetName // keep looking, since a later field may match better
 		}
 	}
 	return index, best

@@ -41,6 +41,7 @@ func (s *scanner) zip(dst reflect.Value, parts []reflect.Value, row int) error {
 
 // zipLists implements zip for a slice or an array: element i of dst is made from element i of each list.
 func (s *scanner) zipLists(dst reflect.Value, lists []reflect.Value, row int) error {
+	// A slice takes its length from the first list, and an array has a fixed length. All lists must match that length.
 	if dst.Kind() == reflect.Slice {
 		dst.Set(reflect.MakeSlice(dst.Type(), lists[0].Len(), lists[0].Len()))
 	}
@@ -67,7 +68,7 @@ func (s *scanner) zipLists(dst reflect.Value, lists []reflect.Value, row int) er
 func (s *scanner) setFields(dst reflect.Value, values []reflect.Value, row int) error {
 	for k, field := range s.fields {
 		target := dst.Field(field.index)
-		if !target.CanSet() { // an embedded struct may be unexported
+		if !target.CanSet() { // reflect won't set an unexported embedded struct, so reach it through its address
 			target = reflect.NewAt(target.Type(), target.Addr().UnsafePointer()).Elem()
 		}
 		switch value := values[k]; {
@@ -76,8 +77,9 @@ func (s *scanner) setFields(dst reflect.Value, values []reflect.Value, row int) 
 		case !value.IsNil():
 			target.Set(value.Elem())
 		case field.omitsEmpty && !field.hasFillOption:
-			// The value is null and has no fill value, so the field stays zero.
-		default: // any other null is an error, unless the field is a struct such as sql.NullString
+			// The value is null, and an omitempty field stays zero for a null. That applies only if the user has
+			// set no option to replace the column's nulls.
+		default: // the value is null; setNull fails unless the field can represent that, as sql.NullString can
 			if err := setNull(target); err != nil {
 				return field.rowError(row, err)
 			}

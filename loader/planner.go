@@ -5,8 +5,9 @@ import (
 	"errors"
 )
 
-// A planner lists the steps of one range loop, on its own goroutine. For each step, it waits for a free task
-// (the object that carries a step to a worker and then to the loop), fills it in, and sends it.
+// A planner lists the steps of a run, which is one range loop over a loader's batches. It has its own goroutine.
+// For each step, it waits for a free task, fills it in, and sends it. A task carries the step to a worker, and then
+// carries the worker's batch to the loop.
 //
 // The planner starts at *at and keeps *at up to date, so that the failed step is known even after a panic.
 type planner[T any] func(ctx context.Context, r *run[T], at *stepPosition) error
@@ -50,8 +51,8 @@ func planEpochs[T any](plan Plan, end int) planner[T] {
 
 // sendEpoch sends the steps from *at to the end of that epoch, and returns their number.
 func (r *run[T]) sendEpoch(ctx context.Context, plan Plan, at *stepPosition) (sent int, err error) {
-	// If the plan can compute a step from its index, steps yields placeholders without samples, and the
-	// workers complete them in parallel by calling stepAt. Otherwise, stepAt is nil.
+	// Some plans can compute any step from its index, with the function stepAt. For those, steps yields placeholders
+	// without samples, which the workers complete in parallel. For other plans, steps are complete and stepAt is nil.
 	steps, stepAt := stepsOf(plan, at.Epoch, at.Step)
 	for step := range steps {
 		*at = stepPosition{Epoch: step.Epoch, Step: step.Index}
@@ -71,7 +72,7 @@ func (r *run[T]) sendEpoch(ctx context.Context, plan Plan, at *stepPosition) (se
 func (r *run[T]) awaitFreeTask(ctx context.Context) (*task[T], error) {
 	select {
 	case t := <-r.free:
-		if ctx.Err() == nil {
+		if ctx.Err() == nil { // select may choose this case even if ctx has ended
 			return t, nil
 		}
 	case <-ctx.Done():

@@ -35,8 +35,8 @@
 // To copy batches to a GPU, pass the method Epochs to pinned.NewFeeder. To train with
 // trainer/loop, use the Pipeline as Run.Data, and leave out Run.Order.
 //
-// [New] takes custom data. If that is all you read, the packages sampler, batch and loader
-// do the same job in a far smaller binary: see the examples of package loader.
+// [New] makes a Pipeline from custom data instead of files. A program that reads only custom data can get a far
+// smaller binary by using the packages sampler, batch and loader directly: see the examples of package loader.
 //
 // The names that are marked as deprecated exist to support Python's Loader and trainer/loop. They will keep
 // working. They are marked only so that documentation tools hide them.
@@ -45,7 +45,7 @@
 //
 // The rest of this comment is for readers of the code. Start with open.go, which creates a Pipeline, and
 // pipeline.go, which has its main methods. The types that do the work share the opened data (opendata.go), and
-// don't know the Pipeline.
+// have no reference to the Pipeline.
 //
 // Opening. A Dataset (dataset.go, files.go) is only a description. [Dataset.Open] turns it into a tree
 // of views (package internal/view). The leaves are tables of package shards, or streams. Each inner node
@@ -57,8 +57,8 @@
 // streamplan.go saves the file positions of streams.
 //
 // Open then passes the plan to the streams (streamsetup.go) and to the tables (cachesize.go). From it, a
-// table knows which shards to fetch next, and which to evict: see shards.Table.Follow. Open fails if the cache
-// cannot hold the shards of the first steps. With Config.Select or the order "sequential", it only warns.
+// table knows which shards to fetch next, and which to evict: see shards.Table.Follow. If the cache cannot hold the
+// shards of the first steps, Open normally fails. With Config.Select or the order "sequential", it only warns.
 //
 // Reading. Epochs runs a loader.Loader, whose workers call [Pipeline.Read] for the next steps, and
 // which yields the batches in order. batchReader (read.go) makes one batch:
@@ -90,8 +90,9 @@
 // resumer (resume.go) compares the cursor with the opened data, and returns a plan and a step. In the
 // simple case, that is the plan that Open has made, and sampler.Distributed.Resume does the arithmetic.
 //
-// The cursor may also record what the options don't say: how many shards "streaming:auto" chose to read at once,
-// or earlier weights of a mixture. Then package internal/runstate builds the order from that record, or
-// internal/streamstate if there are streams. Only after all checks have passed does Pipeline.adopt
-// replace the plan, and tell the tables and the streams.
+// The order may also depend on the run's history, such as the earlier weights of a mixture, or the number of shards
+// that the order "streaming:auto" chose to read at once. The cursor records that history, and package
+// internal/runstate rebuilds the order from it. With streams, internal/streamstate does so instead.
+//
+// Once all checks have passed, Pipeline.adopt replaces the plan, and passes it to the tables and the streams.
 package pipeline

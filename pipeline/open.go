@@ -49,7 +49,9 @@ func (p *Pipeline) openDataset(ctx context.Context, d Dataset) (*view.Set, error
 	opts := p.cfg.Options
 	opts.Context = timing.With(ctx, &p.batches.times.tables) // the tables report their times for Stats
 	opts.Alloc = p.tableAlloc
-	return d.then(view.Direct, p.cfg.restrict).open(opts, view.Direct)
+	// view.Direct lets a table's batches go straight to the training loop, unless an operation of d has to copy them.
+	selected := d.then(view.Direct, p.cfg.restrict)
+	return selected.open(opts, view.Direct)
 }
 
 // prepareReading completes Open once the dataset is open. It determines the columns, plans the steps, and tells the
@@ -65,7 +67,7 @@ func (p *Pipeline) prepareReading(ctx context.Context) (err error) {
 		return err
 	}
 	if p.Steps() > 0 {
-		return p.schedulePrefetch(p.fresh)
+		return p.schedulePrefetch(p.fresh) // the plan that assemble has just made
 	}
 	return nil
 }
@@ -110,8 +112,7 @@ func newPipeline(cfg Config) (*Pipeline, error) {
 	return p, nil
 }
 
-// restrict applies Config.Select. It also prepares the dataset for a Config.Sampler, for which a sample number must
-// mean the same row in each epoch: Weighted and Mix, which normally draw new rows per epoch, then draw only once.
+// restrict returns the dataset that Config.Select or Config.Sampler requires, or s if neither is set.
 func (c Config) restrict(s *view.Set) (*view.Set, error) {
 	if c.Select != nil || c.Sampler != nil {
 		const advice = "omit the option, and drop or repeat rows in the stream's transform"
@@ -126,12 +127,14 @@ func (c Config) restrict(s *view.Set) (*view.Set, error) {
 		return s.Pick(c.Select), nil
 	}
 	if c.Sampler != nil {
+		// A custom sampler needs each sample number to mean the same row in every epoch. So Weighted and Mix must
+		// draw their rows once, rather than for each epoch.
 		return s.Fixed(), nil
 	}
 	return s, nil
 }
 
-// assemble creates the plan for a new run, and the loader that reads its steps.
+// assemble creates p.fresh, the plan for a run that starts from the beginning, and the loader that reads its steps.
 func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Accumulation > 1 && p.hasBuckets() {
 		return fault.Optionf("pipeline: Config.Accumulation cannot be combined with bucketing; " +
@@ -148,7 +151,7 @@ func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Transform != nil {
 		p.batches.addTransform()
 	}
-	userPrefetch := p.cfg.Prefetch
+	userPrefetch := p.cfg.Prefetch // the loader needs the original value, because 0 allows it to tune the depth
 	if userPrefetch == 0 {
 		p.cfg.Prefetch = p.defaultPrefetch()
 	}

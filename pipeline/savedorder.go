@@ -16,11 +16,12 @@ type SavedOrder struct {
 	Accumulation int
 	// Optimizer is the Order string without its gradient accumulation settings.
 	Optimizer string
-	// Data is the suffix of the string that describes the dataset. It is empty for a table without operations,
-	// and for a dataset with a [Stream].
+	// Data is the string's description of the dataset, from " over " to the end. It is empty for a table without
+	// operations, and for a dataset with a [Stream].
 	Data string
-	// Recorded reports whether the order depends on the run's history, such as automatically chosen lanes or
-	// changed weights. If so, a pipeline with the same Config reproduces the order only after [Pipeline.Resume].
+	// Recorded reports whether the order depends on the run's history, such as changed weights, or an
+	// automatically chosen number of shards to read at once. If so, a pipeline with the same Config reproduces the
+	// order only after [Pipeline.Resume].
 	Recorded bool
 	// Staged reports whether the dataset was changed during the run. It is always false with a Stream.
 	Staged bool
@@ -31,19 +32,19 @@ type SavedOrder struct {
 func ParseOrder(text string) SavedOrder {
 	// Strip the gradient accumulation settings, if there are any.
 	settings, remainder, err := accumulation.Parse(text)
-	if err != nil {
+	if err != nil { // Resume will report the error
 		return SavedOrder{Accumulation: 1, Optimizer: text}
 	}
 	order := SavedOrder{Accumulation: settings.Batches, Optimizer: remainder}
 	if hasStreams := streamstate.Describes(remainder); hasStreams {
-		order.Recorded = true
+		order.Recorded = true // the order of a stream always depends on the history
 		return order
 	}
 	// The remainder is "<order>" or "<order> over <dataset>". Data includes the " over ".
 	name, _, _ := strings.Cut(remainder, " over ")
 	order.Data = remainder[len(name):]
 	if runstate.IsRecorded(remainder) {
-		state, err := runstate.Parse(remainder)
+		state, err := runstate.Parse(remainder) // this error is also left to Resume
 		order.Recorded = true
 		order.Staged = err == nil && len(state.Stages) > 1 // each change to the dataset starts a new stage
 	}
@@ -66,7 +67,7 @@ func inOptimizerSteps(c sampler.Cursor) (optimizerPosition, error) {
 	}
 	at := optimizerPosition{cursor: c, shape: shape}
 	at.cursor.Order = order
-	if c.Step > 0 { // a negative step is left for sampler.Distributed.Resume to reject
+	if c.Step > 0 { // step 0 needs no conversion, and sampler.Distributed.Resume will reject a negative step
 		at.cursor.Step, at.extraBatches = shape.Steps(c.Step)
 	}
 	return at, nil

@@ -8,9 +8,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
-// StepAt gives random access to the steps that Batches yields in an epoch. at is safe for
-// concurrent use, and panics if this rank has no such step. StepAt returns nil for the orders
-// Bucketed and Packed. It panics if Global is 0.
+// StepAt gives random access to the steps that Batches yields in an epoch. The returned function is safe for
+// concurrent use, and panics if this rank has no such step.
+//
+// StepAt returns nil for the orders Bucketed and Packed. It panics if Global is 0.
 func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 	d.checkGlobal()
 	if d.grouped() {
@@ -25,7 +26,7 @@ func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 		// The step covers the range [first, first+size) in the list of the rank's positions.
 		first := index * own.batchSize
 		size := min(own.batchSize, own.len()-first)
-		padded := max(0, first+size-own.regularCount)
+		padded := max(0, first+size-own.regularCount) // how many of those positions are padding
 
 		// Fill the slice with these positions, and convert them to samples in chunks that fit in the L1 cache.
 		samples := make([]int, size)

@@ -28,8 +28,8 @@ type conversion struct {
 
 // run writes this process's share of the shards. It reports whether the output is complete.
 //
-// The identity is stored so that other runs can compare theirs with it. While parts are running, it is the job's
-// Plan. In the finished output, it is the receipt.
+// The identity is stored so that other runs can compare theirs with it. Package output calls the stored copy the
+// "plan" while parts are running, and the "receipt" in the finished output.
 func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	identityJSON, err := json.Marshal(c.identity)
 	if err != nil {
@@ -55,18 +55,19 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	})
 }
 
-// writePart writes this part's output tables. An output table is a range of one split's rows, written as one
-// or more shards. It skips the tables that an earlier attempt has recorded as finished.
+// writePart writes this part's output tables, except those that an earlier attempt has recorded as finished.
+// An output table is a range of one split's rows, written as one or more shards. Package output calls it a segment.
 func (c *conversion) writePart(ctx context.Context, a output.Attempt, recorded output.Part) error {
 	tables := c.outputTables()
-	if recorded.Done {
-		tables = nil
+	finished := min(len(tables), len(recorded.Segments)) // Segments has an entry for each finished table
+	remaining := tables[finished:]
+	if recorded.Done { // the whole part is finished, in which case Segments may be empty
+		remaining = nil
 	}
 	if err := c.restoreColumnTypes(recorded); err != nil {
 		return err
 	}
-	finished := min(len(tables), len(recorded.Segments)) // Segments has an entry for each finished table
-	if err := c.writeTables(ctx, a, tables[finished:]); err != nil {
+	if err := c.writeTables(ctx, a, remaining); err != nil {
 		return err
 	}
 	return a.Done(nil)
@@ -76,7 +77,7 @@ func (c *conversion) writePart(ctx context.Context, a output.Attempt, recorded o
 // finished table is a JSON note, which lists the types seen up to then.
 func (c *conversion) restoreColumnTypes(recorded output.Part) error {
 	notes := recorded.Segments
-	if len(notes) == 0 || !c.identity.Typed {
+	if len(notes) == 0 || !c.identity.Typed { // column types are tracked only if the output keeps the Arrow types
 		return nil
 	}
 	var lastNote output.Keys // its Keys are the column types

@@ -22,10 +22,10 @@ import (
 // Open the table with shards.Options.Nulls to preserve its nulls. Write controls the table's prefetching with
 // Follow, so nothing else should read the table meanwhile. The caller must close the table.
 //
-// With several parts, only the last process to finish completes dir, and the earlier ones return no directories.
-// The shards are the same as with a single process. After an error or cancellation, only finished parts are
-// kept, so run the failed part again. Write returns an error if a part's files or options differ from those of
-// the first part. This check reads local files one extra time.
+// Options.Parts divides the work into parts, one for each process. Only the last process to finish completes dir,
+// and the earlier ones return no directories. The shards are the same as with a single process. After an error or
+// cancellation, only finished parts are kept, so run the failed part again. Write returns an error if a part's files
+// or options differ from those of the first part. This check reads local files one extra time.
 //
 // dir may be a prefix in object storage, such as s3://bucket/train. Then the processes need no
 // shared disk, and a failed part resumes after its last shard: see package upload.
@@ -47,9 +47,10 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 	if c.reader, err = table.TypedReader(); err != nil {
 		return nil, err
 	}
-	if c.reader != nil { // not every table can be read with its Arrow types
+	if c.reader != nil { // nil if the table cannot be read with its original Arrow types
 		defer c.reader.Close()
 	}
+	// The identity describes the input and the output format, on which all parts must agree.
 	if c.identity, err = c.identify(ctx, opts); err != nil {
 		return nil, err
 	}
@@ -104,7 +105,8 @@ func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err e
 		return j, err
 	}
 	j = newJob(dir, opts)
-	_, err = j.Target().Check(ctx) // a finished conversion is not an error, since other parts may have completed it
+	// The ignored result says whether dir has a finished conversion. That is allowed: other parts may have completed it.
+	_, err = j.Target().Check(ctx)
 	if _, occupied := errors.AsType[output.Occupied](err); occupied && !upload.IsURL(dir) {
 		return j, fmt.Errorf("output %s already exists; specify a different directory", dirAsGiven)
 	}
@@ -122,7 +124,7 @@ func newJob(out string, opts Options) output.Job {
 	hasSeveralParts := opts.Parts > 1
 	j.Config = upload.Config{Part: opts.Part, Parts: max(1, opts.Parts), Resume: hasSeveralParts, Temporary: !hasSeveralParts}
 	if len(opts.Split) > 0 {
-		j.Tables = append(slices.Sorted(maps.Keys(opts.Split)), "train")
+		j.Tables = append(slices.Sorted(maps.Keys(opts.Split)), "train") // "train" gets the rows that no split takes
 	}
 	return j
 }

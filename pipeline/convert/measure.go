@@ -18,7 +18,7 @@ import (
 type layout struct {
 	shardRows int    // the rows in a shard
 	stepRows  int    // the rows that are copied at once
-	hash      string // covers the sampled rows, the columns, the splits, shardRows and the number of parts
+	hash      string // lets the processes of one conversion check that they agree on the data and its division
 }
 
 // measure reads a few rows, called probes, to learn how large they are, and returns the resulting layout.
@@ -38,6 +38,7 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 	const stepBytes, maxStepRows = 4 << 20, 4096
 	stepRows := min(max(1, stepBytes/rowBytes), maxStepRows)
 
+	// So far, sum has hashed the probes' data. Add the table's shape, and how its rows are divided.
 	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), shardRows, c.job.Parts)
 	for _, s := range c.splits { // the first and the middle row stand for the split's order
 		fmt.Fprintln(sum, s.name, s.rows, s.at(0), s.at(s.rows/2))
@@ -75,9 +76,9 @@ func (c *conversion) announceProbes(rows []int) error {
 // readProbes reads rows, adds their data to sum, and returns their total size.
 func (c *conversion) readProbes(ctx context.Context, rows []int, sum hash.Hash) (bytes int, err error) {
 	oneRowPerStep := batch.Plan{Samples: func(int, int) iter.Seq[int] { return slices.Values(rows) }, Len: len(rows), Size: 1}
-	// Read rows concurrently, within a memory limit, because each may be a separate file on a slow mount.
+	// Each row may be a separate file on a slow mount, so read up to 32 at once. Read fewer if they are large.
 	const memoryLimit = 32 << 20
-	storedRowBytes := 1 + c.table.Bytes()/int64(max(1, c.table.Len()))
+	storedRowBytes := 1 + c.table.Bytes()/int64(max(1, c.table.Len())) // the average, and never 0
 	workers := min(32, 1+memoryLimit/storedRowBytes)
 	reader := loader.New(oneRowPerStep, c.table.Read, loader.Config{Workers: int(workers), Prefetch: int(workers)})
 	for b, err := range reader.Epoch(ctx, 0, 0) {

@@ -7,12 +7,14 @@ import "github.com/shardfeed/shardfeed/internal/base/fault"
 // A stream is read by parallel readers, called lanes. If the stream is unchanged, a lane without bookmarks can find
 // its position by producing all its rows again. After a change, such as a new transform, that is impossible. The lane
 // must restart from its bookmarks instead, and would repeat documents if they were missing or out of date.
+//
+// A Start has everything that one rank loads from the saved state to resume a stream. Start.Passed is, for each lane,
+// the first row that training has not used.
 
 // Coverage says whether the saved bookmarks account for all rows that were delivered to training.
 //
 // It is derived from the row counts that each rank saves beside its bookmarks: see package tally. If the state has no
-// such counts, all three flags are false. A lane then counts as up to date if its bookmarks extend to Start.Passed,
-// which is the number of its rows that training has used.
+// such counts, all three flags are false. A lane then counts as up to date if its bookmarks extend to Start.Passed.
 type Coverage struct {
 	// Exact means that no delivered row lies beyond the bookmarks. LacksRank and Stale are then false.
 	Exact bool
@@ -40,7 +42,8 @@ func (st Start) CanChange() error {
 			"already exited when the state was saved; resume with the original stream and change it at a later checkpoint, " +
 			allowChangesAdvice)
 	}
-	if st.LaneCountChanged() { // Passed describes the new lanes, so it cannot be compared with the bookmarks
+	if st.LaneCountChanged() {
+		// Skip the comparison below: Passed describes the new lanes, but the bookmarks describe the old ones.
 		return nil
 	}
 	for lane, marks := range st.ByLane(len(st.Passed)) {
@@ -72,7 +75,8 @@ func (st Start) CanGoOn() error {
 	return nil
 }
 
-// LacksNeededRank reports whether this rank needs the bookmarks of all ranks, and some are missing.
+// LacksNeededRank reports whether some rank's bookmarks are missing, and this rank needs them. OwnOnly means that
+// it needs only its own bookmarks, as when the rank resumes from its own state.
 func (st Start) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
 
 // needsBookmarksOf reports whether this rank must have the bookmarks of a lane after a change. It needs those of all

@@ -9,6 +9,9 @@ import (
 //
 // A lane produces its output rows in chunks called sections. Each bookmark says where in the files one section comes
 // from. That section consists of the output rows from FirstRow to End()-1.
+//
+// A "change" means that a run resumes with a modified stream, such as one with a new transform. The lane then
+// restarts with a new list of bookmarks.
 type List []Bookmark
 
 // Search returns the index of the first bookmark that begins at or after a row, and whether it begins at that row.
@@ -35,7 +38,8 @@ func (marks List) With(b Bookmark) List {
 	return slices.Insert(marks, i, b)
 }
 
-// Backlog returns the leftover rows that the lane must read after a change. The first bookmark stores them.
+// Backlog returns the leftover input rows that the lane must read first after a change.
+// The first bookmark stores them.
 func (marks List) Backlog() Backlog {
 	if len(marks) == 0 || marks[0].Backlog == nil {
 		return Backlog{}
@@ -62,19 +66,20 @@ func (marks List) Cover(delivered, tolerance int) bool {
 	return ok && delivered <= mark.End()+tolerance
 }
 
-// Current returns the bookmarks of the sections that training is in. Training has used all rows below passed, and
-// none from reached on. So these are the sections with the rows from passed-1 to reached-1. For example, if sections
-// begin at rows 0, 10, 20 and 30, passed is 15 and reached is 22, it returns the bookmarks at 10 and 20.
+// Current returns the bookmarks of the sections that training is in. Later sections are omitted, because whether they
+// exist yet depends on timing.
 //
-// Later sections are omitted, because whether they exist yet depends on timing.
+// Training may use rows out of order: passed is the first row that it has not used, and reached-1 is the highest row
+// that it has used. The result covers the rows from passed-1 to reached-1. For example, if sections begin at rows 0,
+// 10, 20 and 30, passed is 15 and reached is 22, the result has the bookmarks at 10 and 20.
 func (marks List) Current(passed, reached int, streamHasChanged bool) List {
 	first, _ := marks.Search(passed) // in the example, the bookmark at 20
 	end, _ := marks.Search(reached)  // the one at 30
 	if first > 0 {
 		first-- // step back to the section that contains row passed-1
 	} else if streamHasChanged && marks.beginsAt(passed) {
-		// A change restarted the lane at row passed, and discarded the earlier bookmarks. Include the first new
-		// one, even if none of its rows was used.
+		// No bookmark precedes row passed, because a change restarted the lane there. Include the first new
+		// bookmark, even if none of its rows was used.
 		end = max(end, 1)
 	}
 	return slices.Clone(marks[first:end])
@@ -107,7 +112,8 @@ const (
 func (marks List) Trim(row int) List {
 	numFinished, _ := marks.Search(row)
 	older := marks[:max(0, numFinished-1)] // the newest finished section always keeps its Contents
-	// Sum the pieces from the newest section to the oldest, and stop where an earlier call has freed the Contents.
+	// Sum the pieces from the newest section to the oldest, and free all Contents beyond the limit. A nil Contents
+	// ends the loop, because an earlier call has freed everything from there on.
 	pieces := 0
 	for i := len(older) - 1; i >= 0 && older[i].Contents != nil; i-- {
 		pieces += older[i].Contents.Pieces()

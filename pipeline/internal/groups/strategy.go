@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/bestfit"
 )
 
-// Strategy is an algorithm that divides documents into groups. A group is a packed row, or a bucket of rows
-// with similar lengths. Saved states depend on the exact groups, so a changed algorithm needs a new name.
+// Strategy is an algorithm that divides documents into groups. A group is a packed row, or a bucket (a batch of
+// documents with similar lengths). Saved states depend on the exact groups, so a changed algorithm needs a new name.
 type Strategy string
 
 // The strategies.
@@ -48,7 +48,7 @@ func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 	case BestFit:
 		return bestFit(lengths, size), nil
 	}
-	// The strategy is Buckets, which cannot split documents.
+	// The strategy is Buckets, which cannot split documents. (GivenLengths has its own code, in given.go.)
 	if i := slices.IndexFunc(lengths, func(n int) bool { return n > size }); i >= 0 {
 		return grouping{}, fault.Optionf("row %d has %d tokens, which exceeds the limit of %d tokens per bucket; "+
 			"increase the limit, or truncate rows with Options.MaxLength", first+i, lengths[i], size)
@@ -64,7 +64,7 @@ func (s Strategy) count(histogram map[int]int, size int) (rows, tokens int) {
 		tokens += length * documents
 		fullRows, remainder := length/size, length%size
 		piecesOfLength[size] += fullRows * documents
-		piecesOfLength[remainder] += documents
+		piecesOfLength[remainder] += documents // bestfit.Count ignores the pieces of length 0
 	}
 	if s == Concat {
 		return (tokens + size - 1) / size, tokens
@@ -93,7 +93,8 @@ func concat(lengths []int, size int) (g grouping) {
 
 // bestFit implements the BestFit strategy, which is best-fit-decreasing bin packing.
 func bestFit(lengths []int, size int) grouping {
-	// Split the long documents, and sort the pieces. The sort key of a piece is size minus its length.
+	// Split the long documents, and sort the pieces, longest first. This is a counting sort whose key is size minus the
+	// piece's length, so byLength.count(size-n) is the number of pieces of length n.
 	byLength := longestFirst(lengths, size)
 
 	// Assign each piece to a row. Empty documents come last, and get no row.
@@ -119,14 +120,15 @@ func bestFit(lengths []int, size int) grouping {
 	return grouping{pieces: byRow.pieces, ends: byRow.ends}
 }
 
-// buckets implements the Buckets strategy. A bucket's first row is its longest, and determines how many rows fit.
+// buckets implements the Buckets strategy. A bucket's first document is its longest, and determines how many
+// fit, since all are padded to that length.
 func buckets(lengths []int, size int) (g grouping) {
 	maxLength := max(1, slices.Max(lengths)) // with this size, no document is split
 	g.pieces = longestFirst(lengths, maxLength).pieces
 	for first := 0; first < len(g.pieces); {
 		longest := max(1, lengths[g.pieces[first].document])
-		rowsThatFit := size / longest
-		end := min(len(g.pieces), first+rowsThatFit)
+		documentsThatFit := size / longest
+		end := min(len(g.pieces), first+documentsThatFit)
 		g.ends = append(g.ends, end)
 		first = end
 	}

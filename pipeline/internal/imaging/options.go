@@ -58,8 +58,8 @@ func (o Options) Decoder(seed uint64) (images.Decoder, error) {
 	return d, nil
 }
 
-// Decoders returns a decoder for each column that has images or masks. Columns of the kind "value"
-// get one too, since their values may contain images.
+// Decoders returns a decoder for each column that may have images or masks, or has its own options. Columns with the
+// option Encoded keep their files, and get no decoder.
 func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]images.Decoder, error) {
 	if err := o.checkColumns(columns); err != nil {
 		return nil, err
@@ -71,7 +71,8 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 	if _, err := primaryOptions.decoder(seed); err != nil {
 		return nil, fmt.Errorf("pipeline: column %q: %w", primary, err)
 	}
-	// Masks inherit the size, crop and flip. Without a primary image, they do so only if the options resize or flip.
+	// Masks inherit the size, crop and flip of the primary image. If there is none, they inherit those of the top-level
+	// options, provided that these resize or flip.
 	masksInherit := primary != "" || primaryOptions.moves()
 	for _, c := range columns {
 		options, hasOwnOptions := o.forColumn(c.Name)
@@ -99,6 +100,7 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 	return all, nil
 }
 
+// mayHaveImages reports whether a column has image files, or has nested values (the kind "value") that may contain some.
 func mayHaveImages(c shards.Column) bool { return c.Kind == "image" || c.Kind == "value" }
 
 // primaryColumn returns the name of the column that masks follow, or "". It prefers a column that is
@@ -113,7 +115,7 @@ func (o Options) primaryColumn(columns []shards.Column) (name string) {
 		if !hasFiles || !decodesAsImage {
 			continue
 		}
-		score := 1
+		score := 1 // the weights below rank the preferences, and a tie goes to the earlier column
 		if options.moves() {
 			score += 2
 		}

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// This file computes what a number of lanes costs. Each lane reads one unit (a shard, or a set of shards) at a time,
-// and the first batch must wait for one unit of every lane.
+// This file computes the startup cost of reading a source with a given number of lanes (parallel readers). Each lane
+// reads one unit (a shard, or a set of shards) at a time, and the first batch must wait for one unit of every lane.
 
 // cost is the amount of data that must be fetched for the first batch.
 type cost struct {
@@ -23,8 +23,8 @@ func (c *sourceLanes) costOf(lanes, world int) cost {
 	lanesPerRank := (lanes + world - 1) / world // rounded up
 	linesUp := lanes%world == 0 || world%lanes == 0
 	if !linesUp {
-		// A rank's part of the batch may start in the middle of a lane. With 5 lanes on 3 ranks, the second rank
-		// reads from 3 lanes rather than 2.
+		// The lanes fill consecutive parts of the global batch, and a rank's part may start in the middle of a lane's.
+		// With 5 lanes on 3 ranks, the second rank reads from 3 lanes rather than 2.
 		lanesPerRank++
 	}
 	return cost{
@@ -42,8 +42,8 @@ func (c cost) minus(d cost) cost {
 	return cost{c.rows - d.rows, c.bytes - d.bytes, c.rankBytes - d.rankBytes}
 }
 
-// exceeds reports whether any field of c is above both the limit and its previous value. The second condition
-// matters because the initial single lane per source may already exceed the limit.
+// exceeds reports whether adding lanes, which changes the cost from before to c, raises any field above its limit.
+// A field that doesn't grow is always accepted, since even one lane per source may be over the limit.
 func (c cost) exceeds(limit, before cost) bool {
 	return c.rows > max(limit.rows, before.rows) ||
 		c.bytes > max(limit.bytes, before.bytes) ||

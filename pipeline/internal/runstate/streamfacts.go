@@ -35,7 +35,8 @@ func (all Facts) DropsLong() bool { return slices.ContainsFunc(all, Fact.dropsLo
 
 func (f Fact) dropsLong() bool { return f.text == "no documents longer than a row" }
 
-// EqualExceptPacking reports whether both describe packed streams that are equal apart from PackedLength and DropsLong.
+// EqualExceptPacking reports whether all and others describe packed streams that are equal apart from PackedLength
+// and DropsLong.
 func (all Facts) EqualExceptPacking(others Facts) bool {
 	all = slices.DeleteFunc(slices.Clone(all), Fact.dropsLong)
 	others = slices.DeleteFunc(slices.Clone(others), Fact.dropsLong)
@@ -45,7 +46,8 @@ func (all Facts) EqualExceptPacking(others Facts) bool {
 	return slices.EqualFunc(all, others, func(a, b Fact) bool { return a.withoutLength() == b.withoutLength() })
 }
 
-// withoutLength returns the text of the fact with any packed length removed.
+// withoutLength returns the text of the fact with any packed length removed. For example, "packing to length 8 by
+// concat" loses the "8".
 func (f Fact) withoutLength() string {
 	return strings.Replace(f.text, packingTo+strconv.Itoa(f.count), packingTo, 1)
 }

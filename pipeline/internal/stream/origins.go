@@ -9,8 +9,8 @@ import (
 )
 
 // This file finds the origin of each document that a stream outputs: the file and row that it was made from. A
-// transform gets several rows per call and may return any number, so it must report the mapping with
-// SetInputs.
+// transform gets several input rows per call, in a TransformBatch, and may return any number of output rows. So the
+// stream relies on the transform to report the mapping with SetInputs.
 
 // unknownInput replaces the index of an input row if the transform hasn't said which input made an output
 // row.
@@ -20,7 +20,8 @@ const unknownInput = -1
 // that row 0 gave two rows, row 1 was dropped, and row 2 gave one.
 func (c *TransformBatch) SetInputs(inputs []int) { c.inputs = slices.Clone(inputs) }
 
-// checkInputs checks the argument of SetInputs, if the transform has called it.
+// checkInputs checks the argument of SetInputs against the columns that the transform returned. There is nothing to
+// check if it didn't call SetInputs, or returned no columns.
 func (c *TransformBatch) checkInputs(result []batch.Column) error {
 	if c.inputs == nil || len(result) == 0 {
 		return nil
@@ -30,7 +31,8 @@ func (c *TransformBatch) checkInputs(result []batch.Column) error {
 			result[0].Rows, len(c.inputs))
 	}
 	for _, input := range c.inputs {
-		if input < unknownInput || input >= len(c.origins) {
+		isInputRow := 0 <= input && input < len(c.origins) // c.origins has one entry per input row
+		if !isInputRow && input != unknownInput {
 			return fmt.Errorf("index %d passed to SetInputs is out of range for %d input rows", input, len(c.origins))
 		}
 	}
@@ -42,9 +44,9 @@ func (s *Stream) inputOf(r *result, row int) int {
 	switch {
 	case s.Transform == nil:
 		return row
-	case len(r.origins) == 1:
+	case len(r.origins) == 1: // the only input produced all output rows
 		return 0
-	case r.inputs == nil:
+	case r.inputs == nil: // SetInputs was not called
 		return unknownInput
 	}
 	return r.inputs[row]

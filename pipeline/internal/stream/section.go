@@ -26,7 +26,7 @@ type section struct {
 	hash              int   // see Stream.hash
 
 	earlierLosses bookmark.Losses // the documents that the lane dropped before this section
-	leftOut       int             // the documents that this section skips because the transform changed at a resume
+	leftOut       int             // the documents that this section skips, after a resume with a changed transform
 
 	// The following fields are used only if the stream is packed.
 	tokens          int
@@ -103,23 +103,27 @@ func (sec *section) losses() bookmark.Losses {
 	return bookmark.Losses{LeftOut: sec.leftOut, TooLong: sec.tooLong}
 }
 
-// numberRows numbers the section's rows from firstRow on. It skips usedNumbers, which belong to rows that were
-// delivered out of order before the run resumed with a change. For example, if 7 and 10 are used, 3 rows from 6 on
-// get the numbers 6, 8 and 9. Skipping 10 is left to the next section.
+// numberRows numbers the section's rows from firstRow on, skipping usedNumbers.
+//
+// usedNumbers is empty unless the run has resumed with a changed stream. It then has the numbers of the rows that the
+// earlier run delivered out of order. For example, if 7 and 10 are used, 3 rows from 6 on get the numbers 6, 8 and 9.
+// Skipping 10 is left to the next section.
 func (sec *section) numberRows(firstRow int, usedNumbers bookmark.IntSet) {
 	sec.firstRow = firstRow
 	if len(usedNumbers) == 0 || sec.rows() == 0 {
 		return
 	}
 	freeNumbers := usedNumbers.Gaps(firstRow, bookmark.NoLimit)
-	numbers := freeNumbers.Slice(0, sec.rows())
-	sec.skippedNumbers = usedNumbers.Within(firstRow, numbers[len(numbers)-1].End)
+	assigned := freeNumbers.Slice(0, sec.rows()) // a list of ranges: [6, 7) and [8, 10) in the example
+	end := assigned[len(assigned)-1].End
+	sec.skippedNumbers = usedNumbers.Within(firstRow, end)
 }
 
 // extend merges the following section into sec. Neither is packed yet, and next has a single window.
 func (sec *section) extend(next *section) {
 	window := next.windows[0]
 	if isSameWindow := sec.windowEnd == next.windowEnd; isSameWindow {
+		// next continues in sec's last window. Keep next's remaining positions, and combine the taken ones.
 		last := len(sec.windows) - 1
 		window.taken = window.taken.Union(sec.windows[last].taken)
 		sec.windows[last] = window

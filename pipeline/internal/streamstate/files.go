@@ -19,10 +19,11 @@ import (
 // Later resumes report another only if the size is no longer 120. The stream is always told that the size is 100.
 
 // originalFiles reconstructs a stream's original file list from the current one. It records each newly replaced file
-// as a change, and in saved.Resized. It returns an error if there are new files, or more missing files than
+// in n.Changes and in saved.Resized. It returns an error if there are new files, or more missing files than
 // Options.SkipBad allows.
 func (n *Next) originalFiles(source view.Source, saved *Source, current []shards.StreamFile) ([]shards.StreamFile, error) {
-	// Undo the replacements that are already known, so that the comparison finds only new ones.
+	// saved.Listing describes the original files. Undo the replacements that are already known, so that comparing
+	// with it finds only new ones.
 	diff := saved.Listing.compare(withOriginalSizes(current, saved.Resized))
 	if err := n.checkFileList(source, diff); err != nil {
 		return nil, err
@@ -50,7 +51,7 @@ func withOriginalSizes(files []shards.StreamFile, resized map[string]fileSizes) 
 	return files
 }
 
-// checkFileList fails if files were added, or too many are missing. It warns of any other missing files.
+// checkFileList fails if files were added, or too many are missing. If only a few are missing, it adds a warning.
 func (n *Next) checkFileList(source view.Source, diff difference) error {
 	if len(diff.unsupported) > 0 { // files were added, or there are too many changes to identify
 		return fault.Optionf("the file list of %s has changed: %v; restore the original files, "+
@@ -69,8 +70,8 @@ func (n *Next) checkFileList(source view.Source, diff difference) error {
 	return nil
 }
 
-// noteNewSizes records a change for each file in resized whose current size differs from the last one seen, and
-// updates its entry.
+// noteNewSizes finds the files in resized whose current size differs from their last seen size. It adds each to
+// n.Changes, and updates its last seen size.
 func (n *Next) noteNewSizes(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
 	for _, f := range current {
 		sizes, ok := resized[f.Name]

@@ -59,6 +59,7 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
 
     def join(samples: Sequence[Any]) -> Any:
         # Tuples are the most common samples, but torch checks for them last, so they get a fast path.
+        # Skip it if the program has registered its own collate function for tuples.
         is_plain_tuple = type(samples[0]) is tuple and tuple not in functions
         if is_plain_tuple and len(set(map(len, samples))) == 1:
             return [collate(values, collate_fn_map=functions) for values in zip(*samples)]
@@ -81,7 +82,8 @@ def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
                 "them."
             )
         fields = [like_torch_in_numpy(values, stack) for values in zip(*samples)]
-        return type(first)(*fields) if hasattr(first, "_fields") else fields
+        is_named_tuple = hasattr(first, "_fields")
+        return type(first)(*fields) if is_named_tuple else fields
     if _is_array(first):
         return numpy.asarray(stack(samples))
     array = _as_numeric_array(samples)
@@ -145,7 +147,7 @@ class Columns:
         if self.max_length:
             values = [v[: self.max_length] if isinstance(v, list) and _begins_with_number(v) else v for v in values]
         array = _as_numeric_array(values, dtype) if _begins_with_number(first) else None
-        if array is None:
+        if array is None:  # StoredList is our internal subclass of list, so give the user plain lists.
             return [list(value) if type(value) is StoredList else value for value in values]
         return self._convert(array)
 
@@ -169,7 +171,7 @@ class Columns:
         width = lengths.max()
         if self.pad_multiple:  # Round up in the same way as Go's padding.Length.
             width = (max(1, width) + self.pad_multiple - 1) // self.pad_multiple * self.pad_multiple
-        with numpy.errstate(invalid="ignore"):
+        with numpy.errstate(invalid="ignore"):  # Casting NaN to an integer would warn. The check below rejects it.
             padding = numpy.array(pad_value).astype(items.dtype)
         has_integers = items.size > 0 and items.dtype.kind in "biu"
         if has_integers and padding.item() != pad_value:
@@ -191,15 +193,17 @@ class Columns:
 
 
 def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Batch:
-    """Collate the rows of a bucket, padding per-token columns and adding attention_mask. column names the tokens."""
-    if not all(isinstance(row, Mapping) and column in row for row in rows):
+    """Collate the rows of a bucket, padding per-token columns and adding attention_mask. `column` has the tokens."""
+    all_have_tokens = all(isinstance(row, Mapping) and column in row for row in rows)
+    if not all_have_tokens:  # A transform has removed the column, or returned rows that are not dicts.
         return join(rows, stack)
     rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
     default_pad = {}
     for name, value in rows[0].items():
         if numpy.ndim(_as_numeric_array(value)) == 0:  # Scalars and non-numeric values are not padded.
             continue
-        if isinstance(value, list) or len(value) == len(rows[0][column]):  # An array needs one item per token.
+        # Pad every list, and any array that has one item per token.
+        if isinstance(value, list) or len(value) == len(rows[0][column]):
             default_pad[name] = -100 if name == "labels" else 0  # PyTorch's cross-entropy loss ignores -100.
     join_padded = replace(join, pad={**default_pad, **join.pad}, types={})
     return join_padded(rows, stack)
@@ -208,9 +212,10 @@ def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Bat
 def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str] = (), flatten: bool = False) -> Batch:
     """Collate packed rows, and add the document boundaries that flash attention expects.
 
-    kept lists the columns from pack(keep=...), such as pixel_values. They are concatenated instead of stacked. The
-    exception is position_ids: listing it means that the user supplies custom positions. With flatten, all rows are
-    merged into a single long row.
+    kept lists the columns from pack(keep=...), such as pixel_values. They are concatenated instead of stacked.
+    If kept includes position_ids, the user supplies custom positions, and that column is stacked as usual.
+
+    With flatten, all rows are merged into a single long row.
     """
     concatenated = set(kept) - {"position_ids"}
     if concatenated and all(isinstance(row, Mapping) for row in rows):
@@ -333,7 +338,7 @@ def _as_numeric_array(values: Any, dtype: str | None = None) -> Any:
         return None
     if array.dtype.kind not in _NUMERIC_KINDS:
         return None
-    if _is_array(values):
+    if _is_array(values):  # An existing array keeps its own dtype.
         return array
     if array.size == 0:
         return array.astype(dtype or "int64")

@@ -44,13 +44,17 @@ class FolderSamples:
         self._labels = labels  # for each row, its target and its target_transform
 
     def sample(self, offset: int) -> tuple[Sample, Sample]:
-        """Return what the Dataset returns for a row that Go has made. Seed the generators first."""
+        """Return what the Dataset returns for a row that Go has made. The caller must seed the generators first."""
         image = self.native.finish(offset)
         target, transform = self._labels[offset]
         return image, target if transform is None else transform(target)
 
     def target(self, offset: int, seed: Callable[[int], None]) -> Sample:
-        """Return the target of a sample whose image is already stacked. Call seed(offset) before a target_transform."""
+        """Return only the target of a sample, for a caller that already has the batch's images.
+
+        A target_transform may use random numbers, so this first puts the generators in the state that they would have
+        after the image's transform. seed is the function that seeds them for an offset.
+        """
         target, transform = self._labels[offset]
         if transform is None:
             return target
@@ -72,7 +76,7 @@ class ImageFolderReader:
         self._fallback_reason = ""  # what to report for a row that has no supported ImageFolder, or ""
 
     def begin_iteration(self) -> None:
-        """Look up why Go may be unable to read the Dataset, such as a patch to its classes, for read to report."""
+        """Find any reason why Go cannot read the Dataset, such as patched classes. read() reports that reason."""
         self._fallback_reason = folders.refusal(self._dataset)
 
     def read(self, rows: Sequence[Index], seed_of: Callable[[int], int]) -> FolderSamples:
@@ -105,7 +109,7 @@ class ImageFolderReader:
                 continue
             location, target = entry
             path = os.fspath(location)
-            if not plan.admits(path):
+            if not plan.admits(path):  # Go cannot tell which of this file's metadata the image should have
                 self._planner.refuse(
                     path,
                     "your code may read the image's metadata (Image.info), which the transforms keep or drop at random",

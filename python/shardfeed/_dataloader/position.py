@@ -81,7 +81,7 @@ class Position:
         self.times = Times()  # for stats()
         self.lifetime = Lifetime("DataLoader")  # for close()
         self.seeds = RunSeeds()
-        self.shuffling = Shuffling()  # keeps saved copies of global generators that the program has not restored
+        self.shuffling = Shuffling()  # lends the sampler the saved global generators, if the program didn't load them
         self.history = History()  # decides whether resuming must run the sampler again
         self.repeated_epochs = RepeatedEpochs()  # warns if epochs are repeated after resuming
         self.thread_warning = ThreadWarning()  # warns if other threads use the global generators
@@ -124,7 +124,7 @@ class Position:
         if record is None:
             return
         record.now = self._snapshot(samplers)
-        sampler_states.note_now(samplers, record)
+        sampler_states.note_now(samplers, record)  # any problem is reported only when state_dict is called
         self._warn_if_peek_used_state(record, iterator)
 
     def _warn_if_peek_used_state(self, record: Record, next_iterator: object) -> None:
@@ -175,8 +175,8 @@ class Position:
     def _record_to_save(self, record: Record, progress: Progress, samplers: SamplerStack) -> Record:
         """Return a copy of a record at `progress`, with the fields that are filled in only for saving.
 
-        If state_dict has rewound across the start of an iteration, `record` is an earlier one than self.current. It
-        then already has its snapshot and its samplers' state_dicts, which leave stored.
+        Usually `record` is self.current, and the samplers' states are read now. If state_dict has rewound into an
+        earlier iteration, `record` belongs to that one, and already has the states that leave() stored in it.
         """
         _measure(record, samplers)
         sampler_problem = sampler_states.note_now(samplers, record) if record is self.current else ""
@@ -191,14 +191,15 @@ class Position:
         now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
         return replace(record, progress=progress, now=now, recent=prefetched, origins=self.shuffling.origins)
 
-    def _warn_of_unsaved_states(self, record: Record, progress: Progress, problem: str) -> None:
-        """Warn if a state_dict cannot be saved: a sampler's, because of `problem`, or an IterableDataset's."""
-        if problem and record.drawn:
+    def _warn_of_unsaved_states(self, record: Record, progress: Progress, sampler_problem: str) -> None:
+        """Warn if the state_dict of a sampler or of an IterableDataset cannot be saved."""
+        if sampler_problem and record.drawn:  # the sampler has produced batches
             self.warn_once(
-                f"Changes that the training loop made to the sampler will be lost on resume, because {problem}.",
+                "Changes that the training loop made to the sampler will be lost on resume, because "
+                f"{sampler_problem}.",
                 key=_STATE_PROBLEM,
             )
-        for mark in progress.marks:
+        for mark in progress.marks:  # each worker's position in an IterableDataset
             if mark is not None and mark.problem:
                 advice = _SHUFFLE_ADVICE if mark.problem == SHUFFLE_BUFFER else ""
                 self.warn_once(
@@ -207,7 +208,10 @@ class Position:
                 )
 
     def measure(self, loader: TorchLoader) -> None:
-        """Record the epoch length from `loader`, before state_dict is called on another loader with this Position."""
+        """Record the epoch length from `loader`, so that state_dict doesn't measure it on a different loader.
+
+        The loaders before and after Accelerate's prepare() share a Position, but can have different lengths.
+        """
         if self.current is not None:
             _measure(self.current, SamplerStack.of(loader))
 
@@ -237,9 +241,9 @@ class Position:
         """Restore what cannot wait for the next iteration: the epoch, the samplers' generators, and the seeds."""
         assert saved.now is not None
         samplers.set_epoch(_epoch_after(saved, samplers.epoch()))
-        if self.seeds.has_generators_of(saved, samplers):
+        if self.seeds.has_generators_of(saved, samplers):  # false if they belong to a rank with a different seed
             samplers.set_own_states(saved.now.own)
-        restore_repeats(saved, samplers)
+        restore_repeats(saved, samplers)  # the count of iterations with the same epoch, which affects the seeds
         self.shuffling.load(saved, world_size)
         self.history.load(saved, samplers, rank)
         self.repeated_epochs.load(saved, rank)
@@ -282,7 +286,8 @@ class Position:
             self._previous = None
 
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:
-        """Return the epoch and the generator states that the samplers would use now, including shuffling's copies."""
+        """Return the epoch and the generator states that the samplers would use now."""
+        # After a resume, the samplers use saved copies of any global generators that the program has not restored.
         with self.shuffling.drawing(self.shuffling.unrestored_generators()):
             return samplers.snapshot()
 
@@ -301,13 +306,15 @@ def _epoch_after(saved: Record, epoch: int | None) -> int | None:
 
       - In the middle of that epoch, the result is 3.
       - At its end, a sampler that is already at epoch 3 or later keeps its epoch.
-      - At its end, a sampler at an earlier epoch gets 4 if the saved run set a new epoch for each iteration, or else 3.
+      - At its end, a sampler at an earlier epoch gets 4 if the saved run set a new epoch for each iteration.
+        Otherwise it gets 3.
     """
     assert saved.now is not None
     if epoch is None or saved.now.epoch is None or not saved.over:
         return saved.now.epoch
     if epoch >= saved.now.epoch:
         return epoch
+    # saved.key, which the batches' seeds derive from, says whether earlier iterations had the same epoch.
     if saved.key is None:
         return saved.now.epoch
     _, _, earlier_iterations_of_epoch = saved.key

@@ -5,8 +5,10 @@ number generators (RNGs) and running the sampler or IterableDataset up to the sa
 RNG states and the sampler's epoch at one moment.
 
 For example, if the training loop has received 2 batches and the workers have prefetched 2 more, `given` is 2 and
-`drawn` is 4. For an IterableDataset, each worker has a Mark, which says where it is, and the Mark has a Bookmark, which
-is an earlier point from which the worker can read forward to get there.
+`drawn` is 4.
+
+With an IterableDataset, each worker's position is a Mark. The Mark contains a Bookmark, an earlier point at which the
+worker can restart. To resume, the worker restores the Bookmark, and reads forward until it reaches the Mark.
 
 These class and field names are stored in checkpoints, so they must not change, and a new field must have a default.
 """
@@ -36,7 +38,7 @@ class Bookmark(NamedTuple):
     # The Dataset's state_dict. If reads is 0, it was taken before iter(dataset) and may be stale.
     state: str | None = None
     first_reading: Snapshot | None = None  # the RNGs before the first batch of the iteration was read
-    # The Dataset's state_dict after its last row or, if only one batch has been read, after that batch.
+    # The Dataset's state_dict after its last row. If only one batch has been read, it is the state after that batch.
     end_state: str | None = None
     ending: States | None = None  # the global RNGs after the last row
     at_end: bool = False  # whether nothing is left to read
@@ -149,7 +151,7 @@ class Record:
 
     @property
     def has_sampler_states(self) -> bool:
-        """Whether the state of a sampler could be stored."""
+        """Whether the record has the state of any sampler, from the iteration's start or from the time of saving."""
         return self.sampler_states is not None and any(self.sampler_states.start + self.latest_states)
 
     @property
@@ -168,7 +170,7 @@ class Record:
 
     @property
     def ended(self) -> bool:
-        """Whether the data is exhausted and all batches were delivered, or the training loop broke out early."""
+        """Whether no batch will follow: either the training loop broke out early, or it has received all the data."""
         if self.left:
             return True
         if self.iterable:
@@ -218,15 +220,19 @@ def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
 
 
 def _of_rank(position: str, rank: int) -> str:
-    """Extract one rank's record from a merged position. A rank that was not in the saved run gets the first record."""
-    if not isinstance(position, str) or ":" not in position:  # not merged, or corrupt, which the caller reports
+    """Extract one rank's record from a merged position, which has the form "0:record 1:record ...".
+
+    A rank that was not in the saved run gets the first record.
+    """
+    is_merged = isinstance(position, str) and ":" in position
+    if not is_merged:  # a single record, or a corrupt value that the caller will report
         return position
     records = dict(word.split(":") for word in position.split())
     return records.get(str(rank), next(iter(records.values())))
 
 
 def batches_to_compare(state: Mapping[str, Any]) -> int | None:
-    """Return the state's count of delivered batches, which must be equal on all ranks, or None if ranks may differ."""
+    """Return the number of delivered batches, to check that all ranks agree. Return None if they need not agree."""
     record = from_state(state)
     if record is None:
         return 0

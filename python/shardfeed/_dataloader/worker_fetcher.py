@@ -85,7 +85,7 @@ class WorkerFetcher:
         """Give the workers the first tasks of an iteration."""
         self._discard_tasks()
         self._iteration = iteration
-        self._turn = iteration.record.progress.turn
+        self._turn = iteration.record.progress.turn  # a resumed iteration continues the saved round-robin order
         prefetched_batches = self._settings.sampler_ahead()
         for _ in range(prefetched_batches):
             self._submit()
@@ -97,6 +97,7 @@ class WorkerFetcher:
             task, assigned_worker = self._in_flight.pop(ticket)
             self._last_worker = self._pool.deliver(ticket)
             result = self._arrived.pop(ticket)
+            # Record the progress. Some results have no batch to deliver, such as the end of an IterableDataset.
             should_deliver = self._iteration.note(task, assigned_worker, result)
             self._submit()
             if should_deliver:
@@ -131,7 +132,7 @@ class WorkerFetcher:
             wrapper.reraise()  # type: ignore[no-untyped-call]
         except Exception as error:
             return error.with_traceback(None)  # the traceback would make a cycle that keeps the workers alive
-        return failure.error
+        return failure.error  # not reached, since reraise always raises
 
     def wake(self) -> None:
         """Interrupt a thread that is waiting for the workers, making it raise. Any thread may call this."""
@@ -145,9 +146,10 @@ class WorkerFetcher:
         self._arrived.clear()
 
     def _submit(self) -> None:
-        """Take the iteration's next task, and submit it to the next worker, or with in_order=False, the least busy."""
+        """Submit the iteration's next task to the next worker in turn. With in_order=False, use the least busy one."""
         # List the workers, starting with the one whose turn it is: for example [2, 3, 0, 1].
         workers = [(self._turn + k) % self._num_workers for k in range(self._num_workers)]
+        # A worker is live until its copy of an IterableDataset is exhausted.
         live = [worker for worker in workers if self._iteration.is_live(worker)]
         task = self._iteration.task() if live else None
         if task is None:
@@ -202,8 +204,8 @@ class WorkerFetcher:
 
     def _discard_tasks(self) -> None:
         """Discard all outstanding tasks and results."""
-        # As in PyTorch, a fixed set of workers still finishes these tasks, so that the state of their Datasets does not
-        # depend on timing.
+        # Cancel the tasks only with num_workers="auto". A fixed set of workers finishes them, as in PyTorch, so that
+        # the state of their Datasets does not depend on timing.
         self._pool.forget(self._in_flight, cancel=self._settings.auto)
         self._in_flight.clear()
         self._arrived.clear()
@@ -221,7 +223,7 @@ class AutoWorkerFetcher(WorkerFetcher):
         super().__init__(loader, spec, pin_memory, pacer)
 
     def next(self) -> Result | None:
-        """Start the workers and submit the tasks that the pacer now allows, and then return the next result."""
+        """Add as many workers and tasks as the pacer now allows, and then return the next result."""
         assert isinstance(self._pool, Pool)
         self._pool.grow()
         self._submit_queued()
@@ -254,7 +256,7 @@ def _start_pool(context: Any, spec: ReaderSpec, pool: Pool) -> Pool:
     """Start the pool's workers with a multiprocessing context, and return the pool."""
     spawn_by_default()
     try:
-        # Forked workers share the results of checking Go's image transforms against Python's.
+        # Workers check that Go's image transforms match Python's. Forked workers can share those verdicts.
         is_fork = context.get_start_method() == "fork"
         with SharedVerdicts.for_forks() if is_fork else nullcontext() as shared:
             spec = replace(spec, native=spec.native._replace(shared=shared))

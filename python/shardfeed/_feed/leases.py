@@ -46,7 +46,7 @@ class Leases:
         self._leases: dict[int, _Lease] = {}  # keyed by id(lease)
         self._dropped: deque[_Lease] = deque()  # the leases whose buffers this process has dropped
         self._forks: list[_Fork] = []
-        self._ending = threading.Lock()
+        self._ending = threading.Lock()  # held while ending leases or removing forks
         _instances.add(self)
 
     def add(self, buffer: object, label: Any) -> int:
@@ -85,13 +85,13 @@ class Leases:
         poll = select.poll()
         for descriptor in forks:
             poll.register(descriptor, select.POLLIN)
-        for descriptor, _ in poll.poll(0):
+        for descriptor, _ in poll.poll(0):  # Nothing is written to these pipes, so any event means end-of-file.
             self._forks.remove(forks[descriptor])
             self._dropped.extend(forks[descriptor].waiting)
 
     def _add_fork(self) -> _Fork | None:
-        """Extend the leases whose buffers a child is about to inherit, if there are any."""
-        if not self._ending.locked():
+        """Add a _Fork for the child that is about to start, and return it. Return None if it inherits no buffers."""
+        if not self._ending.locked():  # As in ended(), waiting for the lock could deadlock.
             with self._ending:
                 self._forget_exited_forks()  # Close old pipes here too, in case ended() is never called.
         # These strong references keep the buffers alive until the fork is in the list.
@@ -105,6 +105,7 @@ class Leases:
 
 def free_pages(memory: mmap.mmap, used: Iterable[tuple[int, int]]) -> None:
     """Release the pages of shared memory to the operating system, except for the (start, size) ranges in used."""
+    # Free the gap before each used range. An empty range at the end of the memory adds the last gap.
     gap_start = 0
     for used_start, used_size in [*sorted(used), (len(memory), 0)]:
         if gap_start < used_start:
@@ -118,8 +119,8 @@ _lifelines: list[Connection | None] = []  # Keeps this process's lifelines open 
 
 
 def _before_fork() -> None:
-    # Extend the leases before creating the pipe. If there are no file descriptors left for the pipe, the leases then
-    # never end, which is safe.
+    # Record the fork before creating the pipe, which fails if no file descriptors are left. A fork without a pipe never
+    # counts as exited, so its buffers are never reused, which is safe.
     forks = [fork for leases in list(_instances) if (fork := leases._add_fork())]
     if forks:
         read_end, _forking.lifeline = multiprocessing.Pipe(duplex=False)

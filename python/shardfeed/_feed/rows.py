@@ -5,11 +5,11 @@ row, and finally the offsets of the pickles and the row count. The pickles conta
 such as an image or a date, is stored as a pickle persistent ID of the form (kind, *arguments). For most kinds, _OBJECTS
 has the function that builds the object (see row_values.py). A bad row is one whose unpickling raises an error.
 
-Four kinds stand for images that are still encoded. The first two go to the caller's make_image callback:
+Four kinds stand for images that are still encoded. make_image is a callback that the caller supplies.
 
 - "photo": a file that Go has validated, so decoding it later will succeed. make_image receives its bytes.
 - "unchecked": a JPEG file that may be corrupt. make_image receives its byte range in the payload.
-- "undecoded": the row contains an Undecoded tuple instead of an image.
+- "undecoded": a file that the caller will decode. The row contains an Undecoded tuple instead of an image.
 - "held": during shardfeed.write, the file stays in the reader process until it is needed (see held.py).
 """
 
@@ -57,12 +57,13 @@ def decode(
 def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str, Any]], int]]:
     """Split a payload into pieces that can be pickled for workers. For each row, yield its piece and its index there.
 
-    A piece has at most size rows. A payload with images can't be split, so it stays one piece.
+    A piece normally has at most size rows. A payload with attachments stays in one piece, because its rows refer to the
+    attachments by their offsets in the whole payload.
     """
     whole = _Rows(payload, _Unpickler)
     for first in range(0, len(whole), size):
         end = min(first + size, len(whole))
-        if whole.has_attachments():  # the rows refer to them by their offsets
+        if whole.has_attachments():
             yield from zip(repeat(whole), range(first, end))
         else:
             yield from zip(repeat(whole.piece(first, end)), range(end - first))
@@ -108,6 +109,7 @@ def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, An
 
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
     """Return each row's Undecoded in a column, or None if it has none. No image is decoded, and no row raises."""
+    # This unpickler turns a bad row into None.
     values = [row and row[column] for row in _Rows(payload, _EncodedImageUnpickler)]
     return [value if isinstance(value, Undecoded) else None for value in values]
 
@@ -161,7 +163,7 @@ class _Rows(Sequence[dict[str, Any]]):
         return reader
 
     def has_attachments(self) -> bool:
-        """Report whether the payload has images before its pickles."""
+        """Report whether the payload has attachments, which come before its pickles."""
         return self._offsets[0] > 0
 
     def piece(self, first: int, end: int) -> _Rows:
@@ -178,7 +180,7 @@ class _Rows(Sequence[dict[str, Any]]):
 
 
 class _HeldRows(_Rows):
-    """The rows of a payload that may have left out its image files."""
+    """The rows of a payload whose image files may still be held by the reader process."""
 
     held_image: Callable[..., Any]
 
@@ -214,6 +216,7 @@ class _StreamUnpickler(pickle.Unpickler):
     make_image: lazy_images.MakeImage
 
     def find_class(self, module: str, name: str) -> Any:
+        """Look up a class or function, but substitute make_image for the placeholder that pickled images call."""
         loaded = super().find_class(module, name)
         return self.make_image if loaded is lazy_images.encoded_image else loaded
 
@@ -239,7 +242,7 @@ class _Unpickler(pickle.Unpickler):
             return self.make_image(argument, *others)
         try:
             return _OBJECTS[kind](argument, *others)
-        except OverflowError:
+        except OverflowError:  # a date, time or duration is too large
             raise OSError(
                 f"The {kind} value {argument} is out of range for Python's datetime types. Use the columns option to "
                 "omit this column."

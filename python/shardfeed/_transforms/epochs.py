@@ -25,13 +25,13 @@ class EpochWatch:
         self._copied = [(each, _attributes(each)) for each in user_objects if _has_set_epoch(each)]
 
     def changed(self) -> str:
-        """Return the class name of an object whose attributes have changed since then, or ""."""
+        """Return the class name of an object whose attributes have changed since the workers started, or ""."""
         for each, before in self._copied:
             for name, value in _attributes(each).items():
-                # An attribute that was None or missing has probably just been initialized lazily, like an open file.
-                # An attribute that is named after the epoch always counts, though.
-                is_lazy = before.get(name) is None and "epoch" not in str(name).lower()
-                if value != before.get(name) and not is_lazy:
+                # Ignore an attribute that was None or missing: it was probably initialized lazily, like an open file.
+                # But never ignore one with "epoch" in its name, since set_epoch may have created it.
+                is_ignored = before.get(name) is None and "epoch" not in str(name).lower()
+                if value != before.get(name) and not is_ignored:
                     return type(each).__name__
         return ""
 
@@ -55,7 +55,10 @@ def _attributes(value: object) -> dict[str, object]:
 
 
 def _summary(value: object) -> object:
-    """Return a cheap fingerprint of a value. It ignores the contents of shared memory, which the workers can see."""
+    """Return a cheap fingerprint of a value. For a list or an array, it covers only the first items.
+
+    The contents of shared memory are ignored, because changes there do reach the workers.
+    """
     if value is None:
         return None
     if isinstance(value, (int, float, numpy.number)):

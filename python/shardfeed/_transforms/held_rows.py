@@ -27,7 +27,7 @@ class HeldRowDecoder:
         self._latest_files: weakref.ref[HeldFiles] | None = None  # alive while an image of the latest rows needs it
 
     def begin_request(self) -> HeldFiles:
-        """Rescue the image files of the previous rows, and return the HeldFiles for the next rows."""
+        """Fetch any image files that the next request would discard too early, and return that request's HeldFiles."""
         self.fetch_files_in_use()
         files = HeldFiles(partial(self._process.exchange, {"HeldFiles": True}))
         self._latest_files = weakref.ref(files)
@@ -42,16 +42,17 @@ class HeldRowDecoder:
     def decode(payload: bytearray, files: HeldFiles, key_order: list[str] | None) -> Sequence[Sample]:
         """Return the rows in a reply of the reader process. key_order, if given, reorders each row's keys.
 
-        The result is a list if no row is bad or has to be reordered. Otherwise, it builds each row on access.
+        source_row tags each row with its index in the reply, by which the reader process can find its values later.
         """
         rows = held(payload, files.image)
-        if type(rows) is not list or key_order is not None:
-            return _SourceRows(rows, key_order)
-        return list(map(source_row, rows, range(len(rows))))
+        all_rows_are_good = type(rows) is list  # if any row is bad, held returns a lazy sequence instead
+        if all_rows_are_good and key_order is None:
+            return list(map(source_row, rows, range(len(rows))))
+        return _SourceRows(rows, key_order)
 
 
 class _SourceRows(Sequence[Sample]):
-    """Decodes each row on access, so that a bad row raises its error at that point."""
+    """Builds each row on access, and reorders its keys. A bad row raises its error only when it is accessed."""
 
     def __init__(self, rows: Sequence[dict[str, Sample]], key_order: list[str] | None) -> None:
         self._rows, self._key_order = rows, key_order

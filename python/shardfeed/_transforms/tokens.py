@@ -1,6 +1,7 @@
 """Convert the output rows of a Stream's transform into columns for sequence packing, which is done in Go.
 
-Each row is one document, and each of its keys is handled in one of three ways:
+The transform runs in jobs, each on a chunk of input rows. Each output row is one document, and each of its keys is
+handled in one of three ways:
 
   - A per-token column, such as "input_ids" or "labels", has one value for each token. A TokenColumn collects it.
   - A per-document column, such as an image, is listed in pack(keep=...). A Kept collects it.
@@ -50,7 +51,7 @@ class Tokens:
         self.omitted = OmittedArrays(collected=names or ())
 
     def add(self, row: Sample) -> None:
-        """Append a row's values to the columns. Empty documents are skipped while the columns are unknown."""
+        """Append a row's values to the columns. Until a row reveals the columns, empty documents are skipped."""
         whole_row = row
         if self._kept and isinstance(row, Mapping):
             row = {name: value for name, value in row.items() if name not in self._kept}
@@ -58,7 +59,8 @@ class Tokens:
         is_like_earlier_rows = self._columns and type(row) is dict and row.keys() == self._expected_keys
         if not is_like_earlier_rows:
             self._check_keys(row)
-            if self._options.listed is not None:  # while the columns are being detected, no key counts as omitted
+            has_column_names = self._options.listed is not None  # only then is it known which keys are omitted
+            if has_column_names:
                 self.omitted.watch([*row, *self._expected_keys])
             self._columns = self._columns or choose_columns(row, self._options)
         if self.omitted.undecided:
@@ -66,7 +68,7 @@ class Tokens:
 
         for column in self._columns:
             value = row.get(column.name)
-            # Fast path for a 1-D array with the same dtype as in the previous row.
+            # Fast path: a 1-D array extends the column's current run (consecutive rows with the same dtype).
             if type(value) is ndarray and value.dtype is column.dtype and value.ndim == 1:
                 column.current_run.append(value.tobytes())
             else:
@@ -130,7 +132,7 @@ class Tokens:
 
 
 class OmittedArrays:
-    """Finds the keys that are omitted although they contain arrays. A key's first nonempty value decides."""
+    """Finds the omitted keys that contain arrays, for Go's warning. Each key is judged by its first nonempty value."""
 
     def __init__(self, collected: Sequence[str]) -> None:
         self.keys: list[str] = []  # the result

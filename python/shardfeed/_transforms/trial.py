@@ -87,15 +87,15 @@ class TrialProcess:
     def _wait_for_answer(self) -> Any:
         """Return the answer, or None if the process is blocked or too slow.
 
-        A fork is blocked if all its threads are asleep, and their context switch counts have stopped changing.
+        Only a fork can be blocked by an inherited lock. It counts as blocked if all its threads are asleep, and their
+        context switch counts have stopped changing.
         """
         began = last_ran = time.monotonic()
         previous_counts = None
         while not self._pipe.poll(_BLOCKED_SECONDS / 10):
             now = time.monotonic()
-            # A spawned process inherits no locks, so treat it as always awake.
             counts = _switch_counts_if_asleep(self._pid) if self._is_fork else None
-            is_awake = counts is None
+            is_awake = counts is None  # always true for a spawned process
             if is_awake or counts != previous_counts:  # the counts change whenever a thread wakes and sleeps again
                 last_ran = now
             previous_counts = counts
@@ -119,7 +119,8 @@ def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | N
     with warnings.catch_warnings(), suppress(OSError, RuntimeError):
         warnings.simplefilter("ignore")  # Python warns that a fork may deadlock, but TrialProcess detects that
         pid = os.fork()
-    if pid != 0:
+    is_child = pid == 0
+    if not is_child:
         return pid
 
     def prepare() -> Function:
@@ -151,9 +152,9 @@ def _switch_counts_if_asleep(pid: int | None) -> list[bytes] | None:
 def _end(parent: int, pid: int | None, spawned: Popen[bytes] | None, pipe: Connection, lifeline: Connection) -> None:
     """Kill the trial process and its children. In a fork of the parent, only close the pipes."""
     if pid is not None and os.getpid() == parent:
-        with suppress(OSError):  # it may have no group yet
+        with suppress(OSError):  # the trial process may not have created its process group yet
             os.killpg(pid, signal.SIGKILL)
-        with suppress(OSError):  # the program may reap all its children
+        with suppress(OSError):  # the user's program may have reaped the process already
             os.kill(pid, signal.SIGKILL)
             if spawned is None:
                 os.waitpid(pid, 0)
@@ -167,7 +168,7 @@ def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connecti
     """Run the trial process's main loop. prepare returns the function to call for each request."""
     try:
         gc.freeze()  # keeps the finalizers of the parent's garbage from running here
-        end_with(lifeline)
+        end_with(lifeline)  # also makes this process the leader of a new process group
         # Ignore signals as a worker does, except for the SIGINT that TrialProcess._interrupt sends.
         signals.leave_to_loop()
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -216,5 +217,6 @@ def _replace_descriptors(kept: set[int]) -> None:
             os.lseek(reopened, offset, os.SEEK_SET)
             os.dup2(reopened, descriptor)
             os.close(reopened)
-    sys.stdin = open(null, closefd=False)  # in a notebook, these streams don't use descriptors 0 to 2
+    # Replace Python's streams too, because in a notebook they don't use descriptors 0 to 2.
+    sys.stdin = open(null, closefd=False)
     sys.stdout = sys.stderr = open(null, "w", closefd=False)

@@ -55,7 +55,8 @@ class Snapshot(NamedTuple):
         generator, earlier = self
         if _is_torch(generator):
             return bool(generator.initial_seed() == earlier.initial_seed())
-        if isinstance(generator, numpy.random.Generator):  # a PCG generator's increment changes only with its seed
+        if isinstance(generator, numpy.random.Generator):
+            # The state of NumPy's default algorithm, PCG, has an increment that only reseeding changes.
             increment = generator.bit_generator.state["state"].get("inc")
             earlier_increment = earlier.bit_generator.state["state"].get("inc")
             if increment is not None:
@@ -69,7 +70,7 @@ class Snapshot(NamedTuple):
 class GeneratorWatch:
     """Watches the generators that are reachable from the objects in `code`, during batches 1, 2, 4, 8 and so on.
 
-    The caller calls begin_batch before it builds a batch, and look to check what has happened since.
+    Call begin_batch() before building a batch, and then look() to check which generators the batch has used.
 
     in_loop is true if the code runs in the training process, which may use the same generators between batches.
     """
@@ -86,7 +87,7 @@ class GeneratorWatch:
 
     @contextmanager
     def seeding(self) -> Iterator[None]:
-        """Don't watch the generators that worker_init_fn seeds or makes within this context."""
+        """Wrap the call of worker_init_fn. Any generator that it changes or creates counts as seeded by the user."""
         self._watch_new_generators()
         before_init = list(self._watched)
         yield  # worker_init_fn runs here
@@ -113,7 +114,8 @@ class GeneratorWatch:
         advanced = [each.generator for each in self._watched if not each.is_unchanged() and each.has_advanced()]
         new_suspects = []
         for generator in advanced:
-            has_seed_method = not hasattr(generator, "bit_generator")  # only numpy.random.Generator lacks one
+            # Every type has a seed method except numpy.random.Generator, which is recognized by its bit_generator.
+            has_seed_method = not hasattr(generator, "bit_generator")
             if has_seed_method and id(generator) not in self._suspects:
                 self._suspects.add(id(generator))
                 new_suspects.append(Snapshot.of(generator))
@@ -145,7 +147,8 @@ def drawn_from(before: States, but: Collection[str]) -> list[str]:
 
 
 def is_non_global_generator(value: Any) -> bool:
-    """Report whether a value is a random generator, other than the global ones that we seed."""
+    """Report whether a value is a random generator on the CPU, other than the global ones that we seed."""
+    # The global ones are torch.default_generator, numpy.random.mtrand._rand and random._inst.
     kind, torch = type(value), sys.modules.get("torch")
     if torch is not None and kind is torch.Generator:
         return value is not torch.default_generator and value.device.type == "cpu"

@@ -47,7 +47,7 @@ def origin_of(module: ModuleType | None) -> str:
 
 
 def is_users(value: Any) -> bool:
-    """Report whether the user wrote a function, method, generator, module or class, or else the value's class."""
+    """Report whether the user wrote a function, method, generator, module or class. For an instance, use its class."""
     kind = type(value)
     if kind is MethodType:
         return is_users(value.__func__)
@@ -59,7 +59,9 @@ def is_users(value: Any) -> bool:
         return origin_of(value) == "user"
     cls = value if issubclass(kind, type) else kind
     name = str(cls.__module__)
-    if name == "__main__":  # go by the name, because in an executor's worker, __main__ is not the user's script
+    # A class from __main__ is always the user's. Checking that module's file would fail in a worker of a cluster, such
+    # as Dask, where __main__ is the cluster's own program.
+    if name == "__main__":
         return True
     return origin_of(sys.modules.get(name)) == "user"
 
@@ -95,6 +97,7 @@ def names_in(code: Iterable[object]) -> Iterator[str]:
 
 def has_shared_queue(code: Iterable[object]) -> bool:
     """Report whether code can reach a queue of multiprocessing, such as that of a process pool."""
+    # Collect each class once. The key is its id, because hashing a class could run the user's metaclass.
     kinds = {id(base): base for value in reachable(code) for base in type(value).__mro__}
     return any(f"{kind.__module__}.{kind.__name__}" in _SHARED_QUEUES for kind in kinds.values())
 

@@ -21,9 +21,10 @@ _SCHEDULER_SIGNALS = [
 def held_back(method: str) -> Iterator[None]:
     """Block scheduler signals in this thread while it starts a worker with the given start method.
 
-    The worker inherits the signal mask, which protects it until it calls leave_to_loop.
+    The worker inherits the signal mask, which protects it until it calls leave_to_loop. With forkserver, nothing is
+    blocked, because the fork server would inherit the mask and pass it on to the program's other processes.
     """
-    if method == "forkserver":  # the server would pass the mask on to the program's other processes
+    if method == "forkserver":
         yield
         return
     if method == "spawn":
@@ -32,7 +33,8 @@ def held_back(method: str) -> Iterator[None]:
         resource_tracker.ensure_running()  # start it now, because starting it unblocks SIGTERM
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _SCHEDULER_SIGNALS)
     try:
-        with _deferring_interrupt() if method == "fork" else nullcontext():  # spawn may block, so allow Ctrl-C
+        # Delay Ctrl-C only during a fork. Spawning a process can hang, so it must stay interruptible.
+        with _deferring_interrupt() if method == "fork" else nullcontext():
             yield
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
@@ -42,10 +44,11 @@ def held_back(method: str) -> Iterator[None]:
 def _deferring_interrupt() -> Iterator[None]:
     """Delay Ctrl-C until this context exits, because Python ignores a KeyboardInterrupt raised in a fork hook."""
     handler = signal.getsignal(signal.SIGINT)
+    # There is nothing to delay without a Python handler, or outside the main thread, where handlers never run.
     if not callable(handler) or threading.current_thread() is not threading.main_thread():
         yield
         return
-    frames = []
+    frames = []  # the interrupted stack frame of each Ctrl-C
     signal.signal(signal.SIGINT, lambda _, frame: frames.append(frame))
     try:
         yield
@@ -62,7 +65,7 @@ def leave_to_loop() -> None:
     for number in _SCHEDULER_SIGNALS:
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, _do_nothing)  # unlike SIG_IGN, a handler isn't inherited by subprocesses
-            signal.siginterrupt(number, False)
+            signal.siginterrupt(number, False)  # restart any system call that the signal interrupts
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=_restore)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _SCHEDULER_SIGNALS)

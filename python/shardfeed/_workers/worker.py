@@ -28,8 +28,8 @@ REIMPORT_ADVICE = (
 class Worker:
     """A worker's process, socket and shared memory, as seen from the training process.
 
-    lifeline is a pipe that kills the worker when it is closed. tasks is the Pool's dict of unfinished tasks, keyed by
-    their sequence numbers, which are called tickets.
+    end is this process's end of the socket. lifeline is the write end of a pipe: closing it kills the worker and its
+    children. tasks is the Pool's dict of unfinished tasks, keyed by their sequence numbers, which are called tickets.
     """
 
     def __init__(
@@ -41,9 +41,9 @@ class Worker:
         self.lifeline = lifeline
         self.inbox = Inbox()  # maps the shared memory in which the worker's batches arrive
         # A multiprocessing.Process, or a TemplateChild if a helper process started the worker. It is None before the
-        # start, after the stop, and in a fork of the training process, which must leave the worker alone.
+        # start and after the stop. A fork of the training process also sets it to None, so as not to stop the worker.
         self.process: Any = None
-        # The worker's end of the lifeline. Keeping it open lets the lifeline kill the children of a dead worker.
+        # A copy of the lifeline's read end, so that the lifeline can kill the children even after the worker has died.
         self.child_lifeline: Connection | None = None
         self.status: Status | None = None  # shared with the worker; None until its first message arrives
         self._tasks = tasks
@@ -105,7 +105,8 @@ def _describe_signal(number: int) -> str:
 
 def stop(workers: list[Worker], timeout: float) -> None:
     """Stop the workers and empty the list. Kill those that haven't exited within the given number of seconds."""
-    # Let the workers finish their samples. A killed worker might hold a lock that this process needs, such as tqdm's.
+    # First ask the workers to exit after their current samples. A worker that is killed might leave a lock held that
+    # this process needs, such as tqdm's.
     for worker in workers:
         worker.channel.socket.close()
         if worker.process is not None and worker.status is not None:
@@ -125,7 +126,7 @@ def stop(workers: list[Worker], timeout: float) -> None:
     # Reap the processes, and free their memory.
     while workers:
         worker = workers.pop()
-        # Detach the shared memory, because a traceback may keep the Worker object alive.
+        # Drop the Worker's references to shared memory, because a traceback may keep the Worker object alive.
         inbox, worker.inbox = worker.inbox, Inbox()
         worker.status = None
         if worker.process is not None:

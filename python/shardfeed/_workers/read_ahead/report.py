@@ -17,7 +17,7 @@ HIDDEN = (
 USES_RANDOM = (
     "{name} is decorated with @read_ahead, but it uses {source}. Decorated methods run in background threads in no "
     "fixed order, so random numbers would make the batches nondeterministic. Move the random operations into "
-    "__getitem__. The method will not be read ahead as long as every call uses random numbers."
+    "__getitem__. Read-ahead stays off for this method until a call uses no random numbers."
 )
 _UNUSED = (
     "Most results that @read_ahead prefetched for {name} were not used, because __getitem__ did not call the method "
@@ -31,7 +31,10 @@ _UNUSED_MARGIN = 16
 
 @dataclass
 class ReadAheadReport:
-    """What happened to the marked methods during one batch. The counters are by the method's name."""
+    """What happened to the marked methods during one batch.
+
+    The loader predicts which calls __getitem__ will make, and runs them early. The Counters are keyed by method name.
+    """
 
     rows: int = 0
     threads: int = 0  # the highest thread limit of any method
@@ -72,8 +75,8 @@ class ReadAheadTotals:
     @property
     def is_ineffective(self) -> bool:
         """Whether a warning was issued, and at most half of the predicted calls were served by background threads."""
-        planned = sum(self._used.values()) + sum(self._unused.values())
-        return bool(self._warned) and self._in_threads <= planned / 2
+        predicted = sum(self._used.values()) + sum(self._unused.values())
+        return bool(self._warned) and self._in_threads <= predicted / 2
 
     def summary(self) -> dict[str, Any] | None:
         """Return the value of the key read_ahead in stats()."""
