@@ -65,11 +65,12 @@ func (s *scanner) formatSetter() setter {
 		}
 		return nil // encoding/json calls UnmarshalText only for strings, and so does the default
 	}
-	return s.setterIgnoringMethods(t)
+	return s.setterIgnoringMethods(t) // for byDefault too, since t's elements may have methods
 }
 
-// setterIgnoringMethods returns a setter that bypasses the methods of t or of its elements. It returns nil if there
-// are no methods to bypass, or if the value cannot be copied, as with a text column and an integer type.
+// setterIgnoringMethods returns a setter that copies the column's data into type t, bypassing the Unmarshal methods of
+// t or of its elements. It returns nil if there are no methods to bypass. It also returns nil if the data cannot be
+// copied directly, as with a text column and an integer type.
 func (s *scanner) setterIgnoringMethods(t reflect.Type) setter {
 	// Take t = []net.IP, where net.IP is a []byte with UnmarshalText. The methods belong to net.IP, but the
 	// values to copy are bytes, inside two levels of lists.
@@ -135,6 +136,7 @@ func (s *scanner) callWithCell(dst reflect.Value, row int) error {
 	} else {
 		err = dst.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText(cell)
 	}
+	// The text of a number was rebuilt from its parsed value, so it may differ from the file, as in 7 for 007.
 	if err != nil && !s.isByteStringColumn() {
 		return fmt.Errorf("type %v failed to parse %q: %w; "+
 			"to preserve the original CSV text, set the column's type to \"string\" in Options.Types",
@@ -146,7 +148,7 @@ func (s *scanner) callWithCell(dst reflect.Value, row int) error {
 // cellText returns the text of a row's CSV cell, which is empty for a null. target is only used in errors.
 func (s *scanner) cellText(row int, target reflect.Type) ([]byte, error) {
 	switch {
-	case s.isUnfilledNull(row):
+	case s.isUnfilledNull(row): // a null that no fill value has replaced
 		return nil, nil
 	case s.isByteStringColumn():
 		return bytes.Clone(s.rowOf(row).Data), nil
@@ -169,14 +171,14 @@ func (s *scanner) callUnmarshalJSON(dst reflect.Value, row int) error {
 // scanNull stores a null in a field that cannot be nil. Like gocsv and encoding/json, it passes an empty
 // cell or "null" to the field's Unmarshal method, if there is one.
 func (s *scanner) scanNull(dst reflect.Value, row int) error {
-	if s.passesEmptyCell {
+	if s.passesEmptyCell { // a CSV column, and a field with UnmarshalCSV or UnmarshalText
 		return s.callWithCell(dst, row)
 	}
 	return unmarshalNull(dst, s.format)
 }
 
-// unmarshalNull stores a null in dst. It calls UnmarshalJSON("null") if the format requires that.
-// Otherwise, dst must be a type that can be nil, or a struct such as sql.NullString.
+// unmarshalNull stores a null in dst. Like encoding/json, it calls UnmarshalJSON("null") if dst is decoded by that
+// method and cannot be nil. Any other dst must be a type that can be nil, or a struct such as sql.NullString.
 func unmarshalNull(dst reflect.Value, format traits.Format) error {
 	if !canBeNil(dst.Type()) && decodingOf(dst.Type(), format) == byUnmarshalJSON {
 		return unmarshal(dst, "null")

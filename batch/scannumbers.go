@@ -19,7 +19,7 @@ type numberFormat struct {
 	typ      Type
 	unit     time.Duration   // the unit of a time or duration column, otherwise 0
 	scale    int             // number of decimal places, if the field is tagged decimal
-	encoding traits.Encoding // traits.Decimal if the file stored the numbers as decimals
+	encoding traits.Encoding // "" for ordinary numbers; traits.Decimal if all files stored them as decimals
 }
 
 // isPlainFor reports whether type t receives the numbers unchanged, without a time or decimal conversion.
@@ -29,7 +29,8 @@ func (f *numberFormat) isPlainFor(t reflect.Type) bool {
 	}
 	isIntegerField := t.Kind() >= reflect.Int && t.Kind() <= reflect.Uint64
 	if isDecimalField := isIntegerField && f.scale != 0; isDecimalField {
-		// Such a field stores 12.34 as 1234. A column of ordinary integers is taken to be in that form already.
+		// With scale 2, such a field stores 12.34 as 1234. A column of ordinary integers is taken to be in that form
+		// already, so it is copied unchanged. Any other column needs the decimal conversion.
 		isIntegerColumn := f.typ <= Uint64 // the integer types are declared first
 		return isIntegerColumn && f.encoding == ""
 	}
@@ -51,6 +52,7 @@ func (f *numberFormat) set(dst reflect.Value, data []byte) error {
 		}
 		return setTimeFromCount(dst, count, f.unit)
 	}
+	// dst is an integer field that is tagged decimal.
 	var x float64
 	if err := setNumber(reflect.ValueOf(&x).Elem(), f.typ, data); err != nil {
 		return err
@@ -59,8 +61,9 @@ func (f *numberFormat) set(dst reflect.Value, data []byte) error {
 }
 
 // setList copies c into a slice or an array. If dst is a list of lists, each element receives one row of c.
-// Otherwise dst receives all values, flattened. nulls flags the values that are null. It may end early,
-// for example before padding; the remaining values are not null.
+// Otherwise dst receives all values, flattened.
+//
+// nulls[i] reports whether value i is null. Values beyond the end of nulls, such as padding, are not null.
 func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error {
 	for dst.Kind() == reflect.Pointer {
 		dst = pointToNew(dst)
@@ -186,6 +189,7 @@ func setFloat(dst reflect.Value, x float64) error {
 		dst.SetFloat(x)
 		return nil
 	}
+	// dst is an integer, a bool, or a float32 that x overflows. The last case fails the range check below.
 	isInteger := x == math.Trunc(x) // false for NaN
 	fitsIn64Bits := x >= math.MinInt64 && x < 1<<64
 	switch {
@@ -201,7 +205,7 @@ func setFloat(dst reflect.Value, x float64) error {
 func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error {
 	if dst.Type() == durationType {
 		dst.SetInt(count * int64(unit))
-		if dst.Int()/int64(unit) != count {
+		if overflowed := dst.Int()/int64(unit) != count; overflowed {
 			return fmt.Errorf("a duration of %d units of %v overflows time.Duration", count, unit)
 		}
 		return nil

@@ -33,7 +33,7 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 		}
 		if c.Ragged() {
 			itemsSoFar := len(c.Data) / c.Item().RowBytes()
-			c.Offsets[row+1] = int32(itemsSoFar) // From detects an overflow
+			c.Offsets[row+1] = int32(itemsSoFar) // if this overflows, From rejects the column later
 		}
 	}
 	e.columns = append(e.columns, c)
@@ -43,15 +43,15 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 	return nil
 }
 
-// checkWritable fails if t is a struct without usable fields, or a list of them. Scan accepts such a struct if it has
-// a method like sql.Scanner's, but there is no way to write it.
+// checkWritable rejects the structs that can be read but not written: those that have a method like sql.Scanner's,
+// but no usable fields. Lists of them are rejected too. Structs without such a method were checked by rowTreeOf.
 func checkWritable(t reflect.Type) error {
 	item, _ := innermostItem(t)
-	if !isPlainStruct(item) || !scansWithoutFields(item) {
-		return nil // rowTreeOf checks the structs that have no such method
+	if hasScanMethod := isPlainStruct(item) && scansWithoutFields(item); hasScanMethod {
+		_, err := objectTreeOf(item) // fails if the struct has no usable fields
+		return err
 	}
-	_, err := objectTreeOf(item)
-	return err
+	return nil
 }
 
 // columnOf returns an empty column for field m, and its entry for Batch.Kinds: "string", "json", "bool",
@@ -110,13 +110,14 @@ func (c *Column) appendNumbers(v reflect.Value, null *Null) {
 		c.Data = append(c.Data, make([]byte, c.Type.Size())...)
 	case c.Bool:
 		c.Data = append(c.Data, 1)
-	default: // int or uint on a 32-bit platform
+	default: // an int or uint on a 32-bit platform, which the column stores in 64 bits
 		c.Data = binary.NativeEndian.AppendUint64(c.Data, v.Convert(reflect.TypeFor[uint64]()).Uint())
 	}
 }
 
 // encodeText encodes a string, or a value whose type has UnmarshalText.
 func encodeText(v reflect.Value) ([]byte, error) {
+	// Use MarshalText only if UnmarshalText can read the result back.
 	if marshaler, ok := v.Addr().Interface().(encoding.TextMarshaler); ok && hasUnmarshalText(v.Type()) {
 		return marshaler.MarshalText()
 	}

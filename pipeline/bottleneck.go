@@ -24,14 +24,16 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", diagnosis, s.adviceFor(cause, stage), stage)
 }
 
-// paceToDiagnose returns s.Pace. If that has too few recent measurements, the totals since Open take their place.
+// paceToDiagnose returns the measurements for pace.Diagnose. These are normally the recent ones in s.Pace. If there
+// are too few of those, the share of time spent waiting comes from the totals since Open.
 func (s Stats) paceToDiagnose() loader.Pace {
 	result := s.Pace
 	tooFewRecentSteps := s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers
-	noWaitBetweenEpochs := s.Pace.Gaps == 0 // Diagnose adds such waits itself, so the totals would count them twice
-	if tooFewRecentSteps && noWaitBetweenEpochs {
+	// The totals include the waits between epochs (Gaps). Diagnose adds those itself, and would count them twice.
+	totalsAreUsable := s.Pace.Gaps == 0
+	if tooFewRecentSteps && totalsAreUsable {
 		totals := s.Stats
-		// A loader that was built with LoaderConfig reports its current wait in Pace, but not in the totals.
+		// Stalled is the wait that is in progress. The totals lack it if the loader was built with LoaderConfig.
 		totals.Wait = max(totals.Wait, s.Pace.Stalled)
 		result.Wait = totals.WaitShare()
 		result.Shortfall = result.Wait // attribute the whole wait to low throughput, not to occasional slow samples
@@ -73,11 +75,13 @@ func (s Stats) adviceFor(cause pace.Cause, stage string) string {
 
 // slowSamplesAdvice applies if occasional slow samples empty the prefetch queue.
 func (s Stats) slowSamplesAdvice() string {
-	if s.Pace.Prefetch >= pace.MostAhead*s.Pace.Workers {
+	largestAutoPrefetch := pace.MostAhead * s.Pace.Workers // MostAhead is in batches per worker
+	if s.Pace.Prefetch >= largestAutoPrefetch {
 		return "the prefetch queue is large, but starts empty in each loop, so iterate with Epochs or speed up the slowest samples"
 	}
-	return fmt.Sprintf("set Config.Prefetch to %d if there is enough memory",
-		min(maxPrefetch, 4*max(s.Pace.Prefetch, 2*s.Pace.Workers)))
+	// Suggest four times the current depth, and at least 8 batches per worker.
+	suggested := min(maxPrefetch, 4*max(s.Pace.Prefetch, 2*s.Pace.Workers))
+	return fmt.Sprintf("set Config.Prefetch to %d if there is enough memory", suggested)
 }
 
 // manyRows is the number of concurrent row reads beyond which more workers do not speed up a file system.
@@ -94,7 +98,7 @@ func (s Stats) blockedWorkersAdvice(stage string) string {
 		return "increase Config.Workers and Streaming.Lanes"
 	case stage == "gather" && manyRowsInFlight:
 		return "rows are already read in parallel, so copy the data to a faster disk or file system"
-	case s.Pace.Room < neededWorkers: // the prefetch depth does not allow that many workers
+	case s.Pace.Room < neededWorkers: // Room is the largest allowed prefetch depth, and each worker needs a batch
 		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d if there is enough memory", 2*neededWorkers)
 	case s.autoWorkers:
 		return fmt.Sprintf("workers are added automatically, so if their number stays at %d, "+

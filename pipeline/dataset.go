@@ -16,16 +16,17 @@ import (
 // operations such as Split and Pack. Operations can be chained, and copy no data. Nothing is read until
 // [Dataset.Open], which also reports invalid arguments.
 //
-// Weighted and Mix draw different samples in each epoch, so call them last. If Select, Split or Weighted follows
-// either of them, all epochs use the same draw. The same is true if Pack or Bucket follows Weighted.
+// Weighted and Mix draw different samples in each epoch, so call them last. Otherwise all epochs may get the same
+// samples. That happens if Mix is followed by Select, Split or Weighted, and if Weighted is followed by one of those
+// three, or by Pack or Bucket.
 //
 // Select, Split and Weighted depend on row numbers, so they freeze the list of files. For example, d.Select(rows)
 // reads the files that d found when it was last opened. If d was never opened, the list is fixed when the selection
 // is first opened. Files that are added later are ignored with a warning. A changed or removed file is an error.
 type Dataset struct {
-	// open opens the files and applies the operations. common has the defaults for the options of all tables. use says
-	// how later operations will read the tables: view.Direct if they only renumber rows, and higher values if they
-	// copy, bucket or pack them.
+	// open opens the files as tables, and applies the operations. common has the default options for all tables.
+	// use says how later operations will read the rows: view.Direct if they only renumber rows, and a higher value if
+	// they copy, bucket or pack them.
 	open   func(common shards.Options, use view.Use) (*view.Set, error)
 	frozen func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
 }
@@ -55,8 +56,8 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 // of consecutive samples.
 func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
 	d = freeze(d).refusingStreams("split", splitStreamsAdvice)
-	// Options can change how tiny files are joined into shards. Both sides must use the shards of
-	// the first Open, or they could overlap.
+	// Without sizes, the first side to be opened stores the sizes of its shards here. The other side must use the same
+	// ones, or the two could overlap, because options can change how tiny files are joined into shards.
 	var sharedSizes atomic.Pointer[[]int]
 	if sizes != nil {
 		sharedSizes.Store(&sizes)
@@ -118,8 +119,8 @@ func MixNamed(sources []Source, length int) Dataset {
 // Packing says how to pack documents into rows.
 //
 // Per-token columns are packed along with the tokens. If some documents or sources do not have such a column,
-// set its default value in Options.Fill. token_type_ids and mm_token_type_ids default to 0. For such documents,
-// a stream's transform should return an empty list or omit the column.
+// set its default value in Options.Fill; token_type_ids and mm_token_type_ids default to 0. To give a document the
+// default, a stream's transform should return an empty list or omit the column.
 type Packing struct {
 	// Length is the number of tokens in a row.
 	Length int
@@ -131,7 +132,7 @@ type Packing struct {
 	// Pad is the token that fills the end of a row.
 	Pad int
 	// LossMask names a column with a number for each token, such as completion_mask. If a token's number is
-	// 0, its label becomes -100.
+	// 0, its label becomes -100, which the loss ignores.
 	LossMask string
 	// Flatten is for models that treat a batch as one sequence. It adds the column seq_idx (int32), which
 	// numbers the documents of a batch from 0. In Python, each column is also reshaped to a single row.
@@ -147,8 +148,8 @@ type Packing struct {
 	//
 	// A document with kept values is never split, so Keep needs the strategy "best_fit".
 	Keep KeptColumns
-	// TooLong is "drop" to leave out the documents that are longer than a row. By default they are
-	// split, or are an error if they have kept values.
+	// TooLong says what happens to a document that is longer than a row. By default it is split, or is an error
+	// if it has kept values. With "drop", it is left out.
 	TooLong string
 }
 
@@ -213,7 +214,8 @@ type Bucketing struct {
 
 // BucketBy is [Dataset.Bucket] for lengths in any unit. A length that is null, NaN, negative or
 // above Size is an error. Batches get an attention_mask only if they have the column input_ids.
-// Options.PadMultiple pads the batches, but doesn't round given lengths, whose unit may not be tokens.
+// Options.PadMultiple still pads the batches. That padding does not count toward Size if the lengths come from a
+// numeric column or from Lengths, since their unit may not be tokens.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
 	d = d.refusingStreams("bucket", "pack the stream or pad its batches instead")
 	return d.then(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })

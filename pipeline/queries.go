@@ -11,12 +11,16 @@ import (
 
 // This file contains the read-only methods that describe a pipeline's data.
 
-// Columns describes the columns of the batches before Config.Transform, or returns nil after New. The
-// caller must not change the result.
+// Columns describes the columns of the batches before Config.Transform. It returns nil if the pipeline was
+// created by [New]. The caller must not change the result.
 //
-// A column of images that keep their size is followed by a column of the kind "size". In packed batches,
-// the kind "offsets" marks one list for the whole batch, and "scalar" one number. The columns of
-// Packing.Keep have the kind "kept", and positions with several axes the kind "positions".
+// Besides the kinds of columns that files have, these may appear:
+//
+//   - "size" has the size of each image. It follows a column of images that are not resized.
+//   - "offsets" is one list for a whole packed batch.
+//   - "scalar" is one number for a whole packed batch.
+//   - "kept" is a column of Packing.Keep.
+//   - "positions" has token positions with several axes.
 func (p *Pipeline) Columns() []shards.Column { return p.columns }
 
 // Classes returns the class names of each column that has class numbers. The caller must not change
@@ -34,9 +38,8 @@ func (p *Pipeline) Classes() map[string][]string {
 // Len returns the number of samples that all ranks together read in an epoch.
 func (p *Pipeline) Len() int { return p.set.Len() }
 
-// Samples returns the range of sample numbers: those in a batch are from 0 to Samples()-1. It is not the
-// length of an epoch, which is [Pipeline.Len]. The two differ after Weighted, Mix and Bucket, and for a
-// [Stream].
+// Samples returns the upper bound of the sample numbers: those in a batch are from 0 to Samples()-1. It differs from
+// the length of an epoch, [Pipeline.Len], after Weighted, Mix and Bucket, and for a [Stream].
 func (p *Pipeline) Samples() int { return p.reader.Rows() }
 
 // File returns the name of the file that contains a sample, for use in error messages.
@@ -69,7 +72,7 @@ func (p *Pipeline) Origins(ctx context.Context, samples []int) ([][]batch.Origin
 // on the rank or the step.
 //
 // After [Dataset.Bucket], rows that are too long for the bad sample's bucket are yielded last, shortest first,
-// with a warning. The pipeline itself shrinks the bucket instead of using them.
+// with a warning. They are a last resort for custom loops. The pipeline's own loop shrinks the bucket instead.
 func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Seq[int], error) {
 	if sample < 0 || sample >= p.Samples() {
 		return nil, fmt.Errorf("pipeline: sample %d is out of range: the dataset has %d samples", sample, p.Samples())

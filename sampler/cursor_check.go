@@ -32,6 +32,8 @@ func (d Distributed) checkCursor(c Cursor) error {
 	if changes := d.changesSince(c); changes != nil {
 		return errors.New("sampler: the saved state does not match the current run: " + strings.Join(changes, "; "))
 	}
+	// Check the step against the epoch length. If the order was rebuilt for a new global batch size, its name has
+	// changed, and Resume does the checking instead.
 	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
 		return fmt.Errorf("sampler: the saved state is at step %d of epoch %d, "+
 			"but an epoch has only %d steps with global batch size %d; "+
@@ -72,12 +74,14 @@ func rowCounts(savedName, name string) (savedRows, rows string) {
 	return saved[rowsGroup], current[rowsGroup]
 }
 
-// orderMatches reports whether c was saved with the same order as d's, apart from the global batch size.
+// orderMatches reports whether c was saved with the same order as d's.
 func (d Distributed) orderMatches(c Cursor) bool {
 	if midEpoch := c.Step > 0; midEpoch && c.Global == d.Global {
 		return c.Order == d.name()
 	}
-	// Between epochs, the global batch size may change. For a change mid-epoch, Resume has a more specific error.
+	// In the two remaining cases, ignore the part of the names that depends on the global batch size:
+	//   - The cursor is between epochs, where that part is allowed to change.
+	//   - The batch size has changed mid-epoch. If the order depends on it, Resume returns a more specific error.
 	withoutBatchSize := func(name string) string { return batchSizePart().ReplaceAllString(name, "") }
 	return withoutBatchSize(c.Order) == withoutBatchSize(d.name())
 }
@@ -91,7 +95,8 @@ func (c Cursor) isPastEnd(n int) bool {
 	}
 	// It may also have counted micro-batches whose size divides Global, with or without a short last one.
 	// For example, 100 samples are 13 steps with Global 8, but 25 micro-batches of 4.
-	for microBatch := 1; microBatch <= min(c.Global/2, 1<<20); microBatch++ {
+	const maxMicroBatch = 1 << 20 // keeps the loop short if a corrupt cursor has a huge Global
+	for microBatch := 1; microBatch <= min(c.Global/2, maxMicroBatch); microBatch++ {
 		if c.Global%microBatch == 0 && (c.Step == n/microBatch || c.Step == intmath.CeilDiv(n, microBatch)) {
 			return false
 		}

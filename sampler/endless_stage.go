@@ -25,8 +25,9 @@ type EndlessStage struct {
 	Length  int   `json:"rows,omitempty"`    // number of samples in an epoch
 	Weights []int `json:"weights,omitempty"` // weight of each source; sources added later have no entry
 
-	// Global is 0 in the fixed mode, which works with any global batch size that is a multiple of the slot count and
-	// divides the current position. In the rotating mode, it is the only global batch size that the stage supports.
+	// Global is the global batch size in the rotating mode, where a stage supports only that one size.
+	// It is 0 in the fixed mode. There, any size works if it is a multiple of the slot count, and if the position at
+	// which the run resumes is a whole number of such batches.
 	Global int `json:"global,omitempty"`
 
 	// From and To are the start and end of the stage, as {epoch, position}. A position counts rows from the start of
@@ -124,8 +125,8 @@ func (s EndlessStage) supports(global, slots int) bool {
 // valid reports whether all fields are in range for the given numbers of slots and sources.
 func (s EndlessStage) valid(slots, sources int) bool {
 	inRange := func(n, low, high int) bool { return low <= n && n <= high }
-	// LaneRows is a huge constant. Here it limits every row count, including the total of the completed epochs.
-	if !inRange(s.Length, 1, LaneRows) || !inRange(s.Global, 0, LaneRows) {
+	const maxRows = LaneRows // limits every row count, including the total of the completed epochs
+	if !inRange(s.Length, 1, maxRows) || !inRange(s.Global, 0, maxRows) {
 		return false
 	}
 	if s.Split < 0 || slots%max(1, s.Split) != 0 { // slots is the count after the split
@@ -137,7 +138,7 @@ func (s EndlessStage) valid(slots, sources int) bool {
 		}
 	}
 	for _, at := range []epochPos{s.start(), s.end()} {
-		if !inRange(at.epoch, 0, LaneRows/s.Length) || !inRange(at.pos, 0, s.Length) {
+		if !inRange(at.epoch, 0, maxRows/s.Length) || !inRange(at.pos, 0, s.Length) {
 			return false
 		}
 		if !s.rotates() && at.pos%slots != 0 {

@@ -9,9 +9,8 @@ import (
 
 // Stage is a period of a run during which the mixture stays the same. See [Staged].
 type Stage struct {
-	// Epoch and Position specify where the previous stage ended. They are unset in the first stage.
-	// This stage starts at the same place. If its epochs are too short for that (Position is Length
-	// or more), it starts with the next epoch.
+	// Epoch and Position specify where the previous stage ended, which is where this stage starts. If Position is
+	// Length or more, this stage starts with the next epoch instead. Both are unset in the first stage.
 	Epoch, Position int
 	// Length is the number of samples in an epoch. In the last stage, 0 means the total length of the sources.
 	Length int
@@ -36,9 +35,9 @@ type Source struct {
 // stage, every source continues where it stopped: it finishes its current epoch, and then reads any
 // newly appended rows, before it repeats a row.
 //
-// The result uses the epoch length and sample indices of the last stage. For positions before that stage,
-// it returns the samples of a run that used the last stage's mixture from the beginning. Startup time
-// grows with the number of stages.
+// The result is meant for reading the last stage, whose epoch length and sample indices it uses. It does not
+// reproduce the earlier stages: for their positions, it returns the samples of a run that used the last stage's
+// mixture from the beginning. Startup time grows with the number of stages.
 //
 // Staged fails for the same reasons as Mixture, if a source has shrunk, or if the stages are out of order.
 func Staged(stages ...Stage) (Order, error) {
@@ -60,7 +59,8 @@ func Staged(stages ...Stage) (Order, error) {
 	var lastOnly Order
 	switch {
 	case evenly:
-		// StreamingEvenly must not repeat a sample before all are read. Only staged tracks the unread samples.
+		// StreamingEvenly must not repeat a sample before all are read. That requires tracking the unread samples,
+		// which only the type staged does, so use it even for this single stage.
 		onlyStage := stage{mixture: current, sources: last.Sources}
 		lastOnly = &staged{stages: []stage{onlyStage}, global: global, evenly: true, name: current.name}
 	case global > 0:
@@ -134,7 +134,7 @@ func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// slotSequences is like Epoch, but its result takes a slot and an index k that is counted across epochs.
+// slotSequences is like Epoch, but its result returns the k-th sample of a slot, with k counted across epochs.
 // It is only called for a mixture of streaming orders.
 func (o *staged) slotSequences(seed uint64) slotLookup {
 	last := o.lastStage()

@@ -40,12 +40,13 @@ type assignedEpoch struct {
 
 // assign matches the epoch at the given index in the queue with its draws.
 func (a assigner) assign(index int) assignedEpoch {
-	first := a.priorBySlot
+	first := a.priorBySlot // the queue's first epoch begins where the stage does
 	if index > 0 {
 		first = a.drawsBeforeEpoch(index)
 	}
 	end := a.drawsBeforeEpoch(index + 1)
-	samples := a.queue.epochAt(index).rebalance(func(slot int) int { return end[slot] - first[slot] })
+	numDraws := func(slot int) int { return end[slot] - first[slot] }
+	samples := a.queue.epochAt(index).rebalance(numDraws) // moves leftovers to the slots that lack samples
 	return assignedEpoch{unreadEpoch: samples, firstDraw: first, endDraw: end}
 }
 
@@ -61,6 +62,7 @@ func (a assigner) queueAfter(draws []int) sourceQueue {
 	if atEpochBoundary := consumed == a.queue.samplesBefore(index); atEpochBoundary {
 		return a.queue.startingAt(index)
 	}
+	// The draws end within an epoch, whose unread samples go to the front of the queue.
 	current := a.assign(index)
 	restOfCurrent := current.without(func(slot int) int { return draws[slot] - current.firstDraw[slot] })
 	queue := a.queue.startingAt(index + 1)
@@ -91,7 +93,7 @@ func newDrawReader(a assigner) *drawReader {
 func (r *drawReader) sample(d draw) int {
 	// Guess the epoch from the approximate number of earlier draws by all slots, and then move to the right one.
 	index := r.queue.epochIndexOf(max(0, d.estimatedTotal-r.priorTotal))
-	drawInSlot := d.earlier
+	drawInSlot := d.earlier // the number of earlier draws by this slot
 	for {
 		switch e := r.open(index); {
 		case drawInSlot < e.firstDraw[d.slot]:
@@ -99,7 +101,8 @@ func (r *drawReader) sample(d draw) int {
 		case drawInSlot >= e.endDraw[d.slot]:
 			index++
 		default:
-			owner, k := e.find(d.slot, drawInSlot-e.firstDraw[d.slot]) // owner is another slot if this is a leftover
+			// The draw gets the k-th sample of the slot owner. That is d.slot itself, unless the sample is a leftover.
+			owner, k := e.find(d.slot, drawInSlot-e.firstDraw[d.slot])
 			return e.lookup(owner, k)
 		}
 	}

@@ -115,8 +115,8 @@ func (f *fence) Wait(ctx context.Context) error {
 	}
 	waitErr := f.d.Wait(ctx, end) // blocks outside the device thread
 
-	// Remove the waiter on the device thread. If the Device was closed in the meantime, this waiter may be
-	// the last thing that keeps it from releasing the GPU, so use freeAndFinishClose instead of Do.
+	// Remove the waiter on the device thread. The Device may have been closed in the meantime, but cannot release the
+	// GPU while it has a waiter. freeAndFinishClose is like Do, but also works after Close, and then completes it.
 	copyErr := f.d.freeAndFinishClose(func(t *Thread) error {
 		f.waiting--
 		if waitErr == errClosed { // Device.Wait is unavailable during Close, so wait here instead
@@ -170,7 +170,7 @@ func (t *Thread) reapFinishedCopies() {
 func (t *Thread) reapAllCopies() (firstErr error) {
 	for t.canReapOldestCopy() {
 		if f := t.d.fences[0]; f.end != nil {
-			_, err := t.Done(f.end)
+			_, err := t.Done(f.end) // the copy is known to be done, so only its error matters
 			f.finish(err)
 			firstErr = cmp.Or(firstErr, err)
 		}

@@ -43,6 +43,7 @@ var Probe = sync.OnceValues(func() (Inventory, error) {
 })
 
 func (l library) probe() (inv Inventory, err error) {
+	// The versions are optional, and stay unset if a query fails.
 	if v, code := l.SystemGetDriverVersion(); code == nvml.SUCCESS {
 		inv.Driver = v
 	}
@@ -65,7 +66,7 @@ func (l library) probe() (inv Inventory, err error) {
 
 // inspect describes d, the GPU with index i. A failed query does not stop the others.
 func (l library) inspect(i int, d nvml.Device) GPU {
-	g := GPU{Index: i, NUMA: -1}
+	g := GPU{Index: i, NUMA: -1} // -1 means unknown
 	// ask runs a query, and records any failure in g.Missing. It first checks that NVML exports the named function.
 	const noCheck = "" // in place of a function that NVML always exports
 	ask := func(what, function string, query func() nvml.Return) {
@@ -111,6 +112,7 @@ func (l library) inspect(i int, d nvml.Device) GPU {
 	ask("processes", "nvmlDeviceGetComputeRunningProcesses_v3", func() nvml.Return {
 		list, code := d.GetComputeRunningProcesses()
 		for _, p := range list {
+			// The name stays empty if the process has exited, or is not visible from this container.
 			name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", p.Pid))
 			g.Processes = append(g.Processes, Process{int(p.Pid), int(p.UsedGpuMemory), strings.TrimSpace(string(name))})
 		}
@@ -145,12 +147,12 @@ func (l library) now(uuid string) (u Usage, err error) {
 	}
 	u.GPU, u.Memory = int(rates.Gpu), int(rates.Memory)
 	counters := map[nvml.PcieUtilCounter]*int{nvml.PCIE_UTIL_RX_BYTES: &u.Received, nvml.PCIE_UTIL_TX_BYTES: &u.Sent}
-	for counter, bytes := range counters {
-		kilobytes, code := d.GetPcieThroughput(counter)
+	for counter, bytesPerSecond := range counters {
+		kilobytesPerSecond, code := d.GetPcieThroughput(counter)
 		if code != nvml.SUCCESS {
 			return u, fmt.Errorf("inventory: failed to query the PCIe throughput of GPU %s: %w", uuid, code)
 		}
-		*bytes = int(kilobytes) * 1000
+		*bytesPerSecond = int(kilobytesPerSecond) * 1000
 	}
 	return u, nil
 }

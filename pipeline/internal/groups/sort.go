@@ -7,7 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file sorts pieces of documents in linear time. Saved states depend on the exact order, including that of ties.
+// This file sorts pieces by length in linear time. A piece is a document, or a part of a long one.
+// Saved states depend on the exact order, including that of ties.
 
 // A countingSort sorts pieces by a small integer key, and keeps the order of pieces with equal keys.
 // The number of pieces with each key must be known in advance.
@@ -52,7 +53,7 @@ func longestFirst(lengths []int, size int) countingSort {
 	}
 	counts := make([]int, size+1)
 	for _, length := range lengths {
-		for offset := 0; offset < max(1, length); offset += size {
+		for offset := 0; offset < max(1, length); offset += size { // runs once for an empty document
 			counts[keyOf(length, offset)]++
 		}
 	}
@@ -67,12 +68,12 @@ func longestFirst(lengths []int, size int) countingSort {
 	return sorted
 }
 
-// roughlyLongestFirst returns one piece per row, from longest to shortest. It rounds the lengths to 65,536 levels,
-// which serve as keys. Rows on the same level are shuffled with a fixed seed.
+// roughlyLongestFirst returns one piece per document, from longest to shortest. It rounds the lengths to 65,536 levels,
+// which serve as keys. Documents on the same level are shuffled with a fixed seed.
 func roughlyLongestFirst(lengths []float64) []piece {
 	const levels = 1 << 16
 	longest := max(slices.Max(lengths), math.SmallestNonzeroFloat64) // never 0, since level divides by it
-	// The longest rows are on level 0, rows of half that length on level 32,768, and empty rows on level 65,536.
+	// The longest documents are on level 0, those of half that length on level 32,768, and empty ones on level 65,536.
 	level := func(length float64) int { return levels - int(math.Ceil(length/longest*levels)) }
 	counts := make([]int, levels+1)
 	for _, length := range lengths {

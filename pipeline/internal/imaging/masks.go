@@ -23,9 +23,11 @@ import (
 // isNamedLikeMask reports whether a column's name contains a word such as "mask", "seg" or "depth".
 func isNamedLikeMask(column string) bool { return spatialName().MatchString(column) }
 
-// warnOfWholeRowMasks is the check for a program that decodes the images itself (shards.Options.Whole), where
-// masks can only be recognized by name. columnOptions contains the per-column options. It warns if the options may
-// alter or misalign a mask, unless the user has suppressed the warning.
+// warnOfWholeRowMasks warns if the image options may alter or misalign a column that is named like a mask.
+// columnOptions contains the options that the user has set for individual columns.
+//
+// This check is for shards.Options.Whole, with which the program receives the image files and decodes them itself.
+// The pixels are therefore not inspected.
 func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Decoder, columnOptions map[string]Options, warnings *columnWarnings) {
 	for _, c := range columns {
 		d := decoders[c.Name]
@@ -33,7 +35,8 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 		if !looksLikeMask || d.Mode == images.Labels {
 			continue
 		}
-		changesFormat := d.Mode != "" || d.Planar || d.Type.Size() > 1 // the last means a type wider than uint8
+		widerThanUint8 := d.Type.Size() > 1
+		changesFormat := d.Mode != "" || d.Planar || widerThanUint8
 		// With per-column options, a mask and its image may have different crop settings.
 		mayCropDifferently := len(columnOptions) > 0
 		mayAlter := changesFormat || d.Interpolation != "" || mayCropDifferently
@@ -54,9 +57,9 @@ func maskWarningSuppressed(d images.Decoder, columnOptions map[string]Options) b
 	return hasOwnMode && !spoilsClasses
 }
 
-// newMaskCheck returns a function that looks for masks in the first row of a batch of image files. decoders
-// has the columns whose mode is not "labels". A mask always accompanies an image, so a single column is never
-// reported.
+// newMaskCheck returns the check for images that the pipeline decodes. It looks for masks in the first row of a batch
+// of image files. decoders has the columns whose mode is not "labels". The check needs at least two of them, because
+// a mask always accompanies an image.
 func newMaskCheck(decoders []images.Decoder, columnOptions map[string]Options, warnings *columnWarnings) func(files *batch.Batch) {
 	return func(files *batch.Batch) {
 		if len(decoders) < 2 || len(files.Samples) == 0 {
@@ -108,10 +111,10 @@ func describeConversion(d images.Decoder) string {
 	return change
 }
 
-// isGrayOrPalette reports whether an image file has one channel, as masks do. It returns false for a gray
-// JPEG file, which is almost never a mask.
+// isGrayOrPalette reports whether an image file has one channel, as masks do. It returns false for all JPEG files,
+// since even gray ones are almost never masks, and for files whose header it cannot read.
 func isGrayOrPalette(file []byte) bool {
-	// These are the signatures of PGM, PBM and GIF files.
+	// PGM, PBM and GIF files always have one channel, so their signatures are enough.
 	if bytes.HasPrefix(file, []byte("P5")) || bytes.HasPrefix(file, []byte("P4")) || bytes.HasPrefix(file, []byte("GIF8")) {
 		return true
 	}

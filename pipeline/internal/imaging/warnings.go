@@ -14,8 +14,8 @@ const labelsAdvice = `set mode="labels" for the column in Config.Images`
 
 // columnWarnings issues at most one warning for each column. It is safe for concurrent use.
 type columnWarnings struct {
-	to      func(string)
-	columns once.Keys
+	to      func(string) // receives the warnings
+	columns once.Keys    // the columns that have had their warning
 }
 
 func (w *columnWarnings) warn(column, message string) {
@@ -24,17 +24,19 @@ func (w *columnWarnings) warn(column, message string) {
 
 func (w *columnWarnings) warned(column string) bool { return w.columns.Done(column) }
 
-// warnOfMeanAndStd warns if Mean or Std seems to be meant for values from 0 to 255, as in some libraries.
+// warnOfMeanAndStd warns if Mean or Std seems to be meant for pixel values from 0 to 255, as in some libraries.
+// Here, pixels are scaled to the range 0 to 1 before they are normalized.
 func warnOfMeanAndStd(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
 	for _, c := range columns {
 		mean, std := decoders[c.Name].Mean, decoders[c.Name].Std
+		// Fill in the defaults, which leave the values unchanged.
 		if len(mean) == 0 {
 			mean = []float64{0}
 		}
 		if len(std) == 0 {
 			std = []float64{1}
 		}
-		if slices.Max(mean) > 1 || slices.Max(std) > 2 { // a std of 2 just halves the values
+		if slices.Max(mean) > 1 || slices.Max(std) > 2 { // a std of up to 2 may be meant to shrink the range
 			warn(fmt.Sprintf("Images.Mean %v and Images.Std %v look too large for pixel values that are scaled to the "+
 				"range 0 to 1; divide both by 255 (or by 65535 for 16-bit images)", mean, std))
 		}

@@ -18,7 +18,8 @@ import (
 // one that packing cuts in two. A is described by its position alone. B becomes a trackedInput with two inputParts.
 
 // contents maps the output rows of a section back to its input rows. It holds no column data, so it is small enough
-// to keep after the section is evicted. The mutex of the section's lane guards it.
+// to keep after the section is evicted. A section belongs to a lane, one of the stream's parallel readers, whose
+// mutex guards the contents.
 type contents struct {
 	rowLayout                 // says which pieces each output row has
 	windows   []sectionWindow // the shuffle windows that the input rows come from
@@ -92,9 +93,11 @@ func (s *Stream) contentsOf(sec *section) *contents {
 // Pieces returns the number of pieces in the section. It implements [bookmark.Contents].
 func (c *contents) Pieces() int { return len(c.sources) }
 
-// Records returns the result of recordOf at each level of detail. It implements [bookmark.Contents].
+// Records returns several versions of recordOf(pendingRows), from the smallest to the complete one, so that the caller
+// can limit the size of a saved state. It implements [bookmark.Contents].
 func (c *contents) Records(pendingRows bookmark.IntSet) []*bookmark.Record {
-	if c.records == nil || !slices.Equal(c.records[0].Pending, pendingRows) {
+	isCached := c.records != nil && slices.Equal(c.records[0].Pending, pendingRows)
+	if !isCached {
 		c.records = c.recordOf(pendingRows).DetailLevels()
 	}
 	return c.records
@@ -102,6 +105,7 @@ func (c *contents) Records(pendingRows bookmark.IntSet) []*bookmark.Record {
 
 // recordOf lists the input rows behind the given pending output rows. An input row is listed as a whole if none of its
 // output was delivered, with its pending pieces if some was, and not at all if everything was.
+// Record.Documents counts the documents of the rows that are listed as a whole.
 func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 	record := bookmark.Record{Pending: pendingRows}
 	isPending := c.pendingPieces(pendingRows)
@@ -122,20 +126,23 @@ func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 	// Then handle the tracked inputs.
 	for i, pending := range c.pendingOutputOfInputs(isPending) {
 		input := c.inputs[i]
-		nothingDelivered := pending.Size() == input.numParts && !input.wasPartlyDelivered
+		numPendingParts := pending.Size()
+		nothingDelivered := numPendingParts == input.numParts && !input.wasPartlyDelivered
 		if nothingDelivered { // its rows can simply be read again, like any other pending row
 			record.Documents += pending.Documents()
 			continue
 		}
 		delivered[input.window] = slices.AppendSeq(delivered[input.window], pending.Positions.All())
-		if pending.Size() > 0 {
+		if numPendingParts > 0 {
 			partial[input.window] = append(partial[input.window], pending)
 		}
 	}
 
+	// List the undelivered input rows of each window. If all output was delivered, the section needs no rereading.
 	if len(pendingRows) > 0 {
 		for i, w := range c.windows {
-			// The rows that the transform has dropped count as undelivered, so that a new transform gets them again.
+			// w.taken has all positions that the section passed to the transform. So the rows that the transform has
+			// dropped count as undelivered, and a new transform gets them again.
 			undelivered := w.taken.Without(bookmark.SetOf(delivered[i]))
 			selection := bookmark.Selection{Spans: w.spans, WholeRows: undelivered, Partial: partial[i]}
 			record.Windows = bookmark.AppendSelection(record.Windows, selection)

@@ -24,7 +24,7 @@ import (
 // The remaining work of a lane, old or new, is described by a restart. It has a backlog of file ranges to read
 // first, and the position backlog.Next, at which the lane's regular passes continue.
 
-// rebalanceLanes restarts this rank's lanes from a state that was saved with a different number of lanes.
+// rebalanceLanes restarts this rank's lanes from check.start, a state that was saved with a different number of lanes.
 func (s *Stream) rebalanceLanes(ctx context.Context, set *laneSet, check *changeCheck) error {
 	start := check.start
 	oldLanes, isApproximate, err := s.workOfOldLanes(ctx, set, start)
@@ -35,7 +35,7 @@ func (s *Stream) rebalanceLanes(ctx context.Context, set *laneSet, check *change
 	for lane := start.FirstLane; lane < start.EndLane; lane++ {
 		restarts[lane] = new(set.workOfNewLane(oldLanes, lane))
 	}
-	if set.applyRestarts(check, restarts) {
+	if applied := set.applyRestarts(check, restarts); applied { // false if a later resume has superseded this one
 		s.warnOfChange(start, restarts, resumeOutcome{isApproximate: isApproximate})
 	}
 	return nil
@@ -44,11 +44,12 @@ func (s *Stream) rebalanceLanes(ctx context.Context, set *laneSet, check *change
 // workOfOldLanes returns the remaining work of each old lane. isApproximate reports whether some of their bookmarks
 // (saved positions) are missing or out of date.
 func (s *Stream) workOfOldLanes(ctx context.Context, set *laneSet, start bookmark.Start) (_ []restart, isApproximate bool, _ error) {
+	// EarlierLanes lists the run's earlier numbers of lanes, oldest first.
 	numOldLanes := set.EarlierLanes[start.LaneChangesWhenSaved()]
 	marks := start.ByLane(numOldLanes)
 	estimateRestart := s.restartEstimator(ctx, set, marks)
-	isApproximate = start.CanChange() != nil
-	work := make([]restart, numOldLanes) // the zero restart is a lane at its start, with all its work remaining
+	isApproximate = start.CanChange() != nil // CanChange fails if bookmarks are missing or out of date
+	work := make([]restart, numOldLanes)     // the zero restart is a lane at its start, with all its work remaining
 	for lane := range work {
 		if len(marks[lane]) > 0 {
 			work[lane] = set.restartFromRecords(numOldLanes, marks[lane])
@@ -57,12 +58,14 @@ func (s *Stream) workOfOldLanes(ctx context.Context, set *laneSet, start bookmar
 		if start.Coverage.Exact { // no bookmark is missing, so the lane has delivered nothing
 			continue
 		}
+		// The lane's bookmarks may be missing, so estimate its position from the other lanes.
 		isApproximate = true
-		estimated, err := estimateRestart(lane, 0)
+		const firstRow = 0 // irrelevant here, since the new lanes number their own rows
+		estimated, err := estimateRestart(lane, firstRow)
 		if err != nil {
 			return nil, false, err
 		}
-		if estimated != nil {
+		if estimated != nil { // nil if no lane has made progress
 			work[lane] = *estimated
 		}
 	}
@@ -73,18 +76,19 @@ func (s *Stream) workOfOldLanes(ctx context.Context, set *laneSet, start bookmar
 func (set *laneSet) workOfNewLane(oldLanes []restart, lane int) restart {
 	freshPass := firstUnstartedPass(oldLanes)
 	work := restart{backlog: bookmark.Backlog{Next: bookmark.Position{Pass: freshPass}}}
-	// Scale the diagram above so that every lane has a whole width. From 2 lanes to 3, the old lanes cover [0, 3) and
-	// [3, 6), and the new lanes cover [0, 2), [2, 4) and [4, 6).
+	// To keep the arithmetic in integers, divide the work into (old lanes) * (new lanes) units. An old lane's width is
+	// then the number of new lanes, and vice versa. From 2 lanes to 3, the old lanes cover [0, 3) and [3, 6), and the
+	// new lanes cover [0, 2), [2, 4) and [4, 6).
 	oldWidth, newWidth := set.Lanes, len(oldLanes)
 	first, end := lane*newWidth, (lane+1)*newWidth
 	for oldLane := first / oldWidth; oldLane*oldWidth < end; oldLane++ {
 		old := oldLanes[oldLane]
-		part := overlap(oldLane*oldWidth, oldWidth, first, end)
+		part := overlap(oldLane*oldWidth, oldWidth, first, end) // the fraction of the old lane that this lane takes
 		for _, r := range set.unreadRanges(oldLanes, oldLane, freshPass) {
 			work.backlog.Ranges = append(work.backlog.Ranges, set.partOfRange(r, part)...)
 		}
 		work.skippedSteps = work.skippedSteps || old.skippedSteps
-		// Only one new lane inherits an old lane's count of dropped documents, so that they are counted once.
+		// The old lane's dropped documents must be counted once, so they go to the new lane that takes its first part.
 		if part.first == 0 {
 			work.losses = work.losses.Plus(old.losses)
 			work.omitted = work.omitted.Plus(old.omitted)

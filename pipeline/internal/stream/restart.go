@@ -71,8 +71,8 @@ func positionAfterWindow(mark bookmark.Bookmark) bookmark.Position {
 
 // savedLane is the saved state of one lane.
 type savedLane struct {
-	passed     int               // training had moved past all output rows below this number
-	unfinished bookmark.List     // the bookmarks that have rows from passed on
+	passed     int               // training had received or skipped all output rows below this number
+	unfinished bookmark.List     // the bookmarks that have output rows numbered passed or higher
 	last       bookmark.Bookmark // the last bookmark, finished or not
 	backlog    bookmark.Backlog  // the backlog from an earlier change; usually empty
 }
@@ -92,6 +92,8 @@ func newSavedLane(marks bookmark.List) savedLane {
 
 // firstPendingRow returns the number of the first output row that was not delivered.
 func (saved savedLane) firstPendingRow() int {
+	// Start at the row that training had reached, but not beyond the last bookmark. A record may list an earlier
+	// pending row, whose step was skipped.
 	first := min(saved.passed, saved.last.End())
 	for _, mark := range saved.unfinished {
 		if mark.Record != nil && len(mark.Record.Pending) > 0 {
@@ -113,8 +115,10 @@ func (saved savedLane) usedNumbers() bookmark.IntSet {
 	return used
 }
 
-// omittedDocuments counts the pending documents that are lost, because no record lists their input rows. A section
-// without a record loses all its remaining rows, since it is unknown which of them were delivered.
+// omittedDocuments counts the pending documents that are lost, because no record lists their input rows.
+//
+// A section without a bookmark or a record loses all its remaining rows, since it is unknown which of them were
+// delivered. The size of such a loss is unknown too, so it adds 1 to UncountedSkips.
 func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
 	previousEnd := saved.passed
 	for _, mark := range saved.unfinished {
@@ -139,7 +143,7 @@ func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
 // lane will read and count them again, so the restart subtracts them.
 func (saved savedLane) tooLongToRecount() (n int) {
 	for _, mark := range saved.unfinished {
-		if mark.Record != nil && len(mark.Record.Windows) > 0 {
+		if willBeReread := mark.Record != nil && len(mark.Record.Windows) > 0; willBeReread {
 			n += mark.SectionLosses.TooLong
 		}
 	}
@@ -191,8 +195,8 @@ func (b *rangeBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection)
 // startRange appends a copy of the range that a bookmark's section was read from, with no rows selected yet.
 func (b *rangeBuilder) startRange(mark bookmark.Bookmark, from bookmark.FileRow) {
 	r := b.set.rangeAt(b.oldBacklog, b.numLanes, mark.Lane, mark.Position)
-	// Rereading the same windows requires the packed length that they were first read with. A range that
-	// already selects rows has that length from an earlier change.
+	// The size of a window depends on PackedLength (the tokens per packed row), so a range stores the value that its
+	// windows were first read with. A range that already selects rows got that value from an earlier change.
 	if !r.SelectsRows() {
 		r.PackedLength = mark.PackedLength
 	}

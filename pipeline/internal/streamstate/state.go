@@ -21,14 +21,16 @@ type State struct {
 	Length  int                    `json:"length,omitempty"` // the epoch length before DropLast; 0 if unlimited
 	Sources []Source               `json:"sources"`          // every source that the run has ever had, indexed by ID
 	Stages  []sampler.EndlessStage `json:"stages"`
-	// Mixed lists the IDs of the current sources in mixture order. It is set only if the index of an unnamed
-	// source differs from its ID. It does not affect the rows, so it is allowed in every format.
+	// Mixed lists the IDs of the current sources in mixture order. A source is normally recognized by its name, or by
+	// an index that equals its ID, so Mixed is set only after an unnamed source has moved. It does not affect the
+	// rows, so older releases may ignore it.
 	Mixed []int `json:"mixed,omitempty"`
 }
 
 func (s State) last() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
 
-// firstSlots returns the run's initial number of slots, which the orders of non-stream sources are built for.
+// firstSlots returns the run's initial number of slots. Later stages may split the slots, but the sampling orders of
+// non-stream sources are always built for this number.
 func (s State) firstSlots() int {
 	return (&sampler.Endless{Slots: s.Slots, Stages: s.Stages}).FirstSlots()
 }
@@ -43,8 +45,10 @@ const (
 	format3    = formatName + "3 "
 )
 
-// text returns sampler.Cursor.Order. A stage that continues the one before it doesn't repeat its
-// weights and length, since a run whose batch size ramps up has many stages.
+// text encodes the state for sampler.Cursor.Order.
+//
+// A run whose batch size ramps up has many stages with the same weights and length. To save space, such a stage omits
+// both fields if it continues the previous stage (see sampler.EndlessStage.Continues).
 func (s State) text() string {
 	stages := s.Stages
 	s.Stages = slices.Clone(stages)
@@ -59,7 +63,7 @@ func (s State) text() string {
 
 // prefix returns the oldest format that can hold the state.
 func (s State) prefix() string {
-	isRepacked := func(source Source) bool { return source.Repacked }
+	isRepacked := func(source Source) bool { return source.Repacked } // Packing.TooLong has changed
 	lanesChanged := slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers)
 	if lanesChanged || slices.ContainsFunc(s.Sources, isRepacked) {
 		return format3
@@ -130,7 +134,8 @@ func (s *State) validate() error {
 	if len(s.Stages) == 0 {
 		return errors.New("the saved history of dataset settings is empty")
 	}
-	// Let package sampler validate the slots and stages, in an order with placeholder sources.
+	// Let package sampler validate the slots and stages. It needs only the number of sources, and a global batch size
+	// that the last stage supports. If that stage stores none, one row per slot will do.
 	o := sampler.Endless{
 		Slots:   s.Slots,
 		Global:  cmp.Or(s.last().Global, s.Slots),

@@ -6,14 +6,16 @@ import "slices"
 // or a skipped step begins a new streak. Each streak stores the row and token counts before its first step.
 //
 // History also has a record with the counts of each recent step. countsAt adds these records to a streak's counts,
-// and reports whether it found a record for every step.
+// and reports whether it found a record for every step. If it did not, it marks the affected counts as Lost, so its
+// result is safe to use either way.
 
 // streak is a run of steps that were delivered consecutively.
 type streak struct {
 	start     subtotal // the counts before the first step
 	compacted subtotal // start plus the old records that were freed to save memory
-	// offset is, for each source, the rows delivered to all ranks (Count.All) minus the rows that lie before the
-	// streak (Plan.Taken). After 10 skipped steps of 8 rows each, it is -80.
+	// offset corrects for skipped steps. For each source, it is the number of rows that were delivered to all ranks
+	// before the streak (Count.All), minus the number that were delivered or skipped (Plan.Taken).
+	// After 10 skipped steps of 8 rows each, it is -80.
 	offset []int
 }
 
@@ -52,12 +54,13 @@ func (h *History) Jump(from, to Position) {
 	h.jump(from, to)
 }
 
-// jump is Jump without the lock. It begins a streak at to, with the counts at from.
+// jump is Jump without the lock. It begins a streak at to, normally with the counts at from.
 func (h *History) jump(from, to Position) {
 	if from == to {
 		return
 	}
-	// If the program has only peeked at one batch and now starts over, do not count that batch twice.
+	// If the program has only peeked at one batch and now goes back, use the counts at to, so that the batch is not
+	// counted twice. That requires all records up to that position.
 	last := h.streaks[len(h.streaks)-1]
 	deliveredOneStep := from == h.After(last.start.at)
 	if deliveredOneStep && to.Before(from) {
@@ -70,7 +73,8 @@ func (h *History) jump(from, to Position) {
 	h.beginStreak(to, counts)
 }
 
-// beginStreak starts a streak, and forgets those that start at or after it, except the first.
+// beginStreak starts a streak at a position, replacing any streaks from that position on. The first streak, which
+// starts with the run, is always kept, so that every position belongs to a streak.
 func (h *History) beginStreak(at Position, counts Counts) {
 	taken := h.Taken(at)
 	start := subtotal{at, counts.grown(len(taken))} // a copy with an entry for every source

@@ -60,15 +60,17 @@ class Lookahead:
     """An iterator over the steps of a custom sampler that keeps prefetching deterministic.
 
     Whether ahead() fetches a batch early depends on timing. The sampler may share random number generators with the
-    training loop, so it must run at the same points either way. next_is_ready therefore always advances the sampler,
-    even if it returns False, and buffers the step for __next__.
+    training loop, so it must run at the same points either way. next_is_ready therefore takes the next step from the
+    sampler whether or not the batch is ready, and buffers that step for __next__.
+
+    Without a custom sampler, steps is None, and next_is_ready just returns has_batch().
     """
 
     def __init__(self, steps: Iterator[Step] | None, has_batch: Callable[[], bool]) -> None:
         self._steps = steps or iter(())
         self._has_batch = has_batch
         self._buffered: list[Step] = []  # At most one step.
-        self._error: Exception | None = None
+        self._error: Exception | None = None  # An error from the sampler, which __next__ raises in place of a step.
 
     def __iter__(self) -> Lookahead:
         return self

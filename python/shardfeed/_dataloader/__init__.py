@@ -29,9 +29,9 @@ __init__, and keeps that position only if _reset is called with first_iter=True.
 
 We never run PyTorch's two iterator classes or its worker loop, and our readers use its fetcher classes (such as
 _MapDatasetFetcher) only in some cases. Patches to any of this code are therefore unsupported, and torch_iterator.py
-detects them. Under python -m shardfeed, the loader then falls back to PyTorch's iterator, which cannot save its
-position, while shardfeed.DataLoader only warns. Both fall back if multiprocessing_context does not start real
-processes.
+detects them. A shardfeed.DataLoader then warns. A PyTorch loader that python -m shardfeed has taken over falls back to
+PyTorch's iterator, which cannot save its position. Both kinds of loader also fall back to that iterator if
+multiprocessing_context does not start real processes.
 
 
 The saved state
@@ -101,12 +101,12 @@ workers must be the same as in the saved run.
 
 Invariants
 
-  - The fields of a Record, the fingerprints and the seeds are stored formats.
-  - A replay restores the program's global RNGs. The exception is an RNG that only an IterableDataset without workers
-    uses, which keeps its replayed state.
+  - The fields of a Record, the checksums (fingerprint.py) and the seeds are stored formats, so they must not change.
+  - A replay restores the program's global RNGs, with one exception. Without workers, an IterableDataset shares those
+    RNGs with the training loop. If only the Dataset uses one of them, that RNG keeps its state from the replay.
   - Resuming makes no collective call of its own, and calls iter(sampler) equally often on all ranks.
-  - Each row of RULES has a scenario in test_resume_rules.py. Each warning about resuming has a test in
-    test_resume_advice.py that follows its advice.
+  - Each row of the table in resume_rules.py has a scenario in test_resume_rules.py. Each warning about resuming has a
+    test in test_resume_advice.py that follows its advice.
   - A loader has only PyTorch's attributes. Its Position is stored separately (identity.py).
   - This is the only package that imports torch at import time.
 

@@ -52,7 +52,7 @@ class BatchBuilder:
         self._collation = collation
         self._collate = collation.function
         self._fetcher: Any = fetch._MapDatasetFetcher(spec.dataset, spec.batched, self._collate, spec.drop_last)
-        may_loop = spec.batched and _torch_reads_by_row(spec.dataset)
+        may_loop = spec.batched and _torch_reads_by_row(spec.dataset)  # our loop must call the Dataset as PyTorch does
         self.seeds_samples = may_loop and has_image_folder(spec.dataset)  # if not, the caller seeds the whole batch
         self._uses_own_loop = self.seeds_samples or (may_loop and context.workers > 0)
 
@@ -139,6 +139,7 @@ class _FolderBatchBuilder(BatchBuilder):
             return torch_seed(sample_seed_text(task, offset, rows[offset]), TORCH_MASK)
 
         from_go = self._run_go(rows, seed_of)
+        # If Go has written the images into one tensor, use it, provided that collate_fn would only stack them anyway.
         if self._collation.may_bypass and from_go.native.is_stacked:
             return self._build_from_stack(task, rows, from_go)
         return self._build_by_row(task, rows, from_go)
@@ -152,7 +153,9 @@ class _FolderBatchBuilder(BatchBuilder):
     def _run_go(self, rows: list[Index], seed_of: Callable[[int], int]) -> FolderSamples:
         """Have Go produce the images that it can. seed_of returns torch's seed for an offset."""
         from_go = self._images.read(rows, seed_of)
-        finder = self._seeder.finder  # it watches Python's generators, so it must be told about Go's random numbers
+        # The finder, if set, looks for the first batch that uses random numbers. It sees only Python's generators, so
+        # tell it if Go has used random numbers for the batch's first image.
+        finder = self._seeder.finder
         if finder is not None and rows:
             go_used_rng = from_go.native.has(0) and from_go.native.drawn(0)
             if go_used_rng:
@@ -182,7 +185,7 @@ class _FolderBatchBuilder(BatchBuilder):
                 targets.append(None)  # a placeholder, to keep the later targets at their offsets
                 unstackable[offset] = sample
         self._end_samples(task)
-        if unstackable:  # the collator converts them, or raises its error
+        if unstackable:  # let collate_fn combine these samples with the others, or raise its usual error
             pairs = zip(native.stacked, targets)
             return self._collate([unstackable.get(offset, pair) for offset, pair in enumerate(pairs)])
         return [native.stacked, self._collate(tuple(targets))]
@@ -210,7 +213,8 @@ class _ArrayBatchBuilder(BatchBuilder):
         def read_in_python(offset: int) -> Sample:
             return self._read_sample(rows[offset]) if batched else self._spec.dataset[rows[offset]]
 
-        samples = self._images.read(rows, self._collation.may_bypass, begin_sample, read_in_python)
+        may_stack = self._collation.may_bypass  # whether Go may stack the images in place of collate_fn
+        samples = self._images.read(rows, may_stack, begin_sample, read_in_python)
         if samples is None:  # Go cannot read this batch
             return super().build(task)
         self._end_samples(task)

@@ -10,18 +10,19 @@ Normally, the first string seeds the whole batch. For an ImageFolder, even insid
 string seeds each sample, and the first seeds only collate_fn. In little-endian order, the hash provides 64 bits for
 random, 64 for torch (with the highest cleared), 32 for numpy, and 32 for sample_seed() and albumentations.
 
-If a sampler has set_epoch:
+The first three parts depend on the sampler. If a sampler has set_epoch:
 
   - ROOT is initial_seed() of the loader's generator, or else of torch.
   - EPOCH is the sampler's `epoch` attribute, or else the checksum of the first batch.
   - REPEAT is the number of immediately preceding iterations with the same epoch.
 
 Otherwise, ROOT is the base seed that PyTorch draws, EPOCH is the number of earlier iterations of the same persistent
-workers, and REPEAT is 0. In both cases:
+workers, and REPEAT is 0. The other parts are:
 
   - SHARD is a sampler's process_index or rank. Failing that, it is the global rank if there are workers and a
     worker_init_fn, or else 0. For a Subset, "/" and the checksum of its first four indices follow.
-  - BATCH counts from 0 in the epoch. If a subclass has its own __len__, batches beyond that length carry into EPOCH.
+  - BATCH counts from 0 in the epoch. If a subclass of the loader has its own __len__, BATCH wraps around at that
+    length, and EPOCH increases instead.
   - CHECKSUM is the CRC-32 of the batch's indices as int64. fingerprint.py has the rule for other indices.
   - POSITION counts from 0 in the batch.
   - ROW is the index that the sampler yielded, or -1 if that index is neither an integer nor a tensor.
@@ -76,7 +77,8 @@ class Seeder:
     """Seeds the generators for one reader. With `torch_seeds` (SHARDFEED_SEEDS=pytorch), it sets only sample_seed().
 
     With `finds_first_batch`, it also searches for the first batch that uses random numbers, which seed_warnings.py
-    compares between iterations. The search happens here, because each seeding erases the evidence.
+    compares between iterations. A generator was used if its state has changed since it was seeded, so the search must
+    look at the states before each new seeding.
     """
 
     def __init__(self, torch_seeds: bool, finds_first_batch: bool) -> None:

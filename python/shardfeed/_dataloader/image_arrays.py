@@ -32,6 +32,7 @@ from .._random.threads import owns_generators
 from .image_folder import has_image_folder
 from .tensor_dataset import as_rows, map_subset_rows
 
+_PILLOW_IMAGE = "picture"  # the Shape.Form of a Pillow image, as opposed to a tensor
 _UNSUPPORTED_INDICES = "the indices from the sampler or a Subset are out of range or have an unsupported type"
 
 
@@ -148,15 +149,18 @@ class ImageArrayReader:
         return ArraySamples(None, samples)
 
     def _run_go(self, batch: _Batch, start: int) -> list[int]:
-        """Run Go from offset `start`. For each sample that it produces, return the number of random words consumed."""
+        """Run Go from offset `start`. For each sample that it produces, return the number of random words consumed.
+
+        Once the iteration has fallen back to Python, Go produces no samples.
+        """
         return [] if self._fallback_reason else self._planner.run_series(batch.series, start)
 
     def _transform_targets(
         self, batch: _Batch, start: int, word_counts: list[int], begin_sample: Callable[[int], None]
     ) -> int:
         """Update batch.targets for Go's results from offset `start`, and return how many of the results are valid."""
-        if all(each is None for each in batch.target_transforms):  # no user code runs, so only advance the generator
-            skip_draws(sum(word_counts))
+        if all(each is None for each in batch.target_transforms):  # no user code runs, so all results are valid
+            skip_draws(sum(word_counts))  # advances torch's generator past the words that Go has consumed
             return len(word_counts)
         targets = self._run_user_code(batch, start, word_counts, begin_sample, targets_only=True)
         batch.targets[start : start + len(targets)] = targets
@@ -201,7 +205,7 @@ class ImageArrayReader:
     def _image(self, batch: _Batch, offset: int) -> Sample:
         """Return Go's result for one sample, as the type that the Python transforms would have returned."""
         array = batch.series.rows.array[offset]
-        return batch.plans[offset].value(array.copy() if self._in_main_process else array, None)
+        return batch.plans[offset].value(array.copy() if self._in_main_process else array, file=None)
 
     def _prepare(self, indices: Index) -> _Batch:
         """Build the request to Go for a batch, or raise Refusal."""
@@ -241,19 +245,19 @@ class ImageArrayReader:
     def _plan(self, dataset: UserDataset, images: ImageRows) -> Plan:
         """Return the Plan for a Dataset's transform, or raise Refusal if Go cannot run it."""
         channels, height, width = images.side("c"), images.side("y"), images.side("x")
-        plan = self._planner.plan(dataset.transform, input_shape=Shape("picture", channels, height, width))
+        plan = self._planner.plan(dataset.transform, input_shape=Shape(_PILLOW_IMAGE, channels, height, width))
         if plan is None:
             raise Refusal("")  # the planner has already recorded the reason
-        if not plan.shape.Height:
+        if not plan.shape.Height:  # 0 means that the size depends on the image
             raise Refusal("the transforms do not produce images of a fixed size")
-        if plan.rest and plan.shape.Form == "picture":
+        if plan.rest and plan.shape.Form == _PILLOW_IMAGE:
             raise Refusal("a transform that runs in Python requires a Pillow image as its input")
         return plan
 
 
 def _is_stackable(plan: Plan) -> bool:
     """Report whether Go's results can stay in one tensor: they are not Pillow images, and no Python steps remain."""
-    return plan.shape.Form != "picture" and not plan.rest
+    return plan.shape.Form != _PILLOW_IMAGE and not plan.rest
 
 
 def _part_of_each_sample(parts: list[_DatasetRows], count: int) -> list[int]:

@@ -37,7 +37,8 @@ from .sampler_stack import SamplerStack
 
 def stateful(samplers: SamplerStack) -> list[Any]:
     """Return the samplers that have state_dict and load_state_dict."""
-    if samplers.outer is samplers.dataset:  # iterable_cursor.py handles the state of an IterableDataset
+    is_iterable_dataset = samplers.outer is samplers.dataset  # such a Dataset takes the place of the outermost sampler
+    if is_iterable_dataset:  # iterable_cursor.py handles its state
         return []
     return [member for member in samplers.members if has_state(type(member))]
 
@@ -48,7 +49,8 @@ def take(samplers: SamplerStack) -> list[str | None]:
 
 
 def _serialized_state(sampler: Any) -> str | None:
-    """Return a sampler's state_dict as a string, or None on failure. DatasetState works for samplers too."""
+    """Return a sampler's state_dict as a string, or None on failure."""
+    # Despite its name, DatasetState serializes any object with a state_dict. take_opening returns None on any error.
     return DatasetState(sampler).take_opening()
 
 
@@ -100,7 +102,7 @@ def differ(samplers: SamplerStack, saved: Record) -> bool:
 def may_agree_by_chance(saved: Record, replayed: Record, states_differed: bool) -> bool:
     """Report whether a replay started from the wrong sampler states, so that matching batches may be a coincidence.
 
-    `states_differed` means that the states also differed from the saved ones after the replay.
+    `states_differed` is whether the samplers' states after the replay differed from the latest saved ones.
     """
     expected, actual = saved.sampler_states, replayed.sampler_states
     if expected is None or actual is None:
@@ -111,7 +113,8 @@ def may_agree_by_chance(saved: Record, replayed: Record, states_differed: bool) 
         return False
     # Different starting states are harmless only if the replay began with a new sampler and ended in the saved state.
     began_fresh = checksum(actual.start) == expected.origin
-    return states_differed or not began_fresh
+    is_harmless = began_fresh and not states_differed
+    return not is_harmless
 
 
 class Attributes:

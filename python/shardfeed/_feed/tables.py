@@ -22,11 +22,14 @@ _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # The control messages that add a socket, open
 
 
 class _SharedProcess:
-    """A Go process that serves the tables of several Datasets. It is killed when the last table closes."""
+    """A Go process that serves the tables of several Datasets. It is killed when the last table closes.
+
+    folder is its working directory. self.socket carries only control messages; calls use separate sockets.
+    """
 
     def __init__(self, folder: str, key: tuple[object, ...]) -> None:
         self._key = key  # in _shared_processes
-        self.pid = os.getpid()
+        self.pid = os.getpid()  # the Python process that owns the Go process
         self.tables: set[int] = set()
         self.idle: deque[Calls] = deque()  # sockets that no thread uses now
         self.process, self.socket = launch(folder, f"--tables-of={self.pid}")
@@ -41,6 +44,7 @@ class _SharedProcess:
             if calls.usable():
                 return calls
             calls.socket.close()  # Its last call was interrupted, or it belongs to the parent process.
+        # The socket's set of shown warnings stays empty, because each table handles the warnings of its own calls.
         return connect(self.socket, set(), _SOCKET)
 
     def retire(self) -> None:
@@ -67,6 +71,9 @@ class Table(Caller):
 
     Threads and forks may share a Table. Its calls raise Ended if the table was closed or the process has died. The
     caller then has to open a new one.
+
+    request describes the data to open, and folder is the directory for relative paths. warned has the warnings that
+    were already shown. timeout is in seconds, with 0 for no limit.
     """
 
     def __init__(self, request: RequestFields, folder: str, warned: set[str], timeout: float = 0) -> None:
@@ -84,9 +91,9 @@ class Table(Caller):
                 self._shared.retire()
                 error = died(self.process, "create a new Dataset")
                 self.close()
-                # If an existing process died, the cause may be unrelated to this dataset, so retry with a new one.
                 if is_new:
                     raise error from None
+                # The process was already serving other Datasets, which may have caused its death. Retry with a new one.
             except BaseException:
                 self.close()
                 raise
@@ -99,6 +106,7 @@ class Table(Caller):
             self.table = calls.call({**request, **timeout_fields(self._timeout)})
 
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
+        """Send a request for this table, and return the reply."""
         calls = self._shared.borrow()
         calls.limit(self._timeout, self._timed_out)
         try:
@@ -107,6 +115,7 @@ class Table(Caller):
             self._shared.idle.append(calls)
 
     def _timed_out(self, cause: str) -> RuntimeError:
+        """Return the timeout error. cause is what the process was waiting for, or "" if it has not said so yet."""
         if not cause:
             calls = connect(self._shared.socket, self._warned, _SOCKET)
             cause = awaited(calls, self.process.pid, Table=self._number)

@@ -23,18 +23,21 @@ def with_arrays(texts: list[bytes], convert: Callable[[Array], Any]) -> Any:
     """Parse a column of tagged JSON, and pass each array in it through convert.
 
     If every row is one array, and all have the same shape and type, return them stacked. Otherwise return a list.
+    An empty text is a null, and becomes None.
     """
-    arrays: list[Array] = []
+    arrays: list[Array] = []  # the arrays of all rows, before conversion
 
     def restore(members: dict[str, Any]) -> object:
+        """Return the value of one JSON object."""
         if "$$tensor" not in members:
-            return members.get("$$arrays", members)
+            return members.get("$$arrays", members)  # unwraps a row, and leaves any other object as it is
         dtype, data, *shape = members["$$tensor"]
-        raw = bytearray(b64decode(data["$$bytes"][0]))
+        raw = bytearray(b64decode(data["$$bytes"][0]))  # a bytearray makes the array writable
         arrays.append(numpy.frombuffer(raw, dtype).reshape(shape))
         return convert(arrays[-1])
 
     rows = [json.loads(text, object_hook=restore) if text else None for text in texts]
+    # After the tag, a single array starts with "{", whereas a list of arrays starts with "[".
     one_array_per_row = all(text.startswith(ARRAYS_TAG + b"{") for text in texts)
     if one_array_per_row and len({(array.shape, array.dtype) for array in arrays}) == 1:
         return convert(numpy.stack(arrays))

@@ -26,7 +26,7 @@ class Dealer:
 
     def __init__(self, pool: Pool, waiting_for: Callable[[], str]) -> None:
         self.pool = pool
-        self._waiting_for = waiting_for  # returns the file or server that the reader process is waiting for, or ""
+        self._waiting_for = waiting_for  # returns the file or server that reading is blocked on, or ""
         self._speculative: deque[tuple[int, Step]] = deque()  # (ticket, step) pairs submitted for the next epoch
 
     def results(
@@ -53,7 +53,7 @@ class Dealer:
             while unsubmitted and len(in_flight) < depth:
                 step = unsubmitted.popleft()
                 in_flight[self._submit(step)] = step
-            if len(in_flight) < depth:
+            if len(in_flight) < depth:  # this epoch has no further step to submit now
                 self._prefetch_next_epoch(next_epoch_steps, depth - len(in_flight))
 
         try:
@@ -80,13 +80,14 @@ class Dealer:
         return result
 
     def discard(self, unless: int | None = None) -> None:
-        """Cancel the speculative steps, except if they belong to the epoch `unless`."""
+        """Cancel the speculative steps. To keep them if they belong to a certain epoch, pass that epoch as `unless`."""
         if not self._speculative:
             return
         _, first_step = self._speculative[0]
-        if first_step.epoch != unless:
-            self.pool.forget([ticket for ticket, _ in self._speculative], cancel=True)
-            self._speculative.clear()
+        if first_step.epoch == unless:
+            return
+        self.pool.forget([ticket for ticket, _ in self._speculative], cancel=True)
+        self._speculative.clear()
 
     def _submit(self, step: Step) -> int:
         """Submit a step and return its ticket. Reuse the next speculative step if it is the same."""

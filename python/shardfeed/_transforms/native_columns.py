@@ -41,7 +41,7 @@ class NativeColumns:
         self._runner = runner
         self._planner = Planner(runner)
         self._transforms: Mapping[str, Transform] = source.transform
-        self._columns = source.native_columns
+        self._columns = source.native_columns  # the image columns whose transforms may run in Go
         self._source, self._stacker = source, stacker
         self._plans: dict[str, Plan] = {}  # by column, for images that are converted to RGB
         self._batches: dict[str, NativeBatch] = {}  # by column
@@ -50,6 +50,7 @@ class NativeColumns:
     def plan(self) -> list[str]:
         """Plan each column's transform. Return the columns that can run natively, which must be read undecoded."""
         self._plans = {}
+        # Go starts from a freshly seeded generator for each image, which is correct for only one random column.
         random_column = None
         for name in self._columns:
             plan = self._planner.plan(self._transforms[name], upright=True)  # upright applies the EXIF orientation
@@ -75,8 +76,8 @@ class NativeColumns:
     def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
         """Return the job for each row's image in a column, or None for an image that Python must transform."""
         images = undecoded(payload, name)  # one entry per row, which is None if the row has no encoded image
-        # image.rgb means that the image is to be converted to RGB, as self._plans assumes. Other images must keep their
-        # mode, so they need a plan in which Go accepts only files that are RGB already (only_rgb).
+        # self._plans converts images to RGB, which suits those with image.rgb set. Any other image must keep its color
+        # mode. It gets a plan with only_rgb, under which Go leaves all files that aren't RGB already to Python.
         unconverted_plan = None
         if any(image and not image.rgb for image in images):
             unconverted_plan = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
@@ -159,7 +160,7 @@ class NativeColumns:
         report.transforms = [type(each).__name__ for plan in self._plans.values() for each in plan.native]
         report.samples -= self._discarded
         report.python_samples += self._discarded
-        if not self._plans and not report.warning and is_enabled():
+        if not self._plans and not report.warning and is_enabled():  # is_enabled is False with SHARDFEED_NATIVE=0
             report.warning = f"native=True has no effect, because no transform can run natively ({report.reason})."
         self._batches = {}
         self._discarded = 0

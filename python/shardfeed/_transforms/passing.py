@@ -5,13 +5,14 @@ don't record such types, so we track them separately:
 
   - A list arrives as a StoredList, which has the type. The transform receives a plain list. If it returns an equal
     list, even under a new key, we turn that back into a StoredList.
-  - The type of a scalar comes from Known, and we recognize the scalar by identity. Python interns small integers, so a
-    match may be false, but at worst a number gets a narrower type that can still represent it.
+  - A scalar arrives as a plain number, and the caller lists its column's type in a Known object. We recognize the
+    scalar in the result by identity. Python interns small integers, so a match may be false, but at worst a number gets
+    a narrower type that can still represent it.
   - For a class label, a false match would attach the wrong class names. The transform therefore receives the label as
     a Code, which is an int subclass that remembers its column.
 
-This module serves the transforms of Loaders and Streams, and resumed writes that an earlier release started. New writes
-use copies.py instead.
+This module serves the transforms of Loaders and Streams. shardfeed.write() uses it only to finish a write that an
+earlier release started, and otherwise uses copies.py.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _Row = dict[Any, Sample]  # the keys of a user's row don't have to be strings
 
 @dataclass
 class Known:
-    """What write knows about the columns of its source."""
+    """The stored types and class columns of the dataset that shardfeed.write() reads."""
 
     types: Mapping[str, str] = field(default_factory=dict)  # the stored types of columns, if they differ from Python's
     classes: Collection[str] = ()  # the columns that have class names
@@ -122,7 +123,7 @@ class _CallInputs:
     def _restore_value(self, name: Any, value: Sample, output_keys: Collection[object]) -> Sample:
         """Restore the type of the value under the key `name`. output_keys are all keys of the output row."""
         kind = type(value)
-        # A list gets the type of an equal input list.
+        # A list gets the type of an equal input list, if it is in the same column or under a new key.
         if kind is list and self._lists:
             for column, input_list in self._lists.get(_list_key(value), ()):
                 is_same_or_new_key = column == name or name not in self._last_input
@@ -135,7 +136,7 @@ class _CallInputs:
                 return input_value
             if is_integer_scalar(value) and int(value) == input_value:  # as after torch.tensor(label)
                 return ConvertedCode.around(value, input_value.column)
-        # A number gets the type of the input column that had the same object.
+        # A number gets the type of the input column that had the same object, if that column was kept or renamed.
         if kind is int or kind is float:
             for column in self._numbers.get(id(value), ()):
                 is_renamed = name not in self._last_input and column not in output_keys
@@ -147,8 +148,9 @@ class _CallInputs:
 
 def is_integer_scalar(value: Sample) -> bool:
     """Report whether a value is a NumPy or torch integer with no dimensions."""
-    is_known = isinstance(value, numpy.integer) or type(value) is numpy.ndarray or type(value).__module__ == "torch"
-    if not is_known or getattr(value, "ndim", None) != 0:
+    is_numpy = isinstance(value, numpy.integer) or type(value) is numpy.ndarray
+    is_numpy_or_torch = is_numpy or type(value).__module__ == "torch"
+    if not is_numpy_or_torch or getattr(value, "ndim", None) != 0:
         return False
     return str(value.dtype).removeprefix("torch.").startswith(("int", "uint"))
 

@@ -62,10 +62,10 @@ class StreamTrials:
             return [answer.result]
         # The transform dropped every row. Accept a few such results, since it may just be a filter.
         self._empty_jobs += 1
-        if self._empty_jobs > _MAX_EMPTY_JOBS:
-            # The transform may be dropping its rows because of errors that occur only in the TrialProcess.
-            return _run_here(job, run_job)
-        return [answer.result]
+        if self._empty_jobs <= _MAX_EMPTY_JOBS:
+            return [answer.result]
+        # After that many, suspect that it drops the rows because of errors that occur only in the TrialProcess.
+        return _run_here(job, run_job)
 
     def _ask_trial_process(self, job: jobs.Job, run_job: RunJob) -> _Answer | None:
         """Run a job in the TrialProcess, starting it if necessary. Return None if the job cannot run there."""
@@ -79,7 +79,8 @@ class StreamTrials:
 
     def _note_columns_found(self, transform: int, keys: list[str]) -> None:
         """Record that the transform with this index has produced rows. End the TrialProcess once all have."""
-        if not is_linux():  # the process was spawned, and may behave differently, so verify the keys later
+        # On Linux, the TrialProcess is a fork. Elsewhere it is spawned and may behave differently, so verify its keys.
+        if not is_linux():
             self._unverified_keys[transform] = keys
         self._empty_jobs = 0
         self._undetected.discard(transform)
@@ -119,14 +120,14 @@ def _run_here(job: jobs.Job, run_job: RunJob) -> list[Any]:
 def _in_trial(run_job: RunJob, job: jobs.Job) -> _Answer:
     """Run a job in the TrialProcess. Omit errors and warnings, since the real calls will report any genuine ones."""
     description, columns = run_job(job)
-    # Keep only the time spent, and the keys of the arrays that packing omits ("LeftOut").
+    # Of the description, keep only the time spent and "LeftOut", which names the array columns that packing omits.
     result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
     has_rows = any(len(column.values) for column in columns)
     return _Answer(result, has_rows, has_bad_rows=bool(description["Bad"]), keys=description["Keys"])
 
 
 def _result_without_call() -> list[Any]:
-    """Return a result that shows the columns of pickled rows."""
+    """Return the result of a trial job without packing: the fixed columns that pickled rows always have."""
     rows = PickledRows()
     rows.add(None)  # any row will do
     return jobs.encode({}, rows.columns())

@@ -32,7 +32,7 @@ class TransformSpec:
     seed: int
     epoch: int  # the epoch in which the workers start
     rank: int
-    tensors: bool
+    tensors: bool  # whether the Loader returns torch tensors, in which case the workers set up torch
     init: WorkerInit | None  # the worker_init_fn
     dataset: UserDataset  # for torch's get_worker_info
 
@@ -53,7 +53,9 @@ class TransformSpec:
     def _prepare(self, context: WorkerContext) -> Transformer:
         """Set up this process like a PyTorch worker, call worker_init_fn, and return the Transformer."""
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
-        expect_many_rows()
+        expect_many_rows()  # tunes malloc and the garbage collector
+        # A Transformer may spawn a "trial process", in which it detects a transform's output columns without side
+        # effects (stream_trials.py). That process calls recreate to get its own Transformer.
         recreate = partial(self._prepare_trial, context.number, context.workers)
         transformer = Transformer(self.transforms, context.status, in_loop=False, recreate=recreate)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
@@ -61,13 +63,16 @@ class TransformSpec:
         return transformer
 
     def _prepare_trial(self, number: int, workers: int) -> Transformer:
-        """Prepare a spawned trial process (see stream_trials.py) like the worker that has started it."""
+        """Prepare a trial process like the worker that has spawned it, but without importing torch just for setup."""
         context = WorkerContext.without_pool(number=number, workers=workers)
         return replace(self, tensors=False)._prepare(context)
 
 
 def _serve(calls: Calls, transformer: Transformer) -> bool:
-    """Run jobs until the reader process exits or dismisses this worker."""
+    """Run jobs until the reader process exits or dismisses this worker. In both cases, calls raises Ended.
+
+    The return value is always True, because the training process takes None to mean that the worker is still running.
+    """
     with calls.socket, suppress(Ended):
         # Sending a result also requests the next job. The first request has an empty result.
         result: list[Any] = []

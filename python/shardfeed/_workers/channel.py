@@ -9,6 +9,8 @@ from typing import Any
 
 from .._base import frames
 
+_PICKLE_PROTOCOL = 5
+
 
 class Channel:
     """One end of the socket between the training process and a worker.
@@ -17,7 +19,8 @@ class Channel:
     """
 
     def __init__(self, end: socket.socket, blocks: bool) -> None:
-        end.setblocking(blocks)  # macOS ignores MSG_DONTWAIT when it sends
+        # Set the mode on the socket, because macOS ignores the per-call flag (MSG_DONTWAIT) when sending.
+        end.setblocking(blocks)
         self.socket = end
         self.unsent = bytearray()  # posted bytes that did not fit into the socket yet
         self._receiver = frames.Receiver(end, 1 << 16)  # splits the incoming bytes into messages
@@ -25,11 +28,11 @@ class Channel:
 
     def send(self, message: object, descriptors: Sequence[int] = ()) -> None:
         """Send a message, and wait if the socket is full."""
-        frames.send(self.socket, pickle.dumps(message, 5), descriptors)
+        frames.send(self.socket, pickle.dumps(message, _PICKLE_PROTOCOL), descriptors)
 
     def post(self, message: object) -> None:
         """Send a message without waiting. Call flush while something is unsent."""
-        self.unsent += frames.frame_of(pickle.dumps(message, 5))
+        self.unsent += frames.frame_of(pickle.dumps(message, _PICKLE_PROTOCOL))
         self.flush()
 
     def flush(self) -> None:
@@ -38,11 +41,11 @@ class Channel:
             sent = self.socket.send(self.unsent, frames.NO_SIGNAL)
             del self.unsent[:sent]
         except BlockingIOError:
-            pass
+            pass  # the socket is full
         except OSError as error:
             if not frames.has_hung_up(error):
                 raise
-            self.unsent.clear()  # the next call of receive will raise EOFError
+            self.unsent.clear()  # the other end has closed, which receive will report as EOFError
 
     def receive(self) -> list[Any]:
         """Return the complete messages after one non-blocking read. Raise EOFError if the other end is closed."""

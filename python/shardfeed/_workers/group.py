@@ -61,7 +61,7 @@ class WorkerGroup:
     def start_workers(
         self, context: Any, spec: WorkerSpec, count: int, connect: Connect, new_config: NewConfig
     ) -> None:
-        """Start the first workers with a multiprocessing context."""
+        """Start the first workers with a multiprocessing context. spec is the code that they run."""
         method = context.get_start_method()
         # Without fork, spec is pickled. The check makes that fail if spec refers to code that workers cannot import.
         code = spec if method == "fork" else main_module.checked(spec)
@@ -76,11 +76,11 @@ class WorkerGroup:
                     worker.process = process.start(context, process.main, child_socket, lifeline, calls, code, config)
                 self._start_polling(worker)
         except (ConnectionError, EOFError) as error:
-            if method != "forkserver":
-                raise
-            raise RuntimeError(
-                f"Worker {number} exited unexpectedly during startup. {REIMPORT_ADVICE % method}"
-            ) from error
+            if method == "forkserver":  # the usual cause is a main module that fails when it is imported again
+                raise RuntimeError(
+                    f"Worker {number} exited unexpectedly during startup. {REIMPORT_ADVICE % method}"
+                ) from error
+            raise
 
     def start_template(self, context: Any, spec: WorkerSpec) -> None:
         """Start the template with a multiprocessing context."""
@@ -89,8 +89,9 @@ class WorkerGroup:
             self._new_worker(self.templates, _TEMPLATE_NUMBER, method) as (handle, child_socket, lifeline),
             ExitStack() as to_close,
         ):
-            handle.channel.socket.setblocking(True)
-            code = spec if method == "fork" else Sealing(spec)  # Sealing keeps the template from unpickling spec
+            handle.channel.socket.setblocking(True)  # requests to the template use Channel.send, which must block
+            # Unpickling spec may run the user's code, so Sealing has the template pass it to its workers still pickled.
+            code = spec if method == "fork" else Sealing(spec)
             queue = self._copy_queue(to_close)
             handle.process = process.start(context, template.main, child_socket, lifeline, code, queue, method)
 
@@ -122,7 +123,8 @@ class WorkerGroup:
             with child_socket:
                 yield worker, child_socket, child_lifeline
         finally:
-            # Set this only after the fork, because a forked child closes all connections of the Workers it inherits.
+            # We keep the child's end open, so that the lifeline can also kill the children of a dead worker. It is
+            # stored only after the fork, because a forked child closes all connections of the Workers it inherits.
             worker.child_lifeline = child_lifeline
             if worker.process is None:
                 stop([among.pop()], timeout=0)
@@ -166,7 +168,7 @@ class WorkerGroup:
         stop(self.templates, _IDLE_SECONDS)  # last, because the template reports the exit codes of its workers
 
     def disown(self) -> None:
-        """Keep close from killing the processes and freeing their memory. A forked child must leave them alone."""
+        """Forget the processes in a forked child, so that close() there leaves the parent's workers alone."""
         for worker in self.workers + self._leaving + self.templates:
             worker.process = None
 

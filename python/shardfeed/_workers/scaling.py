@@ -2,8 +2,8 @@
 
 With a fixed number of workers, they are just started once. The rest of this file implements num_workers="auto":
 
-  - The Pacer decides how many workers there should be. Missing workers are started by the template, an idle process
-    that was created together with the first workers.
+  - The Pacer measures how long training waits for data, and decides how many workers there should be.
+  - Missing workers are started by the template, an idle process that was created together with the first workers.
   - Each worker has a memory limit, which is an equal share of the total. A worker that exceeds it pauses after its
     batch, and is normally replaced by a new process with the same number.
   - Instead of replacing that worker, the Pacer may decide on fewer workers, each with a higher limit. Workers beyond
@@ -52,15 +52,15 @@ class Scaler:
             self._group.start_template(context, spec)
 
     def _next_config(self, worker: Worker, initial_workers: int = 0) -> WorkerConfig:
-        """Count the start of a worker, and return its settings."""
+        """Count the start of a worker, and return its settings. initial_workers is passed only by start."""
         settings = self._pacer.settings
         generation = self._starts[worker.number]
         self._starts[worker.number] += 1
         return WorkerConfig(
             number=worker.number,
-            workers=max(initial_workers, settings.most_workers()),
+            workers=max(initial_workers, settings.most_workers()),  # the largest size that the Pool can have
             queue=None,  # set later, by the WorkerGroup or the template
-            prefetch_bytes=self._pacer.prefetch_bytes if settings.grows else 0,
+            prefetch_bytes=self._pacer.prefetch_bytes if settings.grows else 0,  # 0 for a fixed prefetch depth
             prefetch_factor=settings.factor,
             reader_pid=self._reader_pid,
             is_fork=worker.method == "fork",
@@ -138,10 +138,11 @@ class Scaler:
         return _NO_LIMIT < self.memory_limit(worker) < used_bytes
 
     def _start_replacement(self, worker: Worker) -> None:
-        """Start a second worker with the same number, and make sure that some other worker is running."""
+        """Start a second worker with the same number, to take over from `worker`."""
         self._add_worker(worker.number)
         if self._start_has_failed:
             return
+        # The template starts workers asynchronously. It is safe to dismiss `worker` once any other one is running.
         has_other_worker = any(other.has_started() for other in self._group.workers if other is not worker)
         if has_other_worker:
             self._pacer.memory.replacements += 1
@@ -153,7 +154,8 @@ class Scaler:
         """Dismiss a worker. If training mostly waits for data anyway, also wait until the worker's memory is freed."""
         recent = self._pacer.meter.recent()
         loading_seconds, training_seconds = recent.need, recent.work
-        self._group.dismiss(worker, wait_for_exit=loading_seconds > 2 * training_seconds)
+        mostly_waits_for_data = loading_seconds > 2 * training_seconds
+        self._group.dismiss(worker, wait_for_exit=mostly_waits_for_data)
 
     def handle_failed_start(self, worker: Worker) -> None:
         """Continue without a worker that the template could not start."""
@@ -163,12 +165,12 @@ class Scaler:
     def _stop_starting(self, reason: str) -> None:
         """Stop starting workers after a failure. Keep the running workers, and lift their memory limits."""
         workers = self._group.workers
-        if not workers:
+        if not workers:  # the last worker was dismissed, and its replacement has failed to start
             raise RuntimeError(
                 f"Failed to replace a worker that exceeded the memory limit (SHARDFEED_WORKER_BYTES): {reason}."
             )
         self._pacer.stop_at(len(workers))
-        if self._start_has_failed:
+        if self._start_has_failed:  # an earlier failure has lifted the limits and warned
             return
         self._start_has_failed = True
         self._publish_memory_limits()
