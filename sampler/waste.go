@@ -3,7 +3,7 @@ package sampler
 import "github.com/shardfeed/shardfeed/batch"
 
 // Waste returns the fraction of tokens, from 0 to 1, that are padding in this rank's batches of an epoch.
-// lengths holds the length of each sample. Waste panics if Global is 0.
+// lengths holds the length of each sample. An epoch without tokens has no padding. Waste panics if Global is 0.
 //
 // With the order Packed, each row counts as padded to its full length. With any other order, each sample counts as
 // padded to the longest one in its batch.
@@ -15,7 +15,10 @@ func (d Distributed) Waste(epoch int, lengths []int) float64 {
 		}
 		withPadding += d.paddedTokens(step, lengths)
 	}
-	return 1 - float64(used)/float64(max(1, withPadding))
+	if withPadding == 0 {
+		return 0
+	}
+	return 1 - float64(used)/float64(withPadding)
 }
 
 // paddedTokens returns the number of tokens in a step, including padding.
