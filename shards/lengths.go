@@ -102,5 +102,5 @@ func (t *Table) listColumn(name string) (int, error) {
 		return 0, fmt.Errorf("shards: cannot get the sequence lengths of column %q: no column contains lists of numbers; "+
 			"tokenize text first", name)
 	}
-	return 0, fmt.Errorf("shards: there is no column %q with lists of numbers; choose one of %q", name, lists)
+	return 0, fmt.Errorf("shards: column %q is missing or does not contain lists of numbers; choose one of %q", name, lists)
 }

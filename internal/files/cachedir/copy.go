@@ -44,7 +44,7 @@ func (c Copy) Store(ctx context.Context, save func(dir string) error) (data stri
 		defer Pin(data)()
 		warn := func(message string) { warnings = append(warnings, message) }
 		if errors.Is(useErr, ErrDamaged) {
-			warn(fmt.Sprintf("copying the dataset again because the cached copy is corrupt: %v; "+
+			warn(fmt.Sprintf("copying the dataset to the cache again: %v; "+
 				"this can be caused by a system crash or a faulty disk", useErr))
 		}
 		return c.build(data, save, warn)
