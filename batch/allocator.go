@@ -32,8 +32,6 @@ func (heap) Get(n int) ([]byte, error) {
 
 func (heap) Put(slab []byte) { freeSlabs.Put(&slab) }
 
-func (heap) Unlimited(Allocator) bool { return true }
-
 // Unlimited reports whether the batch's allocator has no memory limit of its own, in which case a
 // loader may prefetch more batches. This is true for [Heap].
 //
@@ -41,8 +39,11 @@ func (heap) Unlimited(Allocator) bool { return true }
 //
 //	func (p *MyPool) Unlimited(a batch.Allocator) bool { return a == p }
 //
-// The comparison matters if a wrapper embeds MyPool to add a limit: the inherited method then returns false.
+// The comparison matters if a wrapper embeds MyPool to add a limit. The wrapper inherits the method, but the
+// argument is then the wrapper rather than the pool, so the result is false.
 func (b *Batch) Unlimited() bool {
 	a, ok := b.alloc.(interface{ Unlimited(Allocator) bool })
 	return ok && a.Unlimited(b.alloc)
 }
+
+func (heap) Unlimited(Allocator) bool { return true }

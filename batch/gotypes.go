@@ -62,6 +62,7 @@ func innermostItem(t reflect.Type) (item reflect.Type, depth int) {
 }
 
 // numberTypes maps the reflect.Kind of a number or bool to the column Type that stores it. Other kinds map to 0.
+// The array has an entry for every Kind, of which UnsafePointer is the last.
 var numberTypes = [reflect.UnsafePointer + 1]Type{
 	reflect.Int8: Int8, reflect.Int16: Int16, reflect.Int32: Int32, reflect.Int64: Int64, reflect.Int: Int64,
 	reflect.Uint8: Uint8, reflect.Uint16: Uint16, reflect.Uint32: Uint32, reflect.Uint64: Uint64, reflect.Uint: Uint64,
@@ -82,7 +83,7 @@ func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
 		switch {
 		case isPointer && isOutermost: // the field is a **T, but a column has only one level of nulls
 			return reflect.Invalid, nil
-		case isBytePointer && slices.Equal(shape, []int{-1}): // []*byte: a byte string cannot contain nulls
+		case isBytePointer && slices.Equal(shape, []int{-1}): // []*byte: a byte string cannot store a nil element
 			return reflect.Invalid, nil
 		case numberTypes[indirect(t).Kind()] != 0:
 			return indirect(t).Kind(), shape
@@ -105,7 +106,10 @@ func memoryOf(v reflect.Value, t Type) []byte {
 	if isList(v) && v.Len() > 0 {
 		first, count = v.Index(0), v.Len()
 	}
-	if numberTypes[first.Kind()] != t || first.Kind() == reflect.Bool { // not every Uint8 is a valid bool
+	if numberTypes[first.Kind()] != t {
+		return nil
+	}
+	if first.Kind() == reflect.Bool { // stored as Uint8, but a Go bool must never hold a byte above 1
 		return nil
 	}
 	if int(first.Type().Size()) != t.Size() { // an int is stored as Int64, but may be smaller

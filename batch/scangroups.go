@@ -13,7 +13,8 @@ import (
 // dotted names, such as "author.name" and "author.age". A group is all columns with a prefix such as "author.".
 //
 // A member describes a field of the user's struct. If the field's type has Unmarshal methods, the file format
-// decides whether Scan calls one or ignores them all. decodingOf returns that decision.
+// decides whether Scan calls one or ignores them all. decodingOf returns that decision. A type has its "own encoding"
+// if it is normally stored as text or JSON, like time.Time.
 
 // groupScanner returns a scanner that assembles field m from all columns that start with prefix.
 // The field is usually a struct or a list of structs. It may also be a map, an any, or a type with UnmarshalJSON.
@@ -70,7 +71,8 @@ type entry struct {
 func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, error) {
 	s := &scanner{member: m, finder: f, mapType: t}
 	item, _ := innermostItem(t.Elem())
-	// If the map's values can have fields or keys themselves, one entry may span a group of columns.
+	// One entry may span a group of columns if the map's values can have fields or keys themselves. That includes
+	// maps and interfaces, which canBeNil matches.
 	mayNest := isPlainStruct(item) || canBeNil(item) || decodingOf(item, f.format) == byUnmarshalJSON
 	entryOf := func(path string) entry {
 		if mayNest && strings.Contains(path, ".") {
@@ -79,6 +81,7 @@ func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, 
 		return entry{key: path}
 	}
 	for _, e := range f.entries(prefix, entryOf) {
+		// omitsEmpty lets the entry be null, since not every row has every key.
 		value := member{typ: t.Elem(), path: m.path + "[" + e.key + "]", column: prefix + e.key, omitsEmpty: true}
 		var child *scanner
 		var err error
@@ -134,6 +137,7 @@ func outerKey(path string, value reflect.Type) string {
 // objectScanner returns a scanner that rebuilds a JSON object for m's UnmarshalJSON from the columns that start with prefix.
 // For example, with the prefix "a.", the columns "a.x" and "a.y.z" become {"x": ..., "y": {"z": ...}}.
 func (f *finder) objectScanner(m member, prefix string) (*scanner, error) {
+	// fields must not be nil, which would mark s as a leaf (the scanner of a single column).
 	s := &scanner{member: m, finder: f, format: traits.JSON, isObject: true, fields: []*scanner{}}
 	entryOf := func(path string) entry {
 		key, _, isGroup := strings.Cut(path, ".")

@@ -12,6 +12,7 @@ import (
 
 // A batch no longer contains the text of the file that it was read from. This file rebuilds a row's JSON from the
 // columns, so that Scan can pass it to an Unmarshal method. s is the scanner for the field that has the method.
+// For a CSV file, the method gets the text of one cell, and the JSON of a number or bool serves as that text.
 
 // appendJSON appends a row's value as JSON.
 func (s *scanner) appendJSON(text []byte, row int) ([]byte, error) {
@@ -31,7 +32,7 @@ func (s *scanner) appendObject(text []byte, row int) (_ []byte, err error) {
 	text = append(text, '{')
 	start := len(text)
 	for _, field := range s.fields {
-		if field.isUnfilledNull(row) {
+		if field.isUnfilledNull(row) { // null, and not replaced by a fill value
 			continue
 		}
 		if len(text) > start {
@@ -64,7 +65,7 @@ func (s *scanner) appendNumbers(text []byte, row int) ([]byte, error) {
 	return append(text, encoded...), err
 }
 
-// appendNonFinite appends NaN or an infinity, which a CSV cell can hold, but valid JSON can't.
+// appendNonFinite appends NaN or an infinity as the text of a CSV cell. It fails for other formats, which need valid JSON.
 func (s *scanner) appendNonFinite(text []byte, x float64) ([]byte, error) {
 	if s.format != traits.CSV {
 		return nil, fmt.Errorf("cannot pass the value %v to the field's UnmarshalJSON method because JSON has no NaN or infinity; "+

@@ -13,9 +13,9 @@
 //	copy before use     Fence.DelayCompute delays compute until its batch is copied
 //	use before refill   Device.DelayCopies delays copies until memory is no longer used
 //
-// If the host can read the device's memory, the loop's body may also use a batch
-// directly. So on such a device, the Feeder waits for the copy before it runs
-// the body. On a GPU it doesn't wait.
+// On a GPU, the Feeder yields a batch without waiting for its copy to end. On a
+// device whose memory the CPU can read, it waits first, because the training
+// loop may then use the batch directly, outside the compute stream.
 //
 // [Host] simulates a device on machines without a GPU. Its streams are
 // goroutines, so go test -race reports missing synchronization as a data race.

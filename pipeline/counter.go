@@ -16,7 +16,10 @@ import (
 //
 // Not every step that is prefetched reaches the training loop, so counting has two phases. count records a step's
 // counts when the step is read, and delivering marks the step when the training loop receives it. From these two,
-// tally.History computes the totals. counterresume.go restores the totals from a cursor.
+// tally.History computes the totals. counterresume.go restores the totals from a cursor (a saved position).
+//
+// A step is one batch of this rank, so with gradient accumulation, an optimizer step has several. The plan says
+// which samples each step has.
 type counter struct {
 	history *tally.History
 	data    *openData
@@ -33,21 +36,21 @@ type stepRange struct{ start, end tally.Position }
 
 // newCounter returns a counter for the steps of plan p.
 func newCounter(data *openData, p *plan) *counter {
-	const pythonSteps = 256 // steps that Python's workers may hold
-	batchesPerStep := max(1, p.splitter.Batches)
+	const pythonSteps = 256                    // steps that Python's workers may hold
+	accumulation := max(1, p.splitter.Batches) // steps per optimizer step
 	// taken returns the number of rows drawn from each source before a position.
 	taken := func(at tally.Position) []int {
-		optimizerStep := intmath.CeilDiv(at.Step, batchesPerStep) // a step that has begun counts in full
+		optimizerStep := intmath.CeilDiv(at.Step, accumulation) // one that has begun counts in full
 		return p.stream.rank.Taken(at.Epoch, optimizerStep)
 	}
 	history := tally.New(tally.Plan{
 		Steps:        p.steps,
-		Accumulation: batchesPerStep,
+		Accumulation: accumulation,
 		Taken:        taken,
 		Ahead:        2*data.cfg.Prefetch + pythonSteps, // the most steps that are read but not yet delivered
 	})
 	c := &counter{history: history, data: data, steps: stepFinder{plan: p}}
-	c.steps.loaderPlan.Store(p)
+	c.steps.loaderPlan.Store(p) // lets c.steps reuse the steps that the loader has computed
 	return c
 }
 
@@ -86,13 +89,14 @@ func (c *counter) countBacklog(ctx context.Context) error {
 			return err
 		}
 	}
-	c.backlog.CompareAndSwap(backlog, nil)
+	c.backlog.CompareAndSwap(backlog, nil) // keeps a new backlog, if a resume has stored one meanwhile
 	return nil
 }
 
 // record adds the counts of a planned step to the history. For packed data, it first waits for the rows.
 func (c *counter) record(ctx context.Context, step batch.Step) error {
-	const unknownSample = -1 // the plan cannot compute the samples of steps before the run's last change
+	// If the run has resumed with different settings, the plan no longer knows the samples of earlier steps.
+	const unknownSample = -1
 	if slices.Contains(step.Samples, unknownSample) {
 		return nil
 	}

@@ -4,13 +4,13 @@ import "math"
 
 // Bucketed returns an order for samples of different lengths, such as texts. It
 // puts samples of similar length into a batch, to be padded to the longest of
-// them. Each batch has as many samples as fit within the limit of tokens, including
-// padding. lengths holds the length of each sample; shards.Table.Lengths returns
-// it.
+// them. lengths holds the length of each sample, as from shards.Table.Lengths.
+// tokens is the maximum size of a batch, including padding, and each batch has as
+// many samples as fit.
 //
-// [Distributed] assigns whole batches to the ranks. Its Global is the number of
-// batches in a step, such as one for each rank. If a rank gets several in a
-// step, batch.Step.Groups marks their boundaries.
+// [Distributed] assigns whole batches to the ranks. With this order, Distributed.Global
+// counts the batches in a step, such as one for each rank. If a rank gets several in a step,
+// batch.Step.Groups marks their boundaries.
 //
 // The samples are sorted into buckets by length. In each epoch, the samples of
 // a bucket are shuffled and split into batches, and all batches are shuffled.
@@ -18,13 +18,13 @@ import "math"
 // reduce padding, but also randomness. [Distributed.Waste] returns the fraction of padding.
 //
 // Samples with a negative length are left out. Bucketed fails if a sample is
-// longer than tokens. It takes 12 bytes for each sample.
+// longer than tokens. The order uses 12 bytes of memory per sample.
 func Bucketed(lengths []int, tokens int) (Order, error) {
 	o, err := newGroups("bucketed", lengths, tokens)
 	if err != nil {
 		return nil, err
 	}
-	// A bucket is a class (a range of samples that are shuffled among themselves), and a batch is a group.
+	// The order shuffles the samples within each "class", and delivers them in "groups". Use buckets and batches for those.
 	o.classEnds, o.groupStarts = cutIntoBuckets(o.samples, lengths, tokens)
 	return o, nil
 }

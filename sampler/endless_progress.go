@@ -10,7 +10,7 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 func (r *EndlessRank) Taken(epoch, step int) []int {
 	rows := make([]int, len(r.order.Sources))
 	for source, bySlot := range r.rowsRead(epoch, step) {
-		// bySlot only goes back to the last time that the source was redistributed among the slots.
+		// bySlot restarts at 0 when a resume redistributes the source among the slots. retiredRows has the earlier rows.
 		rows[source] = r.state.sources[source].retiredRows + intmath.Sum(bySlot)
 	}
 	return rows
@@ -27,7 +27,8 @@ func (r *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
 
 // Reached returns a high-water mark for each lane of each stream: one more than the highest row that any
 // rank read before the given step, or 0. Some rows between Passed and Reached are still unread.
-// For example, if rows 0, 1, 2 and 5 of a lane were read, Passed is 3 at most, and Reached is 6.
+// For example, if rows 0, 1, 2 and 5 of a lane were read, Reached is 6. Passed is 3 or less, because it follows
+// the slowest slot.
 func (r *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
 	for source, bySlot := range r.rowsRead(epoch, step) {
 		reached := r.lowWaterMarks(source, bySlot)
@@ -62,6 +63,8 @@ func (r *EndlessRank) rowsRead(epoch, step int) [][]int {
 
 // lowWaterMarks implements Passed for one source, given the number of rows that each slot has read from it.
 func (r *EndlessRank) lowWaterMarks(source int, bySlot []int) []int {
+	// A resume may split slots, but lanes are assigned to the original ones. Find how many rows each of those has read
+	// without a gap, and convert that count to rows per lane.
 	numbering := &r.state.sources[source]
 	readBySlowestSlot := numbering.commonPrefix(bySlot, nil)
 	return r.order.Sources[source].laneRowsAfter(numbering.originalSlots(), readBySlowestSlot)
@@ -70,6 +73,7 @@ func (r *EndlessRank) lowWaterMarks(source int, bySlot []int) []int {
 // visitRowsAhead calls visit for each row of a source that was read although it is not below its lane's low-water mark.
 func (r *EndlessRank) visitRowsAhead(source int, bySlot []int, visit func(lane, row int)) {
 	if isStream := r.order.Sources[source].Lanes > 0; isStream {
+		// commonPrefix calls back for each sample that was read beyond the slowest slot. A sample is lane*LaneRows + row.
 		r.state.sources[source].commonPrefix(bySlot, func(sample int) { visit(sample/LaneRows, sample%LaneRows) })
 	}
 }

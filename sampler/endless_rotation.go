@@ -3,15 +3,17 @@ package sampler
 import "github.com/shardfeed/shardfeed/internal/base/intmath"
 
 // This file computes how many rows each slot (independent sequence of samples) supplies to the steps of an
-// [EndlessStage]. If a step's rows do not divide evenly, some slots supply an extra row. The step's turn says which:
-// with 6 rows and 4 slots, turn 0 is 2 1 2 1, and turn 1 is 1 2 1 2.
+// [EndlessStage]. If a step's rows do not divide evenly, some slots supply an extra row. A number called the step's
+// turn says which. With 6 rows and 4 slots, the slots supply 2 1 2 1 rows in turn 0, and 1 2 1 2 rows in turn 1.
 //
 // A full step has a whole global batch. An epoch may end with a short step, which has fewer rows. The two kinds
 // count their turns separately:
 //
 //   - A short step uses the epoch number as its turn.
-//   - Full steps take consecutive turns if the stage rotates. Otherwise the stage is fixed: its global batch divides
-//     evenly among the slots, so full steps need no turns.
+//   - Full steps depend on the stage's mode. In a fixed stage, the global batch divides evenly among the slots, so
+//     they need no turns. In a rotating stage, they take consecutive turns.
+//
+// A point in the run is an epoch and a position, which is the number of rows since the start of that epoch.
 
 // divideStep returns how the rows of the step that begins at the given point are divided among the slots.
 func (s EndlessStage) divideStep(global, slots int, at epochPos) division {
@@ -55,9 +57,10 @@ func (s EndlessStage) rowsSupplied(slots, slot int, at epochPos) int {
 	}
 	start := s.start()
 	if !s.rotates() {
-		// Only the short steps have extra rows, so a whole epoch can be treated as one turn.
+		// Count from the start of the stage's first epoch to the start of the current one. Only the short steps have
+		// extra rows, so each epoch can be treated as a single step of Length rows, whose turn is the epoch number.
 		betweenEpochStarts := rowsInTurns(s.Length, slots, slot, start.epoch, at.epoch)
-		// Add the rows of this epoch so far, and remove those of the first epoch that precede the stage.
+		// Add the slot's rows in the current epoch, and subtract those in the first epoch that precede the stage.
 		return betweenEpochStarts + (at.pos-start.pos)/slots
 	}
 

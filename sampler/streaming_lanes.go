@@ -59,7 +59,7 @@ func (o *streaming) shuffleShards(seed uint64) *shuffledShards {
 	return sh
 }
 
-// sample returns the sample that a slot reads in a step.
+// sample returns the sample that a slot reads in a step. layout says which slots take part in each step of the epoch.
 func (sh *shuffledShards) sample(epoch int, layout slotLayout, slot, step int) int {
 	ln := sh.laneForSlot(epoch, layout, slot)
 	indexInLane := ln.rowsBefore(layout, slot, step)

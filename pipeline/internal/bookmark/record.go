@@ -6,14 +6,15 @@ import "cmp"
 // A section is a chunk of a stream's output rows. Its input rows are read from the files, and shuffled one window at
 // a time.
 //
-// If the transform changes, the numbers of output rows lose their meaning, but input rows stay the same. So a saved
-// state has a Record for each current section, which lets the run resume after a change without repeating documents.
+// A run may resume with a change, such as a new transform. The numbers of output rows then lose their meaning, but
+// input rows stay the same. So a saved state has a Record for each current section, which lets the run continue
+// without repeating documents. To stay small, a Record may omit input rows. A change then skips their documents.
 type Record struct {
 	Pending IntSet      // the numbers of the section's pending output rows
 	Windows []Selection // for each window, the input rows that those output rows were made from
 
 	Documents int    // the number of documents from the input rows whose output is entirely pending
-	Omitted   Losses // the pending documents whose input rows are missing from Windows; a change loses these
+	Omitted   Losses // the pending documents whose input rows are omitted from Windows
 
 	// RestOfWindow lists the input rows of the section's last window that are left for later sections. It has at
 	// most one element.
@@ -28,8 +29,8 @@ func (r Record) Encoded() *Record {
 	return &r
 }
 
-// BlankRecord returns the record of a section whose input rows are unknown. It lists none, so a change skips
-// whatever is left of the section and of its window. endsWithWindow says that the section has used up its window.
+// BlankRecord returns the record of a section whose input rows are unknown, and so are all omitted. A change skips
+// whatever is left of the section and its window. endsWithWindow says that no rows of the window follow the section.
 func BlankRecord(pending IntSet, endsWithWindow bool) *Record {
 	r := Record{Pending: pending}
 	nothingIsLeft := len(pending) == 0 && endsWithWindow
@@ -39,8 +40,8 @@ func BlankRecord(pending IntSet, endsWithWindow bool) *Record {
 	return r.Encoded()
 }
 
-// isBetterThan chooses between two records of one section, since different ranks may save different ones. Either
-// may be nil.
+// isBetterThan reports whether r is preferable to another rank's record of the same section. Either may be nil,
+// which is the worst.
 func (r *Record) isBetterThan(other *Record) bool {
 	if r == nil || other == nil {
 		return r != nil
@@ -48,7 +49,7 @@ func (r *Record) isBetterThan(other *Record) bool {
 	return cmp.Or(
 		// Prefer the more recent record, which has fewer pending rows.
 		cmp.Compare(r.Pending.Size(), other.Pending.Size()),
-		// Then prefer the more detailed one, which omits fewer documents, or is longer.
+		// Then prefer the more detailed one, which omits fewer documents, or has the longer encoding.
 		cmp.Compare(r.Omitted.UncountedSkips, other.Omitted.UncountedSkips),
 		cmp.Compare(r.Omitted.LeftOut, other.Omitted.LeftOut),
 		cmp.Compare(len(other.encoded), len(r.encoded)),

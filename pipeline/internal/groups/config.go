@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Config describes the documents, and how to group them. A group is a packed row, or a bucket of rows with
-// similar lengths.
+// Config describes the documents, and how to group them. Depending on Strategy, a group is a packed row, or a
+// bucket: a batch of documents with similar lengths.
 type Config struct {
 	Strategy Strategy
 	Size     int // the maximum number of tokens in a group
@@ -25,12 +25,12 @@ type Config struct {
 	Shards  []int  // the number of documents in each shard
 	// Lengths returns the lengths of the documents from first to end-1.
 	Lengths func(ctx context.Context, first, end int) ([]int, error)
-	// Stored is optional, and avoids reading all lengths at the start. It returns a function that maps a shard to its
-	// histogram (the number of documents of each length), or nil if the dataset stores no histograms.
+	// Stored is optional, and avoids reading all lengths at the start. Its result histogramOf maps a shard to the
+	// number of documents of each length. histogramOf is nil if the dataset stores no such histograms.
 	Stored func() (histogramOf func(shard int) (map[int]int, error), err error)
 
-	// The strategy GivenLengths uses GivenSize instead of Size, and Given instead of Lengths and Stored.
-	// Given returns the lengths of all documents.
+	// With the strategy GivenLengths, the user supplies the lengths, such as the durations of audio clips. GivenSize
+	// then replaces Size. Given returns the lengths of all documents, and replaces Lengths and Stored.
 	GivenSize float64
 	Given     func(ctx context.Context) ([]float64, error)
 
@@ -71,7 +71,7 @@ func (c Config) group(ctx context.Context, w *window) (g grouping, tokens int, e
 func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (dropped int, err error) {
 	for i, n := range lengths {
 		switch {
-		case n <= c.Size:
+		case n <= c.Size: // the document fits
 		case c.Drop:
 			lengths[i] = 0
 			dropped++
@@ -84,8 +84,8 @@ func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (drop
 	return dropped, nil
 }
 
-// paddedLengths returns the lengths that count against the size of a bucket: see
-// shards.Options.PadMultiple. first is the number of the first document, for errors.
+// paddedLengths returns the lengths that count against Size. For buckets, each is rounded up to a multiple of
+// Options.PadMultiple. first is the number of the first document, for errors.
 func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
 	if c.Strategy != Buckets || c.Options.PadMultiple <= 1 {
 		return lengths, nil

@@ -62,9 +62,10 @@ func New(data Data) (s State) {
 		stage.Components = append(stage.Components, Component{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
 	s.Stages = []Stage{stage}
-	if s.Mixes() && s.needsJSON() { // only the JSON format can store fingerprints
+	// A simple state is saved as a short text, and others as JSON. Only JSON has room for each source's fingerprint.
+	if s.Mixes() && s.needsJSON() {
 		for id, source := range data.Sources() {
-			s.Sources[id].Files = listing(source.Set, math.MaxInt)
+			s.Sources[id].Files = listing(source.Set, math.MaxInt) // covers all files
 		}
 	}
 	return s
@@ -97,9 +98,9 @@ func (s State) Starved(global int) (label string, sourceLanes int) {
 		if len(component.Lanes) != 1 { // the source has no lanes, or is a nested mixture
 			continue
 		}
-		// TooFew judges a whole batch, so scale the lanes up: 4 lanes for a quarter of the batch are like 16 for
-		// all of it. The tolerance makes that 32, so that only a large shortage is reported.
-		const tolerance = 2
+		// TooFew expects the lanes of a whole batch, so divide by the source's share: 4 lanes for a quarter of the
+		// batch are like 16 for all of it.
+		const tolerance = 2           // counts each lane twice, so that only a large shortage is reported
 		share := max(shares[i], 1e-6) // avoids dividing by zero
 		scaled := int(tolerance * float64(component.Lanes[0]) / share)
 		if lanes.TooFew(scaled, global) {

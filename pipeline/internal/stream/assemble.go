@@ -7,7 +7,7 @@ import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 // the documents into fixed-length rows if the stream is packed, numbers the rows, and hands them to the lane.
 type assembler struct {
 	lane    *lane
-	session *readSession // the session that receives the sections
+	session *readSession // the lane's current reading of its files, which buffers the finished sections
 
 	usedNumbers bookmark.IntSet // row numbers to skip, because they were delivered before a resume; usually empty
 	losses      bookmark.Losses // the documents that the lane has dropped so far
@@ -16,7 +16,7 @@ type assembler struct {
 	// These only detect problems to report to the user.
 	drops   dropWatch    // a transform that drops every row
 	padding paddingWatch // too much padding
-	repeats repeatWatch  // rows that repeat before others were read
+	repeats repeatWatch  // some rows being repeated before others have been read once
 }
 
 // newAssembler returns an assembler for a session that starts at the saved position from.

@@ -17,6 +17,9 @@ import (
 // current section, the state has a bookmark with its position and hash. Whenever a lane produces a section for which
 // it has a bookmark, it compares the two, and fails with a mismatchError if they differ. So to detect a change, it is
 // enough to request the bookmarked rows again.
+//
+// Each rank compares the lanes that it owns (reads). All ranks also compare a few common lanes, so that a rank learns
+// of a change that its own lanes don't show.
 
 // mismatchError reports a section that differs from its bookmark.
 type mismatchError struct {
@@ -55,8 +58,7 @@ func (c comparison) firstDifferingLane() (lane int, ok bool) {
 	return lane, lane >= 0
 }
 
-// maxCommonLanes is the number of lanes that every rank compares, even if it doesn't read them. That lets a
-// rank learn of a change that its own lanes don't show.
+// maxCommonLanes limits the number of lanes that every rank compares.
 const maxCommonLanes = 8
 
 // compareLanes compares this rank's lanes and the common lanes with their bookmarks, in parallel.
@@ -73,11 +75,12 @@ func compareLanes(ctx context.Context, set *laneSet, start bookmark.Start) (comp
 			continue
 		}
 		group.Go(func() (err error) {
-			// Of the sections that training was in, compare only those that a state never omits to save space.
+			// Find the sections that training was reading when the state was saved. A state may omit some of their
+			// bookmarks to save space, so compare only the essential ones, which it always keeps.
 			current := marks.Current(start.Passed[number], start.Reached[number], start.Changed)
 			c.mismatches[number], err = l.findMismatch(groupCtx, current.Essential())
 			if !start.Owns(number) {
-				l.pause()
+				l.pause() // this rank needs no more rows from the lane
 			}
 			return err
 		})
@@ -86,10 +89,14 @@ func compareLanes(ctx context.Context, set *laneSet, start bookmark.Start) (comp
 	return c, err
 }
 
-// canBeCommonLane reports whether a lane's bookmarks are up to date, and one of them has rows to compare. A bookmark
-// in the format of an earlier release (not IsRecent) qualifies even without rows.
+// canBeCommonLane reports whether a lane's bookmarks are up to date, and at least one of them qualifies.
 func canBeCommonLane(start bookmark.Start, lane int, marks bookmark.List) bool {
-	qualifies := func(b bookmark.Bookmark) bool { return b.HasRows() || !b.IsRecent }
+	// A bookmark qualifies if it describes a section to compare, rather than only a position. In the format of an
+	// earlier release, any bookmark qualifies.
+	qualifies := func(b bookmark.Bookmark) bool {
+		hasOldFormat := !b.IsRecent
+		return b.HasRows() || hasOldFormat
+	}
 	return slices.ContainsFunc(marks, qualifies) && start.IsUpToDate(lane, marks)
 }
 
@@ -113,7 +120,8 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 			return nil, err
 		}
 		// If a bookmark begins in the middle of the new section, the boundaries of the sections have moved.
-		if mark, _ := marks.At(sec.end() - 1); mark.FirstRow > sec.firstRow {
+		markOfLastRow, _ := marks.At(sec.end() - 1) // always found, since the loop starts at the first bookmark
+		if markOfLastRow.FirstRow > sec.firstRow {
 			return &mismatchError{}, nil
 		}
 		row = sec.end()

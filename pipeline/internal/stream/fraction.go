@@ -41,19 +41,22 @@ func (set *laneSet) partOfRange(r bookmark.FileRange, f fraction) (parts []bookm
 		return nil
 	case f.isWhole():
 		return []bookmark.FileRange{r}
-	case r.SelectsRows(): // r lists individual rows rather than whole files
+	case r.SelectsRows(): // r lists individual rows in r.Windows, rather than whole files
 		return partOfSelectedRows(r, f)
 	}
-	if r.From.Row > 0 { // the remaining bytes of a partly read file are unknown, so divide it separately
+	// Files are divided by their bytes. A partly read file has an unknown number left, so divide it on its own.
+	if r.From.Row > 0 {
 		parts = append(parts, partOfFile(r, r.From, f))
 		r.From = bookmark.FileRow{File: r.From.File + 1}
 	}
-	offsets := set.fileOffsets(r.Lanes, r.Lane, r.Pass) // file i covers the bytes from offsets[i] to offsets[i+1]-1
-	r.EndFile = min(r.EndFile, len(offsets)-1)
+	// In the list of files that r refers to, file i covers the bytes from offsets[i] to offsets[i+1]-1.
+	offsets := set.fileOffsets(r.Lanes, r.Lane, r.Pass)
+	numFiles := len(offsets) - 1
+	r.EndFile = min(r.EndFile, numFiles)
 	if r.From.File >= r.EndFile {
 		return parts
 	}
-	// Divide the unread files by their bytes, and take the part of each file that the fraction overlaps.
+	// Apply the fraction to the total bytes of the unread files, and take the part of each file that it overlaps.
 	base := offsets[r.From.File]
 	firstByte, endByte := f.apply(int(offsets[r.EndFile] - base))
 	for file := r.From.File; file < r.EndFile; file++ {
@@ -92,8 +95,9 @@ func partOfFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmar
 	return part
 }
 
-// partOfSelectedRows returns a fraction of a range that is restricted to the undelivered rows of some shuffle windows.
-// It divides each window separately.
+// partOfSelectedRows returns a fraction of the rows in r.Windows. A window is a set of rows that were shuffled together.
+// It lists the rows whose output training has not received at all (WholeRows), or only in part (Partial). Each of
+// these lists is divided separately.
 func partOfSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
 	var windows []bookmark.Selection
 	for _, w := range r.Windows {

@@ -21,18 +21,18 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // processors may round differently.
 func (s *Stream) hash(results []*result) int {
 	h := crc32.New(castagnoli)
-	var numbers []byte
+	var header []byte // a result's number of rows, and the seeds of its input rows
 	for _, r := range results {
-		numbers = binary.LittleEndian.AppendUint64(numbers[:0], uint64(r.rows()))
+		header = binary.LittleEndian.AppendUint64(header[:0], uint64(r.rows()))
 		for _, o := range r.origins {
-			numbers = binary.LittleEndian.AppendUint64(numbers, o.seed)
+			header = binary.LittleEndian.AppendUint64(header, o.seed)
 		}
-		h.Write(numbers)
+		h.Write(header)
 		if r.rows() == 0 {
 			continue
 		}
 		for _, c := range s.hashedColumns(r) {
-			h.Write(batch.Values("", c.Offsets).Data)
+			h.Write(batch.Values("", c.Offsets).Data) // the boundaries of the rows, as bytes
 			if !isFloat(c) {
 				h.Write(c.Data)
 			}
@@ -41,7 +41,7 @@ func (s *Stream) hash(results []*result) int {
 	return withRowKind(h.Sum32(), s.rowKind())
 }
 
-func isFloat(c batch.Column) bool { return c.Type >= batch.Float16 }
+func isFloat(c batch.Column) bool { return c.Type >= batch.Float16 } // the float types come last
 
 // combineHashes returns the hash of two merged sections, given their 32-bit hashes.
 func combineHashes(first, second int) int {
@@ -59,17 +59,18 @@ func withRowKind(checksum uint32, kind int) int {
 	return int(checksum) - lowBits + kind
 }
 
-// hashedColumns returns the columns of a result that hashes and fingerprints use. It excludes the columns of
-// Packing.Keep, because they are large, and may contain pixels that a different decoder rounds differently.
+// hashedColumns returns the columns of a result that are hashed, which is usually all of them.
 func (s *Stream) hashedColumns(r *result) []batch.Column {
 	switch {
 	case s.Opaque():
-		// Column 0 has the encoded rows, which only the transform's process can decode.
-		// Column 1 has a digest of each row, which is the same in every process.
+		// The transform runs in another process, and returns two columns: the rows in its own encoding, and a digest
+		// of each row. Use the digest, which is the same in every process.
 		return r.columns[1:]
 	case s.packing != nil:
-		// Hash the per-token columns, which come first. The last few may be late columns, which the stream's first
-		// documents did not have. Earlier releases dropped those, so the saved hashes exclude them.
+		// The columns are in this order, and only the first group is hashed:
+		//  1. Per-token columns that the stream's first documents had.
+		//  2. Per-token columns that appeared late. Earlier releases dropped them, so saved hashes exclude them.
+		//  3. The columns of Packing.Keep. They are large, and may have pixels that another decoder rounds differently.
 		return r.columns[:s.numTokenColumns()-s.numLateColumns]
 	case s.Transform == nil && s.Traits().Moves != nil:
 		// The reader has reordered the columns, but hashes use the order in the file: see moved.go.
@@ -92,15 +93,16 @@ func (s *Stream) rowKind() int {
 	return bookmark.StoredRows
 }
 
-// fingerprintOf hashes one document, so that it can be recognized after a change: see [bookmark.PartialInput]. It
-// covers the same values as Stream.hash.
+// fingerprintOf hashes one document, so that it can be recognized after a change: see [bookmark.PartialInput]. Like
+// Stream.hash, it omits floats.
 func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
 	for _, c := range s.hashedColumns(r) {
 		if isFloat(c) {
 			continue
 		}
 		values := c.Row(row)
-		// A Python transform may return a different integer width from each call, so hash all values as int32.
+		// A Foreign (Python) transform may return its tokens with a different integer width from each call, so
+		// convert them to 4 bytes each.
 		widthMayVary := s.Foreign && s.packing != nil
 		if widthMayVary && c.Type.Size() != 4 {
 			buffer := make([]int32, 0, len(values.Data)/values.Type.Size())
@@ -108,7 +110,7 @@ func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
 		}
 		sum = crc32.Update(sum, castagnoli, values.Data)
 	}
-	// A saved state may keep only the lowest bits. A CRC is linear, so without scrambling, those could be equal for
-	// all similar documents.
+	// A saved state may keep only the lowest bits of a fingerprint. In a plain CRC, similar documents could all have
+	// the same lowest bits, so scramble it.
 	return uint32(scramble(uint64(sum)))
 }

@@ -13,17 +13,19 @@ import (
 
 // This file turns input rows into a section, which is a chunk of a stream's output. The input rows come from a window:
 // consecutive rows of the files that are loaded and shuffled together. They are passed to the user's transform in
-// batches, and each call returns a result with any number of documents.
+// batches, and each call returns a result with any number of documents. A section lists its output as pieces, each of
+// which is a document or a range of its tokens.
 
 // makeSection transforms some rows of a window, and returns their documents as a section that is not packed yet.
-// w.selected lists the rows that need transforming, normally all, in shuffled order. This section takes its elements
-// first to end-1.
+// w.selected lists the rows that need transforming, normally all, in shuffled order. The section takes the entries
+// first to end-1 of that list.
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*section, error) {
 	taken := w.selected.Slice(first, end)
 	batches := slices.Collect(slices.Chunk(w.rowsAt(taken), s.transformBatchRows(w)))
 	numRegular := len(batches)
-	// After a resume with a change, the window may have inputs whose output was only partly delivered. Its first
-	// section delivers the rest. Each such input gets its own batch, so that its documents can be identified.
+	// After a resume with a change, such as a new transform, the window may have partial inputs: rows, or batches of
+	// rows, whose output training has received only in part. The window's first section delivers the rest. Each
+	// partial input gets its own batch, so that its documents can be identified.
 	if first == 0 {
 		for _, input := range w.partial {
 			batches = append(batches, w.rowsAt(input.Positions.Within(0, len(w.shuffledRows))))
@@ -40,7 +42,7 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*s
 		windowEnd:  bookmark.EndOf(w.Spans),
 		file:       s.files.Path(w.spanFiles[0]),
 		inputRows:  end - first,
-		inputBytes: w.Size * int64(end-first) / int64(w.Len()),
+		inputBytes: w.Size * int64(end-first) / int64(w.Len()), // these rows' share of the window's bytes
 		hash:       s.hash(results),
 	}
 	sec.Offset = first // where in the window the section begins
@@ -54,8 +56,9 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*s
 		return sec, nil
 	}
 
+	// The remaining fields help to decide which documents are packed together.
 	for _, r := range results {
-		sec.outputBytes += r.bytes() - r.lateColumnBytes
+		sec.outputBytes += r.bytes() - r.lateColumnBytes // omits the columns that the stream's first documents lacked
 	}
 	sec.shuffle = w.shuffle
 	sec.firstWindowRows = w.Len()
@@ -99,7 +102,7 @@ func (s *Stream) addAllDocuments(sec *section, r *result) {
 	}
 }
 
-// addPendingDocuments adds the undelivered output of a partly delivered input to a section. r is the result of
+// addPendingDocuments adds the undelivered output of a partial input to a section. r is the result of
 // transforming that input again.
 func (s *Stream) addPendingDocuments(sec *section, r *result, input bookmark.PartialInput) {
 	r.wasPartlyDelivered = true
@@ -107,9 +110,10 @@ func (s *Stream) addPendingDocuments(sec *section, r *result, input bookmark.Par
 	pieces, numMissing := s.findPending(r, input)
 	sec.pieces = append(sec.pieces, pieces...)
 	sec.leftOut += numMissing
-	hasSeveralRows := input.Positions.Size() > 1
-	lostAllDocuments := numMissing > 1 && len(pieces) == 0
-	if hasSeveralRows && lostAllDocuments {
+	// A missing document is normally only counted. Warn if a batch of rows had several left, and none was found.
+	isBatch := input.Positions.Size() > 1
+	lostRestOfBatch := numMissing > 1 && len(pieces) == 0
+	if isBatch && lostRestOfBatch {
 		s.inputsWarning.Do(func() {
 			s.Options.Warn(fmt.Sprintf("%s: the output of batched transform %s has changed since the state was saved, "+
 				"so the rest of a partly read batch of documents is skipped to avoid duplicates; to prevent this in the future, %s",

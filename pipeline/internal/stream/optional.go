@@ -15,8 +15,8 @@ import (
 // the stream's caller replaces with fill values.
 //
 // An optional column that is missing from the first documents is a late column, which AddOptional adds. Earlier
-// releases dropped such a column. To keep their saved states valid, it is ignored in hashes and in the
-// size limits that decide which documents are packed together.
+// releases dropped late columns. To keep the states that they saved valid, late columns are ignored in hashes, and
+// in the size limits that decide which documents are packed together.
 
 // Optional returns the names of the token columns that a document of a packed stream may lack.
 func (s *Stream) Optional() []string {
@@ -37,7 +37,7 @@ func (s *Stream) lacksOptional(r *result, name string) bool {
 	if k := r.columnIndex(name); k >= 0 {
 		return len(r.columns[k].Data) == 0
 	}
-	if s.Transform != nil {
+	if s.Transform != nil { // the transform did not return the column
 		return true
 	}
 	// Without a transform, a column can also be missing from r because the file reader has omitted it for its
@@ -47,12 +47,12 @@ func (s *Stream) lacksOptional(r *result, name string) bool {
 	return !wasInFirstRows
 }
 
-// AddOptional adds a token column. Call it after Describe, and before any rows are read.
+// AddOptional adds a late column. Call it after Describe, and before any rows are read.
 func (s *Stream) AddOptional(c shards.Column) {
-	c.Field = keep.Ragged(c.Field) // documents vary in length
-	fitsInInt64 := c.Kind == "number" && c.Type < batch.Uint64
-	if fitsInInt64 { // later documents may have wider integers
-		c.Type = batch.Int64
+	c.Field = keep.Ragged(c.Field)                             // documents vary in length
+	fitsInInt64 := c.Kind == "number" && c.Type < batch.Uint64 // the types before Uint64 are the other integers
+	if fitsInInt64 {
+		c.Type = batch.Int64 // later documents may have wider integers
 	}
 	s.columns = slices.Insert(s.columns, s.numTokenColumns(), c) // after the last token column
 	s.numLateColumns++

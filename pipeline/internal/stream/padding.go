@@ -7,10 +7,15 @@ import "fmt"
 //
 // Documents are packed in chunks called sections, and the last row of each section is only partly filled. If the
 // transform drops most documents, the sections are small, so many rows are such last rows.
+//
+// The setting FullRows avoids that by merging small sections, up to a whole pass over the files. It is on unless the
+// user has set Streaming.Window, or an older shardfeed version started the run.
 
 const (
 	maxPadding = 0.02 // the fraction of padding above which the user is warned
 	enoughRows = 50   // in a section of this many rows, one partly filled row stays within maxPadding
+
+	minRowsToJudge = 25 // the packed rows needed to judge a pass from only a part of it
 )
 
 // paddingWatch sums up what a lane (one of a stream's parallel readers) has packed in its current pass over its files.
@@ -41,10 +46,12 @@ func (w *paddingWatch) countPackedRows(rows, tokens int) {
 	w.tokens += tokens
 }
 
-// checkSoFar checks the padding before the end of the pass, if that is conclusive. With Order.FullRows it is not,
-// since small sections are then merged, and only a whole pass can be too small.
+// checkSoFar checks the padding in the part of the pass that has been counted.
 func (w *paddingWatch) checkSoFar() {
-	if !w.lane.set.FullRows && w.packedRows >= enoughRows/2 {
+	if w.lane.set.FullRows { // sections are merged, so only a whole pass can be too small
+		return
+	}
+	if w.packedRows >= minRowsToJudge {
 		w.check()
 	}
 }
@@ -62,7 +69,7 @@ func (w *paddingWatch) endPass() {
 // check warns, once per stream, if a filter has caused too much padding.
 func (w *paddingWatch) check() {
 	s := w.lane.stream
-	padding := s.padding(w.tokens, w.packedRows)
+	padding := s.padding(w.tokens, w.packedRows) // a fraction from 0 to 1
 	sectionsAreSmall := w.packedRows < enoughRows*w.sections
 	dropsMostRows := 2*w.documents < w.inputRows
 	causedByFilter := sectionsAreSmall && dropsMostRows

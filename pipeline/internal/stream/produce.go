@@ -16,6 +16,8 @@ import (
 //  2. Each task runs the user's transform on some rows, which yields a section. Tasks run in parallel.
 //  3. The assembler (assemble.go) collects the sections in their original order, packs them if the stream is
 //     packed, and hands them to the lane.
+//
+// A session is one run of the producer, and buffers its sections. When the lane seeks, it starts a new session.
 
 // task is a message from the scheduler to the assembler. It is either a section that is being computed, or a
 // request to flush.
@@ -73,7 +75,7 @@ func (l *lane) addSection(session *readSession, sec *section, t *task) error {
 	mark := l.markOf(sec)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.session != session {
+	if l.session != session { // the session was stopped or replaced
 		return context.Canceled
 	}
 	if expected, ok := l.existingBookmark(sec); ok && !expected.Agrees(mark) {
@@ -88,7 +90,8 @@ func (l *lane) addSection(session *readSession, sec *section, t *task) error {
 		session.sections = append(session.sections, sec)
 	}
 	session.end = sec.end()
-	if !t.flush { // a flushed section stopped counting as in flight when the assembler held it back
+	// inFlight counts the sections being produced. A flushed section was already subtracted when it was held back.
+	if !t.flush {
 		session.inFlight--
 	}
 	session.totalSections++
@@ -101,22 +104,25 @@ func (l *lane) addSection(session *readSession, sec *section, t *task) error {
 
 // existingBookmark returns the bookmark that the lane already has for a section, if any.
 func (l *lane) existingBookmark(sec *section) (bookmark.Bookmark, bool) {
-	mark, ok := l.marks.At(sec.firstRow)
+	mark, ok := l.marks.At(sec.firstRow) // the last bookmark that begins at or before that row
 	if !ok || !mark.HasRows() {
 		return mark, false
 	}
 	if mark.FirstRow != sec.firstRow {
 		return mark, false
 	}
-	// An empty section has the same row number as the next one, so its position in the files must match too.
-	return mark, sec.rows() > 0 || mark.Position == sec.Position
+	if sec.rows() > 0 {
+		return mark, true
+	}
+	// An empty section has the same first row as the next one. Only the position in the files tells them apart.
+	return mark, mark.Position == sec.Position
 }
 
 // toleratesMismatch reports whether the lane accepts the section of task t, although it differs from its bookmark.
 // The lane does so if a file has gone missing, which explains the difference.
 //
-// There is one exception. Right after a resume, a check looks for mismatches (change.go). If the bookmark has a Record
-// of its undelivered rows, that check can restart the lane at exactly those rows, so the mismatch must be reported.
+// There is one exception, during the check that follows a resume (change.go). If the bookmark has a Record of its
+// undelivered rows, reporting the mismatch is better, because the check then restarts the lane at exactly those rows.
 func (l *lane) toleratesMismatch(expected bookmark.Bookmark, t *task) bool {
 	isChecking := l.set.check.Load() != nil
 	canRestartExactly := isChecking && expected.Record != nil

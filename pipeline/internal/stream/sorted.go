@@ -16,8 +16,8 @@ import (
 // contains only a few classes, and so does each batch. That harms training.
 //
 // To detect this, probe reads some rows of a window, and builds a histogram for each column that has few
-// distinct values. The files count as sorted if a later window of the same pass has a very different
-// histogram. For example, label is always 0 in the first window, and 3 or 4 in a later one. A column of
+// distinct values. The files count as sorted if a later window has a very different histogram than the
+// first. For example, label is always 0 in the first window, and 3 or 4 in a later one. A column of
 // IDs has too many values to get a histogram. Shuffled labels have similar histograms in all windows.
 
 const (
@@ -49,7 +49,7 @@ func probe(ctx context.Context, t *shards.Table, first, end int) histograms {
 		rows[i] = first + i*(end-first)/len(rows)
 	}
 	b, err := t.Read(ctx, batch.Step{Samples: rows})
-	if err != nil { // the lane reports the error when it reads these rows
+	if err != nil { // the stream reports the error when it reads these rows for training
 		return nil
 	}
 	defer b.Release()
@@ -89,11 +89,14 @@ func histogramOf(c batch.Column, nulls []batch.Null) map[string]float64 {
 // none. Of several, it returns the first by name.
 func (h histograms) sortedColumn(later histograms) (column string) {
 	for name, histogram := range later {
+		if h[name] == nil { // there is nothing to compare with
+			continue
+		}
 		overlap := 0.0
 		for value, fraction := range histogram {
 			overlap += min(fraction, h[name][value])
 		}
-		if h[name] == nil || overlap > maxSortedOverlap {
+		if overlap > maxSortedOverlap {
 			continue
 		}
 		if column == "" || name < column {
@@ -103,10 +106,10 @@ func (h histograms) sortedColumn(later histograms) (column string) {
 	return column
 }
 
-// sortWatch holds the callback of WatchSorting until it has been called.
+// sortWatch holds the callback that was passed to Stream.WatchSorting.
 type sortWatch struct {
-	began  atomic.Bool
-	report atomic.Pointer[func(column string)]
+	began  atomic.Bool                         // whether WatchSorting has been called
+	report atomic.Pointer[func(column string)] // the callback; set to nil when it is used
 }
 
 // notify calls the callback, unless column is "" or it was called before.
@@ -120,8 +123,8 @@ func (w *sortWatch) notify(column string) {
 }
 
 // WatchSorting calls report at most once, with the name of a column that the files are sorted by. It
-// checks the stream's first rows before it returns, if they fill two windows. After that, the lanes
-// check each window that they read. Only the first call of WatchSorting has an effect.
+// checks the stream's first rows before it returns, if they fill two windows. After that, each
+// window is checked as it is read. Only the first call of WatchSorting has an effect.
 func (s *Stream) WatchSorting(report func(column string)) {
 	if s.sorting.began.Swap(true) {
 		return

@@ -16,8 +16,8 @@ import (
 // The history of a run is a list of stages: periods with fixed weights and epoch length. Continue describes the
 // current settings as a new stage, and stages.go decides whether the history needs that stage.
 //
-// The global batch is divided into slots, which are fixed shares of it. Most stages work with any batch size that is a
-// multiple of the number of slots, and their Global is 0. The others work only with the size in their Global.
+// Global is the global batch size. That batch is divided into equal shares, called slots. Most stages have a Global of
+// 0, which means that they work with any multiple of the number of slots. The others work only with their own Global.
 
 // Next is the result of [State.Continue].
 type Next struct {
@@ -69,14 +69,14 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 	at := position(last.Position(rowsPerStep, c.Epoch, c.Step))
 	stageStart := position(last.From)
 	switch {
-	case !s.allowsBatchSize(c.Global) && c.Step > 0:
+	case !s.allowsBatchSize(c.Global) && c.Step > 0: // step 0 is row 0 with any batch size
 		return at, fault.OtherBatchf("the saved state is inconsistent: its global batch size (%d) does not match "+
 			"its sampling order; do not edit this field, even to resume with a different batch size", c.Global)
 	case s.Length == 0 && at.epoch() > 0:
 		return at, fmt.Errorf("the saved state is in epoch %d, but a stream without an epoch length only has epoch 0", at.epoch())
 	case at.before(stageStart):
 		return at, fmt.Errorf("cannot resume before row %d of epoch %d because the dataset or batch settings were changed at that point; "+
-			"load a state that was saved before the change", stageStart.row(), stageStart.epoch())
+			"to resume from an earlier position, load a state that was saved before the change", stageStart.row(), stageStart.epoch())
 	}
 	return at, nil
 }
@@ -99,7 +99,8 @@ func (n *Next) noteMixChanges(newStage sampler.EndlessStage, newLength int) (dif
 
 // mix returns the weights of a stage and an epoch length (0 if unlimited), in a form that can be compared.
 func (s State) mix(stage sampler.EndlessStage, length int) runstate.Mix {
-	m := runstate.Mix{Weights: s.weights(stage), Length: cmp.Or(length, -1)}
+	const unlimited = -1 // how a Mix stores an unlimited length
+	m := runstate.Mix{Weights: s.weights(stage), Length: cmp.Or(length, unlimited)}
 	for id, source := range s.Sources {
 		m.Names = append(m.Names, cmp.Or(source.Name, fmt.Sprint(id)))
 	}

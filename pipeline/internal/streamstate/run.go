@@ -11,7 +11,8 @@ import (
 // datasets, whose number of rows is known.
 //
 // A stream is divided into lanes, which are independent sequences of rows. The global batch is divided into slots,
-// which take rows from the lanes. A stage is a period of the run with fixed weights and epoch length.
+// which take rows from the lanes. A resume may add slots, but the order of a counted dataset is always built for the
+// run's initial number (firstSlots). A stage is a period of the run with fixed weights and epoch length.
 
 // Data is the dataset that a pipeline currently reads, with the options that determine its order.
 type Data struct {
@@ -57,11 +58,14 @@ func (r *Run) addSource(d Data, source view.Source) (err error) {
 	if s := source.Stream(); s != nil {
 		component.Folder = commonFolder(s.Files())
 		component.Files = relativeTo(component.Folder, s.Files()) // makes the names relative
+		// To fill its rows, packing may merge shuffle windows, unless the user has chosen a window size.
 		added.FullRows = s.Packed() && s.Window == 0
 		added.Lanes = d.chooseLanes(source, r.Slots)
+		// The listing is a fingerprint of the files. The more sources there are, the less space (cells) each one gets.
 		added.Listing = newListing(component.Files, cellsFor(len(d.Sources())))
 		added.Listing.Folder = component.Folder
 	} else {
+		// A counted dataset has lanes only with the order "streaming:auto". Save them, so that a resume uses the same.
 		added.AutoLanes = d.countedData(source, r.firstSlots()).ChooseLanes()
 	}
 	if added.Facts, err = d.facts(source, r.firstSlots(), added.AutoLanes); err != nil {
@@ -80,9 +84,8 @@ func (d Data) epochLength() int {
 	return d.Set.Len()
 }
 
-// currentStage returns a stage with the current weights and length, and without a position. With DropLast,
-// it rounds the length down to whole steps. The rows that follow belong to the next epoch, so none
-// is lost.
+// currentStage returns a stage with the current weights and epoch length. It leaves the stage's start unset.
+// With DropLast, it rounds the length down to whole steps. That loses no rows, since the next epoch reads them.
 func (r *Run) currentStage(d Data) sampler.EndlessStage {
 	s := sampler.EndlessStage{Length: d.Set.Len(), Weights: make([]int, len(r.Sources))}
 	if d.DropLast && !d.Set.Endless() && s.Length >= d.Global {
@@ -108,7 +111,7 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 		if component.Stream() != nil || component.Weight == 0 {
 			continue
 		}
-		// A dataset that is not a stream needs a sampling order of its own.
+		// A counted dataset that is being read needs a sampling order of its own.
 		counted := d.countedData(component.Source, r.firstSlots())
 		if source.Order, err = counted.OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
 			return nil, err
@@ -117,8 +120,8 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 	return o, o.Validate()
 }
 
-// countedData returns the runstate.Data that orders one counted dataset of the mixture. That order has a
-// position for each slot, so the slots are its global batch.
+// countedData returns the runstate.Data that orders one counted dataset of the mixture. Every slot takes rows
+// from that order, so its global batch size is the number of slots.
 func (d Data) countedData(source view.Source, slots int) runstate.Data {
 	return runstate.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
 }

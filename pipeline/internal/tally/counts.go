@@ -11,7 +11,7 @@ import (
 
 // Count holds the totals delivered from one source.
 type Count struct {
-	All                   int  // the rows delivered to all ranks together, not counting skipped steps
+	All                   int  // the rows delivered to all ranks together; excludes steps that the program skipped
 	Rows, Tokens, Padding int  // this rank's share
 	Lost                  bool // whether the share is incomplete
 }
@@ -75,14 +75,16 @@ func (run RunCounts) CatchUp(cursor Position, taken func(Position) []int) {
 		}
 		takenWhenCounted, takenAtCursor := taken(*saved.Since), taken(cursor)
 		for id := range takenAtCursor {
-			saved.Counts[id].All += max(0, takenAtCursor[id]-takenWhenCounted[id])
+			rowsInBetween := max(0, takenAtCursor[id]-takenWhenCounted[id])
+			saved.Counts[id].All += rowsInBetween
 		}
 		saved.markLost()
 		saved.Since = nil
 	}
 }
 
-// Conflict returns an error unless the counts can be from the same step of one run.
+// Conflict returns an error if the counts cannot all be from the same step of one run. Parse has removed exact
+// duplicates, so two entries for the same rank always differ.
 func (run RunCounts) Conflict() error {
 	seen := map[int]bool{}
 	for _, saved := range run {
@@ -113,11 +115,12 @@ func (run RunCounts) MissingRanks() (ranks []int) {
 }
 
 // ShareOf returns the counts that a rank takes over at a resume: the sum over the old ranks r with
-// r%world == rank. So ShareOf(0, 1) is the total of the run. run must not be empty.
+// r%world == rank. So ShareOf(0, 1) is the total of the run. The result is marked as lost if one of those ranks
+// is missing, or if run has a Conflict. run must not be empty.
 func (run RunCounts) ShareOf(rank, world int) Counts {
 	sum := make(Counts, len(run[0].Counts))
 	for id := range sum {
-		sum[id].All = run[0].Counts[id].All
+		sum[id].All = run[0].Counts[id].All // the same on every rank
 	}
 	isMine := func(other int) bool { return other%world == rank }
 	if run.Conflict() != nil || slices.ContainsFunc(run.MissingRanks(), isMine) {

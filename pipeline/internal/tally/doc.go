@@ -1,9 +1,9 @@
 // Package tally counts the rows and tokens that a run with streams has delivered, for
 // pipeline.Consumed.
 //
-// The number of rows follows from the order. The number of tokens doesn't: only the rank that reads a
-// packed row knows how full it is, and ranks don't talk to each other. So each rank counts its own
-// share, and saves it in its cursor. The counts of the run are the sum of all shares.
+// Any rank can compute the number of rows from the sampling order. But only the rank that reads a
+// packed row knows how many tokens it has, and ranks don't talk to each other. So each rank counts its
+// own share, and saves it in its cursor (its saved position). The run's counts are the sum of all shares.
 //
 // # Saved counts
 //
@@ -11,18 +11,20 @@
 //
 //	#RANK/WORLD:ALL.ROWS.TOKENS.PADDING
 //
-// Further sources follow after commas. The counts are in base 36. ALL is the rows of all ranks
-// together, and the others are this rank's share. A source without tokens has only ALL.ROWS. Python
-// appends @EPOCH.STEP if the counts are older than the cursor: see RankCounts.Since. This is a stored
-// format.
+// ALL is the rows of all ranks together, and the other three counts are this rank's share. The counts
+// are in base 36. With several sources, each has such a group of counts, separated by commas. A source
+// without tokens has only ALL.ROWS. Python appends @EPOCH.STEP if the counts are older than the cursor:
+// see RankCounts.Since. This is a stored format.
 //
-// Take 2 ranks after 10 steps of 4 packed rows with 8 tokens each. Rank 0 has had 20 rows with 150
-// tokens and 10 of padding, and saves "#0/2:14.k.46.a". Rank 1 saves "#1/2:14.k.4b.5". The run has
-// delivered 40 rows and 305 tokens.
+// For example, 2 ranks have delivered 40 packed rows of length 8, which contain 305 tokens:
+//
+//	rank   ALL   ROWS   TOKENS   PADDING   saved in base 36
+//	0      40    20     150      10        #0/2:14.k.46.a
+//	1      40    20     155      5         #1/2:14.k.4b.5
 //
 // At a resume, exactly one rank must take over each share. [RunCounts.ShareOf] gives the share of old
-// rank r to new rank r modulo the new number of ranks. In the example, a single rank takes over both.
-// Of 3 ranks, the third starts from zero.
+// rank r to new rank r modulo the new number of ranks. If the example resumes with 1 rank, that
+// rank takes over both shares. If it resumes with 3, the third rank starts from zero.
 //
 // A share is lost if the new rank doesn't get the old rank's cursor, or if an earlier release saved
 // no counts. The rank then saves only ALL from there on. Consumed still knows the rows from that, and
@@ -35,7 +37,7 @@
 // So [History] (history.go) keeps a record for each recent step, and [History.At] adds up only the records
 // that the training loop has passed.
 //
-// For that, it tracks streaks: runs of steps that were delivered consecutively. Each streak has the
+// History also tracks streaks: runs of steps that were delivered consecutively. Each streak has the
 // counts at its start. A resume or a jump begins a new one. If the loop gets steps 0 to 9 and then 20
 // to 24, the second streak starts at step 20 with the counts of 10 steps. The counts before step 25
 // are those plus the records of steps 20 to 24. Steps 10 and 11 don't count, even if they were read

@@ -17,10 +17,11 @@ from base64 import b64decode
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+# The error message for a program that asks for origins while they are turned off.
 OFF = "Row origins are not recorded by default. Create the Loader with origins=True."
 
-_CALL = -1  # A special file index that marks an entry as referring to one call of a batched transform.
-_ENTRY = struct.Struct("=2q")
+_ENTRY = struct.Struct("=2q")  # an encoded origin: two 64-bit integers, of which the first is a file index
+_CALL = -1  # the file index of an entry that refers to a call of a batched transform, rather than to a file
 
 
 class Origin(NamedTuple):
@@ -57,7 +58,7 @@ class Origins:
         """Return the origins of the documents in each row."""
         if self._rows is None:
             if self._encoded is None:
-                self._rows = [[Origin(0, None, index)] for index in self._indices]
+                self._rows = [[Origin(source=0, file=None, row=index)] for index in self._indices]
             else:
                 self._rows = _decode(self._encoded)
         return self._rows
@@ -82,7 +83,8 @@ def _decode(encoded: bytes, kind: type[Origin] = Origin) -> list[list[Origin]]:
     call_count = read_int()
     entries_by_row = [_ENTRY.iter_unpack(reader.read(_ENTRY.size * read_int())) for _ in range(row_count)]
     candidates_by_call = [_decode(reader.read(read_int()), Candidate)[0] for _ in range(call_count)]
-    files = [(source, os.fsdecode(b64decode(name))) for source, name in json.load(reader) or ()]
+    encoded_files = json.load(reader) or ()  # Go encodes an empty list as null
+    files = [(source, os.fsdecode(b64decode(name))) for source, name in encoded_files]
 
     decoded = []
     for entries in entries_by_row:
@@ -92,7 +94,7 @@ def _decode(encoded: bytes, kind: type[Origin] = Origin) -> list[list[Origin]]:
             if file_index != _CALL:
                 source, name = files[file_index]
                 origins.append(kind(source, name, row_or_call))
-            elif row_or_call not in added_calls:
+            elif row_or_call not in added_calls:  # list a call's candidates once, even if it made several documents
                 added_calls.add(row_or_call)
                 origins += candidates_by_call[row_or_call]
         decoded.append(origins)

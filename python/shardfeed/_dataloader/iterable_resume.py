@@ -6,7 +6,8 @@ from before iter(dataset). To replay is to restore the bookmark and read forward
 
 A replay that loads the Dataset's state_dict may miss the mark. The Resumer then reports one of these problems:
 
-  - WRONG, normally. The main process then sends a task with from_start, to read from the first row to the mark.
+  - WRONG, if the state seems to lead to a different position. The main process then sends a task with from_start,
+    to read from the first row to the mark.
   - UNCHECKED, if the position appears to be right, but the batches differ each time and so cannot be verified.
   - UNKNOWN_START, if the mark is before the first batch, and the Dataset cannot be reliably rewound to it.
 
@@ -57,7 +58,7 @@ class Resumer:
         assert mark is not None and mark.bookmark is not None
         if task.from_start:
             return self._read_from_start(mark, task)
-        if mid_iteration_state(mark.bookmark) is None:
+        if mid_iteration_state(mark.bookmark) is None:  # there is no later state to load, so start from the opening
             self.prepare_dataset(task)
             return self._resume_from_opening(mark, task.read, opening_state=mark.bookmark.state or initial_state)
         return self._resume_from_state(mark, task.read, initial_state)
@@ -70,7 +71,7 @@ class Resumer:
         if self._state_before_load is None:  # the load cannot be undone, so a retry is impossible
             return None
         self._failed_outcome = self._outcome()
-        if mark.drew:  # random numbers may have caused the mismatch
+        if mark.drew:  # random numbers may explain any difference, so a second replay would prove nothing
             return ResumeProblem.WRONG
         return self._diagnose_mismatch(mark, task)
 
@@ -93,9 +94,9 @@ class Resumer:
     def _resume_from_opening(self, mark: Mark, task: ReadTask, opening_state: str | None) -> ResumeProblem | None:
         """Move to a mark whose bookmark is the opening. `opening_state` is the Dataset's state at that point.
 
-        Usually the Dataset is new, and one replay reaches the mark. But without workers, a program may load an earlier
-        checkpoint after it has advanced the Dataset. Only then is `opening_state` loaded, because it may be stale: many
-        Datasets reset their state only in __iter__.
+        Usually the Dataset is new, and one replay reaches the mark. We then avoid loading `opening_state`, which may be
+        stale, since many Datasets reset their state only in __iter__. But without workers, a program may load an
+        earlier checkpoint after it has advanced the Dataset. That Dataset may need a rewind to `opening_state`.
         """
         if opening_state is not None and self._has_advanced_from(opening_state):
             if mark.reads == 0:
@@ -107,11 +108,12 @@ class Resumer:
         # The usual case, and also the last attempt if rewinding did not help.
         if self._try_replay(mark, task):
             return None
-        if mark.drew or not has_state_after_first_batch(mark):
-            return None  # nothing is left to try, so the main process reports the mismatch
-        # The saved iteration did not start from a new Dataset's state, so trust the state from after its first batch.
-        self._cursor.replay(bookmarked_after_first_batch(mark), task)
-        return ResumeProblem.UNCHECKED
+        if not mark.drew and has_state_after_first_batch(mark):
+            # Random numbers don't explain the mismatch, so the saved iteration must have started from another state.
+            # The mark is just after the first batch and has the Dataset's state from there, so load that unverified.
+            self._cursor.replay(bookmarked_after_first_batch(mark), task)
+            return ResumeProblem.UNCHECKED
+        return None  # nothing is left to try, so the main process reports the mismatch
 
     def _has_advanced_from(self, opening_state: str) -> bool:
         """Report whether this process has already read from the Dataset, and changed its state by doing so."""
@@ -158,7 +160,9 @@ class Resumer:
         values in the batches differ from the saved run, so the result is UNCHECKED.
         """
         assert mark.bookmark is not None
-        if self._cursor.is_at(mark) or self._state_before_load is None:
+        if self._cursor.is_at(mark):  # every worker gets this task, even if only another one missed its mark
+            return None
+        if self._state_before_load is None:  # there is no state to go back to
             return None
         self._state.load(self._state_before_load)
         self._state.huggingface.reset_all()  # a Hugging Face dataset would keep starting from a loaded state
@@ -194,7 +198,8 @@ class Resumer:
         samplers = self._cursor.samplers  # gives access to the Dataset's epoch
         program_epoch = samplers.epoch()  # None if the Dataset has no `epoch` attribute
         earlier_epoch = mark.bookmark.opening.epoch
-        # Loading a state may undo the program's set_epoch. We can repeat that call only if the epoch is readable.
+        # Loading a state may undo the program's set_epoch, and we can repeat that call only if the epoch is readable.
+        # If it isn't, the main process keeps the program's epoch by restoring nothing.
         has_set_epoch = samplers.epoch_sampler is not None
         can_keep_epoch = not has_set_epoch or program_epoch is not None
         if self._context.workers:  # the program's set_epoch calls and RNGs are in a different process

@@ -5,6 +5,7 @@ sampler has been run again up to the saved position. These of their fields are u
 
   - left: whether the training loop broke out of the iteration.
   - drew: whether the sampler used random numbers.
+  - iterable, workers, persistent: whether the Dataset is an IterableDataset, num_workers, and persistent_workers.
   - length, data: the number of batches per epoch, and a checksum of the Dataset's structure.
 
 samplers.epoch_sampler is the sampler that has a set_epoch method, or None.
@@ -24,7 +25,7 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
 
     `has_generators` means that the saved states of the random number generators apply to this rank.
     """
-    # A run that was already repeating its epoch, or that broke out of it, may stay in that epoch on purpose.
+    # The epoch number should advance, unless the saved run was already repeating that epoch, or broke out of it.
     should_advance = _began_new_epoch(saved) and saved.epoch is not None and not saved.left
     if should_advance and samplers.epoch() == saved.epoch:
         assert saved.epoch is not None
@@ -33,13 +34,15 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
             f"the epoch will be repeated. Start the training loop at epoch {saved.epoch + 1}, and call set_epoch "
             f"before each epoch. {SKIP_ADVICE}"
         )
+    # Without set_epoch, only the generators make a random sampler's epochs differ, and this rank's are not restored.
     if saved.drew and not has_generators and samplers.epoch_sampler is None:
         warn(
             f"The loaded state was saved by rank {saved.rank}, which uses a different seed. As a result, rank "
             f"{record.rank} may repeat the shuffle order of its first epochs. {OWN_STATE_ADVICE} If the world size "
             "must change, use a sampler with set_epoch, such as DistributedSampler."
         )
-    # With persistent workers or with no workers, the same Dataset object lives on from one epoch to the next.
+    # With persistent workers or with no workers, the same Dataset object lives on from one epoch to the next. If it
+    # tracks the epoch only in its state_dict (carries_state), another rank's checkpoint cannot restore that epoch.
     reuses_dataset = saved.iterable and (saved.persistent or not saved.workers)
     if reuses_dataset and saved.rank != record.rank and carries_state(samplers.outer):
         warn(
@@ -52,7 +55,7 @@ def _began_new_epoch(saved: Record) -> bool:
     """Report whether the saved iteration is known not to repeat the epoch of the iteration before it."""
     if saved.key is None:
         return False
-    _, _, earlier_iterations_of_epoch = saved.key
+    _seed, _epoch, earlier_iterations_of_epoch = saved.key
     return earlier_iterations_of_epoch == 0
 
 

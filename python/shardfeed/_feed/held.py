@@ -15,8 +15,8 @@ from typing import Any
 
 from . import originals
 
-# The bits of a FileRow, from high to low, are: path index | file index (28 bits) | row in the file (36 bits).
-# The low 64 bits come from the reader process, and are called the sample.
+# A write reads a list of paths, each of which may have many files. The bits of a FileRow, from high to low, are:
+# path index | file index (28 bits) | row in the file (36 bits). The reader process sends the low 64 as the "sample".
 _ROW_BITS = 36
 _SAMPLE_BITS = 64
 
@@ -32,7 +32,7 @@ class FileRow(int):
 
     @staticmethod
     def number(path: int, sample: int) -> int:
-        """Return the value of a FileRow. path is an index into the write's paths, each of which may have many files."""
+        """Return the value of a FileRow. path is an index into the write's paths."""
         return path << _SAMPLE_BITS | sample
 
     @property
@@ -89,10 +89,10 @@ class HeldFiles:
         self._files: bytearray | None = None
         self._lock = threading.Lock()
 
-    def image(self, span: tuple[int, int], *others: Any) -> Any:
+    def image(self, span: tuple[int, int], *image_options: Any) -> Any:
         """Return a lazily opened image. span is the byte range of its file within the result of fetch."""
         _unfetched.add(self)
-        return originals.image_of(lambda: bytes(memoryview(self._fetched())[span[0] : span[1]]), *others)
+        return originals.image_of(lambda: bytes(memoryview(self._fetched())[span[0] : span[1]]), *image_options)
 
     def _fetched(self) -> bytearray:
         """Return the bytes of all the block's files. Only the first call asks Go for them."""

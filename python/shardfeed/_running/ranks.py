@@ -28,7 +28,8 @@ class Ranks:
 
     # The data-parallel rank and world size from Lightning's strategy. _frameworks/strategies.py sets it.
     of_strategy: tuple[int, int] | None = None
-    # If a mesh was passed, the global rank and world size of the process that passed it, the mesh's "owner".
+    # A device mesh gives a rank that is valid only in the process that passed the mesh, called its owner. _process is
+    # the owner's global rank and world size, or None without a mesh.
     _process: tuple[int, int] | None = None
     _has_warned = False  # whether warn_of_mesh has warned
 
@@ -37,12 +38,13 @@ class Ranks:
             if rank is not None or world_size is not None:
                 raise ValueError("mesh cannot be combined with rank or world_size, because the mesh determines both.")
             rank, world_size = meshes.place_in(mesh)
-            self._process = detection.of_torch()  # this rank is valid only for the mesh's owner, so record who that is
+            self._process = detection.of_torch()  # record the mesh's owner
         self._world_size = None if world_size is None else integer("world_size", world_size, 1)
         self._rank = None if rank is None else integer("rank", rank, 0)
-        self._last: Place | None = None
+        self._last: Place | None = None  # the latest result of find
 
     def __getstate__(self) -> dict[str, object]:
+        """Omit of_strategy from a pickle, since another rank may load it."""
         return {**vars(self), "of_strategy": None}
 
     def find(self) -> Place:
@@ -86,7 +88,7 @@ class Ranks:
 
     def _complete_arguments(self, default_rank: int, default_size: int, known: bool) -> Place:
         """Return the rank and world_size arguments, with the defaults in place of omitted ones."""
-        size = self._world_size or default_size or 1
+        size = self._world_size or default_size or 1  # default_size is 0 if the environment has WORLD_SIZE=0
         if self._rank is not None:
             return Place(self._rank, size, known)
         if size == default_size:
@@ -110,7 +112,7 @@ class Ranks:
         """Warn once if every process reads different rows, although the program may be using model parallelism."""
         if self._has_warned or self._has_argument():
             return
-        # Accelerate's mesh says which ranks are data-parallel, so its answer is right even if all of them are.
+        # Never warn if Accelerate supplies the rank, since it knows which dimensions of its mesh are data-parallel.
         uses_global_rank = self.find().world_size == group_size() and not detection.of_accelerate()
         if uses_global_rank and meshes.may_share_rows():  # a mesh has a dimension that may not be data-parallel
             self._has_warned = True

@@ -2,8 +2,8 @@
 
 A stored type, such as uint16, is lost when a value is converted to Python. There are two ways to preserve it:
 
-  - passing.py restores the types after the call. Its `Known` lists the column types of write()'s source.
-  - A Tracking, which only write() has, marks the unchanged values so that Go copies them from the source (copies.py).
+  - Restore the types after the call (passing.py). In write(), the `known` argument lists the source's column types.
+  - Mark the unchanged values, so that Go copies them from the source. Only write() does this, if it has a Tracking.
 """
 
 from __future__ import annotations
@@ -29,12 +29,13 @@ def for_write(
     call = partial(transform_row, transform, may_drop=True, known=known)
     if tracking is None:
         return call
-    # A function may change any column (None), and a dict of functions only its own keys.
+    # A dict of functions changes only the columns in its keys. None means that any column may change.
     transformed_columns = None if callable(transform) else transform
     return partial(tracking.call, call, transformed_columns)
 
 
 def _call_batched_and_copy(transform: Transform, known: passing.Known, rows: list[Sample]) -> Sample:
+    """Call a batched transform, and copy its result, since the transform may reuse those objects in its next call."""
     return copy_row(passing.call_batched(transform, rows, known))
 
 

@@ -27,6 +27,7 @@ _SMALL = 4096  # pickles below this many bytes use the fast path in of_each
 
 def can_change(kind: type) -> bool:
     """Report whether values of this type can be modified in place, and therefore need a snapshot."""
+    # A tuple counts because it may contain mutable values.
     return issubclass(kind, (dict, list, tuple, numpy.ndarray)) or originals.is_image_type(kind)
 
 
@@ -60,16 +61,17 @@ class Snapshots(pickle.Pickler):
         return b"".join(self._parts)
 
     def of_each(self, values: Sequence[Sample]) -> Sequence[Hashable]:
-        """Return the snapshot of each value. Small dicts and lists are pickled in a loop that runs entirely in C."""
+        """Return the snapshot of each value."""
         first = self.of(values[0])
         if len(values) == 1:
             return (first,)
         is_small = type(first) is bytes and len(first) < _SMALL
         if is_small and {dict, list}.issuperset(map(type, values)):
+            # Fast path: pickle all values in a loop that runs in C. A small pickle is written as a single part.
             self._parts.clear()
-            with suppress(Exception):
+            with suppress(Exception):  # if a value has no snapshot, take them one at a time below
                 list(map(self.dump, values))
-                if len(self._parts) == len(values):  # each dump wrote exactly once, so the parts are the pickles
+                if len(self._parts) == len(values):  # no pickle took several parts
                     return list(self._parts)
         return [first, *map(self.of, values[1:])]
 
@@ -80,7 +82,8 @@ class Snapshots(pickle.Pickler):
             package = kind.__module__.partition(".")[0]
             is_excluded_array = kind is numpy.ndarray and not self._takes_arrays
             is_known = package in _KNOWN and not is_excluded_array
-            if is_known or inspect.isroutine(value):  # pickles refer to the functions that rebuild their values
+            # Allow functions too: a pickle names the function that rebuilds a value, such as an array.
+            if is_known or inspect.isroutine(value):
                 return NotImplemented  # pickle the value as usual
         original = originals.unchanged(value)  # None for anything but an unmodified image
         if original is None:

@@ -28,10 +28,10 @@ from .._workers import signals
 from .._workers.reach import is_users
 
 # The new interpreter reads three pickles from standard input: sys.path, multiprocessing's settings, and the code.
-# It needs the first one to import this package, and receive reads the other two.
+# This program reads the first, which it needs to import shardfeed, and calls spawn's `main`. receive() reads the rest.
 _PROGRAM = (
     "import importlib, pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
-    "importlib.import_module({!r}).{}(*{!r})"
+    "importlib.import_module({module!r}).{function}(*{arguments!r})"
 )
 
 
@@ -46,6 +46,7 @@ def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object)
         pickled = _attempt(pickle.dumps, code)
     else:
         settings = {"sys_path": sys.path, "sys_argv": sys.argv}
+        # If cloudpickle is missing or fails, plain pickle still works for code that the new process can import.
         pickled = _attempt(_by_value, code) or _attempt(pickle.dumps, code)
     if pickled is None:
         return None
@@ -54,12 +55,12 @@ def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object)
         multiprocessing.spawn.get_executable(),
         *flags,
         "-c",
-        _PROGRAM.format(main.__module__, main.__name__, list(descriptors)),
+        _PROGRAM.format(module=main.__module__, function=main.__name__, arguments=list(descriptors)),
     ]
     with open(memory_file("shardfeed-trial"), "w+b") as file:
         file.writelines([pickle.dumps(settings["sys_path"]), pickle.dumps(settings), pickled])
         file.seek(0)
-        # The child starts with a job scheduler's signals blocked, so that they cannot kill it during startup.
+        # Block the signals that job schedulers send, such as SIGTERM, so that they can't kill the child as it starts.
         with starting_child, signals.held_back("subprocess"):
             return subprocess.Popen(
                 command, stdin=file, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, pass_fds=descriptors
@@ -69,7 +70,7 @@ def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object)
 def receive() -> Any:
     """In the new process, take over the parent's settings, and return the code."""
     settings = pickle.load(sys.stdin.buffer)
-    pickled = sys.stdin.buffer.read()  # before the main module can read it
+    pickled = sys.stdin.buffer.read()  # read it now: prepare() may import the main module, which may use stdin
     process: Any = multiprocessing.current_process()
     process._inheriting = True  # as in a spawned worker, the main module can't start processes while it is imported
     multiprocessing.spawn.prepare(settings)

@@ -12,8 +12,9 @@ The worker has an Outbox, and the training process has a matching Inbox. A segme
 
 A packed value is a pair (pickle, loans). If the pickle itself is large, it becomes the last loan, and b"" replaces it.
 
-The base classes map the files (_maps), and watch the buffers in them (_leases). Each buffer has a label, which
-_leases.ended() returns once the buffer has been garbage collected. _leases.labels() lists the remaining labels.
+The segments lie in memory-mapped files. The base classes map those (_maps), and watch the buffers in them (_leases).
+Each buffer has a label, which _leases.ended() returns once the buffer has been garbage collected. _leases.labels()
+lists the remaining labels.
 """
 
 from __future__ import annotations
@@ -67,7 +68,8 @@ class Outbox(Allocator):
 
     def lend(self, array: Array) -> Loan:
         """Lend an array's bytes until take_back is called. They are copied unless the array came from allocate."""
-        is_in_shared_memory = array.ctypes.data in self._batch_buffers  # these are keyed by memory address
+        # For each array that allocate has returned, _batch_buffers maps its address to (a weak reference, its segment).
+        is_in_shared_memory = array.ctypes.data in self._batch_buffers
         if not is_in_shared_memory:
             original, array = array, self.allocate(array.nbytes)
             array[:] = original
@@ -105,15 +107,16 @@ class Inbox(MappedFiles):
     def unpack(self, data: bytes, loans: list[Loan]) -> Any:
         """Return the value that the worker has packed."""
         buffers: list[Any] = [self.borrow(loan) for loan in loans]
-        if self._closed:  # another thread has closed the Inbox, and may have released the buffers' pages
+        # Check only after borrowing, since until then a close() in another thread may release the buffers' pages.
+        if self._closed:
             raise RuntimeError(
                 "This iterator's workers were shut down because another iteration over the same loader started. "
                 "Call iter(loader) again."
             )
         pickled = data or buffers.pop()  # a large pickle is sent as the last loan
         if len(buffers) > 1:
-            # Copy the relatively small arrays. Programs often collect a batch's class labels, which would otherwise
-            # keep one file open for every worker that has ever run.
+            # Copy the arrays that are much smaller than the largest, such as class labels. Programs often keep those,
+            # and a shared array would keep its worker's file open long after the worker has exited.
             largest = max(map(len, buffers))
             buffers = [bytearray(buffer) if is_minor(len(buffer), largest) else buffer for buffer in buffers]
         return pickle.loads(pickled, buffers=buffers)
@@ -137,11 +140,12 @@ def size_of(data: bytes, loans: list[Loan]) -> int:
 
 
 class OwnMemory(Allocator):
-    """Takes the place of an Outbox where batches stay in this process. Only a Go child process shares the memory."""
+    """Replaces the Outbox where batches stay in this process. The memory is still shared, so that Go can fill it."""
 
     def __init__(self) -> None:
         super().__init__()
-        weakref.finalize(self, _release, os.getpid(), self._descriptors, self._maps, self._leases).atexit = False
+        finalizer = weakref.finalize(self, _release, os.getpid(), self._descriptors, self._maps, self._leases)
+        finalizer.atexit = False  # at exit, the operating system frees the files
 
     def end_batch(self) -> None:
         """Note that a batch is complete."""

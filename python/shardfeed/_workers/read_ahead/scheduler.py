@@ -38,8 +38,8 @@ class Scheduler:
         dataset: The loader's Dataset. If it is None, the Scheduler only warns when a marked method is called.
         context: Provides the worker's upcoming tasks, and the status array that it shares with the training process.
         rows_of: Returns the sampler's indices in a task.
-        holdout: The rows that a shardfeed.Dataset with skip_bad may substitute for a bad row, so that it never picks
-            a validation row, for example. The Scheduler applies this restriction in the background threads too.
+        holdout: Restricts which rows a shardfeed.Dataset with skip_bad may substitute for a bad row, for example to
+            exclude validation rows. The Scheduler applies it in the background threads too.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class Scheduler:
         """List the Reads of a task, and start those whose method is approved."""
         plan = Plan(task)
         rows = self._rows_of(task)
-        if not _is_collection(rows):
+        if not _is_collection(rows):  # listing the indices might consume them, so predict nothing
             return plan
         for row in rows:
             plan.rows += 1
@@ -165,7 +165,8 @@ class Scheduler:
             self._current_report().warnings.add(USES_RANDOM.format(name=read.mark.name, source=source))
             return value
         self._approved.add(read.method)
-        if type(index) is not type(read.index):  # the sampler yields numpy.int64, say, and __getitem__ converts it
+        # The sampler may yield a numpy.int64, say, which __getitem__ converts to int. _start must then convert it too.
+        if type(index) is not type(read.index):
             self._called_with_int.add(read.method)
         for plan in self._plans.values():
             for other in plan.reads_of(read.method):
@@ -185,7 +186,7 @@ class Scheduler:
         """Wait for a call. Publish its row in the worker's status meanwhile, so that a timeout error can name it."""
         status = self._context.status
         previous_row = status[CURRENT_ROW]
-        if previous_row == NO_ROW:
+        if previous_row == NO_ROW:  # otherwise the reader has already published the row that it is loading
             status[CURRENT_ROW] = row_in_status(row)
         while not call.wait(_POLL_SECONDS):
             if status[MUST_EXIT]:
