@@ -32,8 +32,8 @@ func (b *Batch) Place(step Step) (ok bool) {
 		b.Samples = step.Samples
 		b.Traits.Unnumbered = false
 	}
-	if slices.Equal(b.Samples, step.Samples) {
-		b.Padded = max(b.Padded, step.Padded)
+	if slices.Equal(b.Samples, step.Samples) { // the usual case: the step's padding and row groups still apply
+		b.Padded = max(b.Padded, step.Padded) // user code may have marked more rows as padding
 		if b.Groups == nil {
 			b.Groups = step.Groups
 		}

@@ -44,7 +44,7 @@ func (s *scanner) bytesSetter() setter {
 	// A []byte receives the bytes unchanged. So does a []bool, unless the column is text.
 	copiesBytes := itemKind == reflect.Uint8 || (itemKind == reflect.Bool && !isText)
 	if copiesBytes && s.matchesDepth(depth) {
-		return s.setFromNumbers
+		return s.setFromNumbers // reads the byte string as a list of numbers
 	}
 	if isPlainNumber(item) && depth == 0 {
 		return nil // text is never parsed as a number
@@ -88,7 +88,8 @@ func (s *scanner) sizeIfSameType() int {
 		return 0
 	}
 	field := reflect.New(s.typ).Elem()
-	return len(memoryOf(field, s.values.Type)) // nil if the types differ
+	memory := memoryOf(field, s.values.Type) // empty if the types differ
+	return len(memory)
 }
 
 // isPlainNumber reports whether t is a number or a bool without its own text or JSON encoding.
@@ -131,7 +132,7 @@ func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
 // wasJSONText reports whether a CSV, Parquet or Arrow file stored a row's JSON as text. The alternative is a
 // native list, map or struct of Parquet or Arrow, which is converted to JSON when the file is read.
 func (s *scanner) wasJSONText(row int) bool {
-	if s.format != traits.Binary { // Binary means Parquet or Arrow
+	if isParquetOrArrow := s.format == traits.Binary; !isParquetOrArrow {
 		return s.format == traits.CSV
 	}
 	// The conversion only produces arrays and objects, in columns of the kind "json". Anything else was text.
@@ -173,7 +174,7 @@ func (s *scanner) valueOf(row int) (any, error) {
 		return bytes.Clone(s.rowOf(row).Data), nil
 	case s.columnKind == "bool" || s.values.Bool:
 		t = reflect.TypeFor[bool]()
-	case s.numbers.unit > 0:
+	case s.numbers.unit > 0: // only times and durations have a unit
 		t = timeType
 	case s.values.Type == Uint64:
 		t = reflect.TypeFor[uint64]()

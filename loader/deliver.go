@@ -11,6 +11,8 @@ import (
 // This file implements the part of a range loop that runs on the user's goroutine. It receives tasks (planned steps)
 // in order, waits until a worker has fetched each one's batch, and runs the loop body. It reports its timing
 // to the statistics and to the pacer, which tunes the prefetch depth and the number of workers.
+//
+// The steps come from a Plan, or from the iterator that was passed to Map.
 
 // deliver passes batches to the loop body, in order. It returns the error that ends the loop, if any.
 func (r *run[T]) deliver(ctx, workerCtx context.Context, yield func(T, error) bool) error {
@@ -48,8 +50,8 @@ func (r *run[T]) deliver(ctx, workerCtx context.Context, yield func(T, error) bo
 	}
 }
 
-// mayDeepenForFastFetches reports whether the prefetch depth may grow if the loop runs out of batches although fetches
-// are very fast. That is safe for a Plan, where a fast fetch implies a small batch. Map can return a large item quickly.
+// mayDeepenForFastFetches reports whether the pacer may prefetch more when very fast fetches leave the queue empty.
+// With a Plan, that costs little memory, because a fast fetch implies a small batch. Map's items may be large.
 func (r *run[T]) mayDeepenForFastFetches() bool {
 	cfg := &r.loader.cfg
 	automaticDepth := cfg.Prefetch == 0 && cfg.MinPrefetch == 0

@@ -18,7 +18,7 @@ import (
 // batchColumns describes the columns of a pipeline's batches.
 type batchColumns struct {
 	columns    []shards.Column       // the columns before Config.Transform
-	images     *imaging.BatchDecoder // nil after New, and if only a stream's transform sees images
+	images     *imaging.BatchDecoder // nil for a pipeline from New, or a stream with packed or opaque rows
 	tableAlloc *switchableAllocator  // allocates the batches into which the tables copy their rows
 
 	columnsPending bool       // whether the columns are unknown until Describe succeeds
@@ -60,8 +60,9 @@ func (p *Pipeline) setStreamColumns(ctx context.Context) error {
 	if err := p.reader.Describe(ctx); err != nil {
 		return err
 	}
-	rowsAreOpaque := p.reader.Columns == nil // bytes that only the process of a foreign transform understands
-	if p.set.Packed() || rowsAreOpaque {     // there are no images to decode
+	// Opaque rows are bytes that only the process of a foreign transform understands.
+	rowsAreOpaque := p.reader.Columns == nil
+	if p.set.Packed() || rowsAreOpaque { // there are no images to decode
 		p.columns = p.reader.Columns
 		p.batches.kinds = kindsOf(p.columns)
 		return nil
@@ -101,7 +102,7 @@ func (c *Config) imagingConfig() imaging.Config {
 	}
 }
 
-// kindsOf returns the Kinds of batches with these columns.
+// kindsOf returns the kind of each column by name, such as "image", for batch.Batch.Kinds.
 func kindsOf(columns []shards.Column) map[string]string {
 	kinds := map[string]string{}
 	for _, c := range columns {
@@ -114,7 +115,8 @@ func kindsOf(columns []shards.Column) map[string]string {
 // allocator when they are opened, but the right one depends on whether they turn out to contain images.
 type switchableAllocator struct{ batch.Allocator }
 
-// Unlimited asks the current allocator: see batch.Batch.Unlimited.
+// Unlimited forwards the optional method that batch.Batch.Unlimited looks for. The current allocator expects
+// itself as the argument, rather than this wrapper.
 func (s *switchableAllocator) Unlimited(batch.Allocator) bool {
 	a, ok := s.Allocator.(interface{ Unlimited(batch.Allocator) bool })
 	return ok && a.Unlimited(s.Allocator)

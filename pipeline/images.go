@@ -45,15 +45,15 @@ type Images struct {
 	// the rows also have masks, coordinates or other images.
 	Augment augment.List `json:",omitempty"`
 
-	// Encoded leaves the files in the batches, for a program that decodes them itself.
+	// Encoded puts the undecoded files into the batches, for a program that decodes them itself.
 	Encoded bool
 	// Columns sets options per column. An entry overrides all other fields for its column. It may also name a
 	// binary column that contains image files.
 	//
 	// A column in the mode images.Labels, such as a segmentation mask, may contain files or arrays. It is
-	// cropped and flipped like the row's main image, and has the same size unless you set one. The main image is
-	// the first other image column that is resized or flipped. Columns with names such as "depth" are considered
-	// last.
+	// cropped and flipped like the row's main image, and has the same size unless you set one. If a row has
+	// several images, the main one is the first that is resized or flipped. Among those, any column that is
+	// named like a mask, such as "seg" or "depth", comes last.
 	Columns map[string]Images
 }
 

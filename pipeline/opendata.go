@@ -22,7 +22,7 @@ type openData struct {
 	transforms *semaphore.Weighted // limits how many transforms of streams run at once: see stream.Pace
 }
 
-// firstTable returns the first table, or nil if the data is the program's own.
+// firstTable returns the first table that is stored in files, or nil if there is none, as with custom Data.
 func (d *openData) firstTable() *shards.Table {
 	if tables := d.set.Tables(); len(tables) > 0 {
 		return tables[0]
@@ -57,7 +57,7 @@ func (d *openData) fileOf(sample int, column string) string {
 	}
 	rowFile := d.reader.File(sample)
 	if column != "image" && imageFileName().MatchString(rowFile) {
-		// The row is named after an image file, which normally stores the column "image". Do not blame it for others.
+		// That image file normally stores only the column "image", so the error is elsewhere in the row.
 		return "the row of " + rowFile
 	}
 	return rowFile

@@ -47,8 +47,8 @@ type Data interface {
 // first batch's Kinds. When the data is mixed with files, the column has the same kind as in those files instead.
 //
 // If data is a *shards.Table, such as one from records.Open, it keeps its class names and categories, and its images
-// are decoded like those of files. Pass Options.Fill and Types when you open the table: if those of the Config ask
-// for other values, Open returns an error.
+// are decoded like those of files. Pass Options.Fill and Options.Types when you open that table. They cannot be
+// applied later, so Open returns an error if Config.Options would change the table's values.
 func Own(name string, data Data) Dataset {
 	rows := data.Len()
 	return Dataset{open: func(opts shards.Options, use view.Use) (*view.Set, error) {

@@ -60,7 +60,7 @@ func checkPlanOptions(c Config) error {
 	return err
 }
 
-// runData returns a set together with the options that determine its order.
+// runData returns the opened dataset s together with the options that determine its order.
 func (c Config) runData(s *view.Set) runstate.Data {
 	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulation())
 	return runstate.Data{
@@ -108,7 +108,7 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 	rank := order.Deal(c.Seed, c.Rank, c.World, c.Tail) // this rank's share of the order
 	p := &plan{sampler: d, batches: d.Batches(), steps: rank.Steps(), stream: &streamPlan{Run: run, rank: rank}}
 	if c.DropLast {
-		p.steps = order.Len() / d.Global
+		p.steps = order.Len() / d.Global // counts only full steps
 	}
 	if c.Accumulation > 1 {
 		p.splitSteps(c)
@@ -162,7 +162,7 @@ func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	switch {
 	case p.stream != nil:
 		optimizerStepAt = func(index int) batch.Step { return p.stream.rank.Step(epoch, index) }
-	case p.splitter.accumulates(): // the splitter's sampler may add padding, which p.sampler lacks
+	case p.splitter.accumulates(): // the splitter has its own sampler, which may add padding
 		optimizerStepAt = p.splitter.sampler.StepAt(epoch)
 	default:
 		optimizerStepAt = p.sampler.StepAt(epoch)

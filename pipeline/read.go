@@ -34,9 +34,8 @@ type batchReader struct {
 
 // resolve expands the buckets of a step into their rows.
 //
-// It also counts the step for Consumed. When Python's workers read the rows, the later stages do not run, so they
-// would miss the step. Packed rows are the exception: their tokens can be counted only once the rows exist, so
-// awaitStreams counts those steps.
+// It also counts an unpacked step for [Consumed], because resolve is the only stage that runs when Python's
+// workers read the rows. A packed step is counted later, in awaitStreams, since its tokens are not known yet.
 func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	if !r.set.Packed() {
 		if err := r.count(ctx, step); err != nil {

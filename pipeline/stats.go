@@ -16,8 +16,8 @@ type Stats struct {
 	// waiting for data, including the time that Open spent fetching and decoding files. If loader.Map consumes
 	// the pipeline, these numbers describe Map instead of your training loop: see loader.Mapper.
 	loader.Stats
-	// The time that batches spent in each stage, summed over the workers. Download and Decode
-	// count work in the background only while a batch waits for it.
+	// The time that batches spent in each stage, summed over the workers. Files are downloaded and decoded
+	// into a cache in the background. That work counts only while a batch waits for it.
 	Download  time.Duration // fetching remote files
 	Decode    time.Duration // decoding files into the cache, and decoding images
 	Images    time.Duration // the part of Decode that is for images
@@ -37,7 +37,7 @@ type Stats struct {
 func (p *Pipeline) Stats() Stats {
 	s := p.batches.times.stats(p.loader.Stats(), p.set)
 	s.Pace = p.loader.Pace()
-	s.Pace.Start += p.batches.times.tables.Sum(timing.Opening)
+	s.Pace.Start += p.batches.times.tables.Sum(timing.Opening) // the wait at startup includes Open
 	s.localRanks = p.cfg.localRanks()
 	s.autoWorkers = p.cfg.AutoWorkers
 	return s

@@ -16,10 +16,10 @@ import (
 // retry. It warns of too few files, sorted data, shared lanes, and replays that are long or may be inexact.
 func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	lanePlan := current.stream
-	if lanePlan == nil {
+	if lanePlan == nil { // the data has no streams
 		return
 	}
-	if !d.hasEpoch(epoch) || skip < 0 {
+	if !d.hasEpoch(epoch) || skip < 0 { // the position does not exist, so there is nothing to prepare
 		return
 	}
 	optimizerSteps, _ := current.splitter.Steps(skip)
@@ -27,7 +27,7 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	var total replay
 	for s, component := range lanePlan.streams() {
 		s.Retry()
-		if component.Weight == 0 {
+		if component.Weight == 0 { // the mixture does not read this stream
 			continue
 		}
 		passedByLane := passed[component.ID]
@@ -87,7 +87,7 @@ func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Compon
 	requestedLanes := s.Lanes
 	if requestedLanes > actualLanes && actualLanes == len(component.Files) {
 		d.cfg.Warn(fmt.Sprintf("too few files for parallel reading: %s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
-			component.Label(), files, plural(actualLanes, "lane"), s.Lanes))
+			component.Label(), files, plural(actualLanes, "lane"), requestedLanes))
 	}
 	if even := stream.Evenness(component.Files, actualLanes); even < leastEvenness {
 		d.cfg.Warn(fmt.Sprintf("the %s of %s cannot be divided evenly among %d lanes (parallel readers), "+

@@ -10,7 +10,7 @@ import (
 // the sample index l·LaneRows+r. LaneRows also serves as the length of an unbounded epoch.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-const LaneRows = math.MaxInt>>23 + 1
+const LaneRows = math.MaxInt>>23 + 1 // 2⁴⁰ on 64-bit platforms
 
 // Endless is the sampling order for streams: files that are read sequentially, without knowing their row
 // counts. Programs should use pipeline.Stream instead. Rows flow from lanes through slots to ranks:
@@ -27,7 +27,7 @@ const LaneRows = math.MaxInt>>23 + 1
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Endless struct {
 	Name    string // the result of String
-	Slots   int    // number of slots in the last stage; must divide Global unless that stage sets its own Global
+	Slots   int    // number of slots in the last stage; must divide Global unless EndlessStage.Global is set
 	Global  int    // global batch size
 	Sources []EndlessSource
 	// Stages is the history of the run, ending with the current stage. Positions before the start
@@ -100,9 +100,10 @@ func (o *Endless) Validate() error {
 	return nil
 }
 
-// The next three methods implement slotted, so that Distributed gives each rank a contiguous range of every step.
+// The next three methods implement the interface slotted, so that Distributed gives each rank a contiguous range of
+// every step.
 
-// slots returns Global rather than Slots, because that interface counts every row of the global batch as a slot.
+// slots returns the global batch size, as slotted requires. It is unrelated to the field Slots.
 func (o *Endless) slots() int { return o.Global }
 
 func (o *Endless) streamsEvenly() bool { return false }

@@ -60,8 +60,9 @@ func (r *EndlessRank) lanesAmong(lanes, originalSlots int) (first, end int) {
 	firstSlot := firstCurrent / currentPerOriginal
 	lastSlot := intmath.CeilDiv(endCurrent, currentPerOriginal) - 1
 
-	// A slot's lane depends on a rotation, which varies from turn to turn between 0 and maxRotation.
-	// With 3 slots and 2 lanes, maxRotation is 1, so slot 1 reads lane (2+0)/3 = 0 or lane (2+1)/3 = 1.
+	// A slot's lane depends on a rotation, which varies from turn to turn. The rotations are the multiples of
+	// gcd(lanes, originalSlots) that are less than lanes. With 3 slots and 2 lanes, they are 0 and 1, so slot 1
+	// reads lane (1*2+0)/3 = 0 or lane (1*2+1)/3 = 1.
 	laneOf := func(slot, rotation int) int { return (slot*lanes + rotation) / originalSlots }
 	maxRotation := lanes - gcd(lanes, originalSlots)
 	return laneOf(firstSlot, 0), laneOf(lastSlot, maxRotation) + 1

@@ -5,16 +5,16 @@ import (
 	"slices"
 )
 
-// An endlessState holds the read positions of an [Endless] order at the start of a stage. It is not saved in
-// checkpoints, but rebuilt by replaying the earlier stages.
+// An endlessState holds the read positions of an [Endless] order at the start of a stage, which is a part of the run
+// with fixed settings. The state is not saved in checkpoints, but rebuilt by replaying the earlier stages.
 //
 // Each slot (an independent sequence of samples) reads the sources in a pattern that follows their weights,
 // such as A A B A A B. A pattern may continue through several stages. So the rows that a slot has read are
-// counted in two places: rows under the current pattern in rowsInPattern, and all earlier rows by source.
+// counted in two places: rowsInPattern has those of the current pattern, and each source's priorRows has the rest.
 type endlessState struct {
 	pattern       sourcePattern
 	rowsInPattern []int       // indexed by slot
-	sources       []numbering // for each source, its samples by slot, and the rows read before the current pattern
+	sources       []numbering // indexed by source; each maps a slot's rows to the source's sample indices
 }
 
 // replay returns the state at the start of the current stage.
@@ -33,7 +33,7 @@ func (o *Endless) replay(seed uint64) endlessState {
 		}
 		if isPast := i < len(o.Stages)-1; isPast {
 			s.readWholeStage(stage)
-			if !o.Stages[i+1].Continues(stage) {
+			if patternEnds := !o.Stages[i+1].Continues(stage); patternEnds {
 				s.endPattern(newSourcePattern(stage.Weights, s.slots(), seed))
 			}
 		}

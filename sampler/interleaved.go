@@ -17,8 +17,8 @@ import (
 // and one shard per lane is open at a time.
 //
 // To avoid opening many shards at the same moment, each lane starts partway through a shard, and reads
-// the skipped rows at the end of the epoch. An epoch opens about len(rows) + lanes shards. If World divides
-// both lanes and Global, each rank has its own lanes and opens only their shards.
+// the skipped rows at the end of the epoch. An epoch opens about len(rows) + lanes shards. If the world size
+// divides both lanes and the global batch size, each rank has its own lanes and opens only their shards.
 //
 // More lanes mix better, but keep more shards in memory. If lanes is 0, it is
 // 128. There are never more lanes than shards.
@@ -74,7 +74,7 @@ func (o *interleaved) staggeredStarts(lanes int) []int {
 	starts := make([]int, lanes)
 	for lane, skip := range skips {
 		first, end := o.laneRange(lane)
-		starts[lane] = first + int(uint(skip+shift)%uint(end-first)) // wraps around within the lane
+		starts[lane] = first + int(uint(skip+shift)%uint(end-first)) // wraps around within the lane; uint avoids overflow
 	}
 	return starts
 }

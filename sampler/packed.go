@@ -21,8 +21,8 @@ import (
 //
 // Samples with a negative length are left out. Packed fails if a sample is
 // longer than a row. To truncate such samples, pass their truncated length, and
-// truncate them when you copy them into the row. Packed takes 20 bytes for each
-// sample.
+// truncate them when you copy them into the row. The order uses 20 bytes of
+// memory per sample.
 func Packed(lengths []int, tokens int) (Order, error) {
 	o, err := newGroups("packed", lengths, tokens)
 	if err != nil {
@@ -41,7 +41,7 @@ func (o *groups) assignRows(lengths []int) (rowOf []int, rows int) {
 	packer := bestfit.NewRows(o.tokens)
 	begin := 0
 	for _, end := range o.classEnds {
-		length := max(1, lengths[o.samples[begin]])
+		length := max(1, lengths[o.samples[begin]]) // an empty sample counts as one token
 		for index := begin; index < end; index++ {
 			rowOf[index] = packer.Add(length) // Add chooses a row and returns its index
 		}

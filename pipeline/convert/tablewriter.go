@@ -12,7 +12,7 @@ import (
 )
 
 // tableWriter writes one output table (a directory of shards) of a conversion. Another process may be writing
-// the same table concurrently. In that case, the first to finish wins.
+// the same table concurrently. In that case, the first to finish wins, and the other gets fs.ErrExist.
 type tableWriter struct {
 	c        *conversion
 	dir      string
@@ -40,7 +40,8 @@ func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	return err
 }
 
-// storesTensors is passed to both coltype.Fields and output.Fit, so that they derive the same column types.
+// storesTensors says whether equally long lists of numbers get a fixed-size type. It is a constant so that
+// coltype.Fields and output.Fit receive the same value.
 const storesTensors = false
 
 // writeTyped appends typed rows. It widens the conversion's column types if the rows require it, as when a

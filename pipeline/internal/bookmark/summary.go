@@ -17,10 +17,11 @@ const unknown = -1
 // Summarize returns the Summary of a stream. laneCounts lists the numbers of lanes that the run has had, with
 // the current one last. delivered has the number of rows that each current lane has delivered.
 func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
-	st := Start{Marks: marks, Deals: len(laneCounts) - 1}
-	laneChanges := st.LaneChangesWhenSaved()
-	byLane := st.ByLane(laneCounts[laneChanges])
-	if st.LaneCountChanged() { // the bookmarks belong to the old lanes, but delivered describes the new ones
+	laneChangesNow := len(laneCounts) - 1
+	start := Start{Marks: marks, Deals: laneChangesNow}
+	laneChangesWhenSaved := start.LaneChangesWhenSaved()
+	byLane := start.ByLane(laneCounts[laneChangesWhenSaved])
+	if start.LaneCountChanged() { // the bookmarks belong to the old lanes, but delivered describes the new ones
 		delivered = deliveredWhenSaved(byLane)
 	}
 
@@ -28,7 +29,8 @@ func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	var losses Losses
 	for lane, laneMarks := range byLane {
 		passes[lane] = laneMarks.passAt(delivered[lane])
-		if delivered[lane] == 0 && laneChanges == 0 { // the lane is at the start of the run, even if it has no bookmark
+		isAtStartOfRun := delivered[lane] == 0 && laneChangesWhenSaved == 0
+		if isAtStartOfRun { // its pass is known even without a bookmark
 			passes[lane] = 0
 		}
 		if len(laneMarks) > 0 {
@@ -37,11 +39,11 @@ func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	}
 
 	summary := Summary{Passes: slices.Min(passes), LeftOut: losses.LeftOut, TooLong: losses.TooLong}
-	// A lane in its first pass decides the minimum, even if the passes of other lanes are unknown.
+	// If any lane is unknown (-1), so is the minimum. But a lane in its first pass proves that the minimum is 0.
 	if slices.Contains(passes, 0) {
 		summary.Passes = 0
 	}
-	if losses.UncountedSkips > 0 {
+	if losses.UncountedSkips > 0 { // a change has skipped an unknown number of documents
 		summary.LeftOut = unknown
 	}
 	return summary
@@ -69,7 +71,8 @@ func (marks List) passAt(row int) int {
 	return pass
 }
 
-// HasRecords reports whether every bookmark that has rows also has a [Record] that accounts for the undelivered ones.
+// HasRecords reports whether every bookmark with rows has a [Record] (a list of its undelivered rows), and no
+// Record omits an unknown number of documents.
 func HasRecords(marks []Bookmark, numLanes int) bool {
 	lacksRecord := func(b Bookmark) bool {
 		isUnaccounted := b.Record == nil || b.Record.Omitted.UncountedSkips > 0

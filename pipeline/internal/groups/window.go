@@ -48,17 +48,17 @@ func (c Config) windows() (all []*window) {
 }
 
 // windowLimits returns the size up to which shards are joined, and the size above which a shard is split, in documents.
-// With 1,024,000 documents and rows of 2,048 tokens, shards are joined up to min(8,192, 2,000) = 2,000 documents.
 func (c Config) windowLimits() (joinUpTo, splitAbove int) {
-	if c.Strategy == Buckets || c.Strategy == GivenLengths { // buckets sort all documents in a single window
+	makesBuckets := c.Strategy == Buckets || c.Strategy == GivenLengths
+	if makesBuckets { // all documents are sorted together, in a single window
 		return math.MaxInt32, math.MaxInt32
 	}
 	documents := 0
 	for _, shardSize := range c.Shards {
 		documents += shardSize
 	}
-	splitAbove = 1 << 21
-	enoughForFourRows := 4 * c.Size // this many documents fill four rows, even if each has only one token
+	splitAbove = 1 << 21            // about 2 million
+	enoughForFourRows := 4 * c.Size // a row has c.Size tokens, so even documents of one token would fill four
 	const minWindows = 512          // joining must leave enough windows to distribute among machines
 	joinUpTo = min(enoughForFourRows, documents/minWindows, splitAbove)
 	return joinUpTo, splitAbove

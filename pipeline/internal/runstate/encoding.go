@@ -36,8 +36,8 @@ func (s State) needsJSON() bool {
 	return len(s.Stages) > 1 || s.Lanes() > 0 || slices.ContainsFunc(s.Sources, hasName)
 }
 
-// IsRecorded reports whether a sampler.Cursor.Order has a run state as JSON. Other cursors have only the
-// name of their order and a view.Set.Describe.
+// IsRecorded reports whether the DATA part of a sampler.Cursor.Order is a State as JSON, rather than a plain
+// description.
 func IsRecorded(cursorOrder string) bool {
 	_, data, _ := strings.Cut(cursorOrder, " over ")
 	return strings.HasPrefix(data, jsonFormatName)
@@ -55,7 +55,7 @@ func CheckVersion(cursorOrder string) error {
 	// Orders can be nested, so check every "NAME/VERSION(" in the text.
 	for _, match := range orderName().FindAllStringSubmatch(order, -1) {
 		name, versionText := match[1], match[2]
-		version, _ := strconv.Atoi(versionText)
+		version, _ := strconv.Atoi(versionText) // it has only digits; on overflow, Atoi returns the largest int
 		if latest, known := versions[name]; known && version > latest {
 			return tooNew(fmt.Sprintf("sampling order %s/%s", name, versionText))
 		}
@@ -99,7 +99,7 @@ func (s State) check() error {
 	}
 	for i, stage := range s.Stages {
 		isMalformed := stage.Length < 0 || len(stage.Components) == 0
-		// Alone means a single dataset. A run can become a mixture, but not the reverse.
+		// Alone means a single dataset rather than a mixture. Only a run's first stage can be Alone.
 		mayBeAlone := i == 0 && len(stage.Components) == 1
 		isWronglyAlone := stage.Alone && !mayBeAlone
 		if isMalformed || isWronglyAlone {

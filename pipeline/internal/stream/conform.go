@@ -54,12 +54,14 @@ func (s *Stream) conformPacked(r *result) error {
 		case k >= 0 && canPackInto(r.columns[k].Field, want.Field):
 			columns = append(columns, r.columns[k])
 		case !isTokens && s.lacksOptional(r, want.Name):
+			// The column is optional, and no document in this result has it.
 			columns = append(columns, emptyColumn(want.Field, r.rows()))
 		default:
 			return s.columnMismatchError(r)
 		}
 	}
-	// The last few per-token columns may be late ones, which the stream's first documents did not have.
+	// The per-token columns end with any late ones, which the stream's first documents did not have. Measure them,
+	// because the size limits for packing exclude them.
 	for _, late := range columns[len(columns)-s.numLateColumns:] {
 		r.lateColumnBytes += len(late.Data)
 	}
@@ -99,9 +101,9 @@ func (s *Stream) columnMismatchError(r *result) error {
 		s.Name, first, now, s.files.Path(r.origins[0].file))
 }
 
-// reportLeftOut calls Packing.LeftOut for the arrays of a result that aren't packed.
+// reportLeftOut notifies Packing.LeftOut of each array column that packing drops from a result.
 func (s *Stream) reportLeftOut(r *result) {
-	for _, name := range r.leftOut {
+	for _, name := range r.leftOut { // the transform has already dropped these
 		s.packing.LeftOut(name)
 	}
 	for _, c := range r.columns {
@@ -110,7 +112,7 @@ func (s *Stream) reportLeftOut(r *result) {
 		if isPacked || isText {
 			continue
 		}
-		if len(c.Shape) > 0 && len(c.Data) > 0 {
+		if hasArrays := len(c.Shape) > 0 && len(c.Data) > 0; hasArrays {
 			s.packing.LeftOut(c.Name)
 		}
 	}

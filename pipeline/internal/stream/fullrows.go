@@ -35,8 +35,9 @@ func (s *Stream) isReadyToPack(order Order, sec *section, rows int) bool {
 	if len(lastWindow.remaining) > 0 { // the window has more input rows
 		return false
 	}
-	// After a resume with a change, the leftover rows (the backlog) may be only a few per window, which would
-	// pack badly. Such a section may grow to the size of a whole window even without FullRows.
+	// When a run resumes with a changed stream, it first reads the input rows that were not delivered before (the
+	// backlog). A window may have only a few of them, which would pack badly. So even without FullRows, such a
+	// section may grow until it has as many input rows as a whole window.
 	isSparse := sec.InBacklog() && sec.inputRows < sec.firstWindowRows
 	mayMergeWindows := order.FullRows || isSparse
 	if mayMergeWindows {

@@ -11,22 +11,22 @@ import (
 // for each lane. A bookmark says where in the files a chunk of rows (a section) comes from, and has its hash.
 //
 // If the transform or a file may have changed, a background check must finish before any row is read. This file
-// starts the check and waits for it. The check itself is in change.go: it restarts the lanes that no longer match
-// their bookmarks.
+// starts the check and waits for it. The check itself is in change.go. A lane that no longer matches its bookmarks
+// is restarted: it reads on from a position near them, and produces new rows.
 
-// Resume gives the lanes the bookmarks of a saved state. Call it after Arrange. It reads nothing: if a check is
-// needed, the first request for a row begins it.
+// Resume gives the lanes the bookmarks of a saved state. Call it after Arrange has created the lanes.
+// Resume reads nothing: if a check is needed, the first request for a row begins it.
 func (s *Stream) Resume(start bookmark.Start) {
 	set := s.laneSet.Load()
 	needsCheck := s.needsCheck(start)
-	lacksBookmarks := start.Coverage.Stale || start.LacksNeededRank() // those of the latest steps, or of some rank
-	set.loadedAllBookmarks.Store(!lacksBookmarks)
+	hasLatestBookmarks := !start.Coverage.Stale
+	set.loadedAllBookmarks.Store(hasLatestBookmarks && !start.LacksNeededRank())
 
-	// A restart renumbers the rows of a lane, which invalidates what the lane has in memory. So discard that if there
-	// has been a restart, in this process or in the saved run, or if the check may perform an exact one.
+	// A lane normally keeps the rows and bookmarks that it has in memory. A restart renumbers the rows, so the lane
+	// discards both if this process or the saved run has restarted, or if the check is able to restart it now.
 	changedInThisProcess := set.hasChanged.Swap(start.Changed)
 	hasRestarted := changedInThisProcess || start.Changed
-	mayRestart := needsCheck && start.CanChange() == nil // nil means that the bookmarks allow an exact restart
+	mayRestart := needsCheck && start.CanChange() == nil // nil means that no documents would be repeated
 	for number, marks := range usableBookmarks(start, set.Lanes) {
 		if hasRestarted || mayRestart {
 			set.lanes[number].replaceBookmarks(marks)
@@ -43,7 +43,7 @@ func (s *Stream) Resume(start bookmark.Start) {
 	}
 }
 
-// needsCheck reports whether the stream differs from the saved one, or is allowed to.
+// needsCheck reports whether the lane count or the packed length has changed, or the user allows other changes.
 func (s *Stream) needsCheck(start bookmark.Start) bool {
 	if start.LaneCountChanged() || slices.ContainsFunc(start.Marks, s.hasDifferentLength) {
 		return true
@@ -58,7 +58,7 @@ func usableBookmarks(start bookmark.Start, numLanes int) []bookmark.List {
 		return make([]bookmark.List, numLanes)
 	}
 	byLane := start.ByLane(numLanes)
-	// A bookmark without rows marks a restart. If the stream has never changed, it only points to the lane's start.
+	// A bookmark without rows says where a lane has restarted, so only a changed stream needs such bookmarks.
 	if !start.Changed {
 		for lane, marks := range byLane {
 			byLane[lane] = slices.DeleteFunc(marks, func(b bookmark.Bookmark) bool { return !b.HasRows() })
@@ -161,8 +161,8 @@ func (set *laneSet) retryCheck() {
 		return
 	}
 	select {
-	case <-check.done:
+	case <-check.done: // it has failed, since a successful check removes itself
 		set.check.CompareAndSwap(check, newChangeCheck(check.start))
-	default:
+	default: // it has not finished
 	}
 }

@@ -13,7 +13,7 @@ _Number = TypeVar("_Number", bound="_StoredNumber")
 
 
 class StoredList(list[Any]):
-    """A possibly nested list of numbers with the NumPy dtype named by stored. User code never receives one."""
+    """A possibly nested list of numbers. `stored` is the name of their NumPy dtype. User code never receives one."""
 
     def __init__(self, values: Iterable[object], stored: str, column: str | None = None) -> None:
         super().__init__(values)
@@ -60,7 +60,7 @@ class ConvertedCode(Code):
 
 
 def stored_type(values: Sequence[object]) -> str | None:
-    """Return the type of a column's values if all are StoredLists of one type, or else None."""
+    """Return the dtype of a column's values if all are StoredLists with the same dtype, or else None."""
     if not values or type(values[0]) is not StoredList:
         return None
     stored = values[0].stored

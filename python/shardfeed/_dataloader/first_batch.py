@@ -55,7 +55,7 @@ class FirstBatchFinder:
         if self._shardfeed_states is not None:
             self._used_generators.update(drawn_from(self._shardfeed_states, but=self._used_generators))
             self._shardfeed_states = None
-        if augmenters.has_drawn():
+        if augmenters.has_drawn():  # an albumentations transform has used random numbers
             self.note_torch_used()
 
     def note_torch_used(self) -> None:
@@ -80,10 +80,13 @@ class FirstBatchFinder:
 
 
 def _is_leaf(value: object) -> bool:
-    """Stop at the program's own containers, which may be long or lazy."""
+    """Report whether a value should be treated as one item. Custom containers are, since they may be long or lazy."""
     return type(value) not in (list, tuple, dict)
 
 
 def _alias(value: object) -> object:
-    """Return a new tensor that shares the memory. Checksums call numpy(), which would make the original unresizable."""
+    """Replace a tensor with a new one that shares its memory, and return any other value unchanged.
+
+    fingerprint calls numpy() on tensors, which would make the original unresizable.
+    """
     return dlpack.from_dlpack(dlpack.to_dlpack(value.detach())) if torch.is_tensor(value) else value  # type: ignore[attr-defined]

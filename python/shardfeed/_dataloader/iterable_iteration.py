@@ -53,8 +53,9 @@ class IterableIteration:
     ) -> None:
         self.record = record
         self._indices = indices
-        dataset_rank = samplers.rank()
-        seed_key = f"{record.base_seed} {record.passes} {record.rank if dataset_rank is None else dataset_rank}"
+        dataset_rank = samplers.rank()  # the rank for which the Dataset shards its rows, if it declares one
+        seed_rank = record.rank if dataset_rank is None else dataset_rank
+        seed_key = f"{record.base_seed} {record.passes} {seed_rank}"
         # PyTorch's fetcher expects a list of indices, but for an IterableDataset it uses only the list's length.
         placeholder_rows = None if loader.batch_size is None else [None] * loader.batch_size
         self._read_task = ReadTask(placeholder_rows, seed_key)  # the same task serves for every batch
@@ -136,7 +137,9 @@ class IterableIteration:
         """Return a task for each copy, with its final mark from the preceding iteration and the mark to resume from."""
         assert saved.now is not None
         begin = BeginTask(self._read_task, self.record.shared_seed)
-        if not saved.workers:  # the reader also requires the saved RNG states and the number of prefetched batches
+        if not saved.workers:
+            # Without workers, resuming also requires the RNG states at the time of saving (saved.now), and the number
+            # of prefetched batches.
             begin = begin._replace(now=saved.now.states, ahead=saved.drawn - saved.given)
         marks = zip(saved.previous, saved.progress.marks)
         return [begin._replace(previous=previous, mark=mark) for previous, mark in marks]
@@ -165,9 +168,9 @@ class IterableIteration:
         retries = [task._replace(from_start=True) if task.mark else task for task in tasks]
         problems = self._run_on_each_copy(fetcher, retries, raises=True)
         has_other_warning = is_long or ResumeProblem.UNCHECKED in problems  # the caller warns of UNCHECKED
-        # The state of a Dataset that uses random numbers often omits only the shuffle, which is harmless.
-        is_harmless = all(mark.drew for mark in missed_marks)
-        if not has_other_warning and not is_harmless:
+        # A Dataset that uses random numbers often just leaves its shuffle out of its state, which needs no warning.
+        uses_random_numbers = all(mark.drew for mark in missed_marks)
+        if not has_other_warning and not uses_random_numbers:
             _warn_of_replay(batches)
         return problems
 

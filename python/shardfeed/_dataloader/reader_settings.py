@@ -1,7 +1,9 @@
 """Work out the parts of a ReaderSpec that depend on the loader and on the saved position.
 
+A reader builds a DataLoader's batches, in a worker or in the main process. A ReaderSpec has its settings.
+
 A Record describes one iteration. record.given counts the batches that the training loop has received, and record.passes
-counts the earlier iterations of the same persistent workers. Both are 0 unless readers start in the middle of a run.
+counts the earlier iterations of the same persistent workers. For new readers, both are 0 except when a run resumes.
 """
 
 from __future__ import annotations
@@ -29,20 +31,20 @@ from .tensor_dataset import is_tensor_dataset
 def base_seed_of_readers(record: Record, torch_seeds: bool, seeds: RunSeeds, samplers: SamplerStack) -> int:
     """Return the seed from which the workers' seeds are derived.
 
-    With `torch_seeds` (SHARDFEED_SEEDS=pytorch), a worker is seeded only once. Resumed workers of a map-style Dataset
-    then need a new seed, because the saved one would repeat the run's first random numbers.
+    This is normally the record's seed. But with `torch_seeds` (SHARDFEED_SEEDS=pytorch), a worker is seeded only once.
+    Resumed workers of a map-style Dataset then need a new seed, or they would repeat the run's first random numbers.
     """
     was_seed_used = record.given > 0 or record.passes > 0
-    needs_new_seed = torch_seeds and was_seed_used
-    if record.iterable or not needs_new_seed:
-        return record.base_seed
-    text = f"{record.base_seed} {seeds.root(samplers)} {record.passes} {record.given}"
-    # Keep 62 bits, so that the seed plus a worker's number fits in an int64.
-    return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "little") >> 2
+    is_map_style = not record.iterable
+    if torch_seeds and is_map_style and was_seed_used:
+        text = f"{record.base_seed} {seeds.root(samplers)} {record.passes} {record.given}"
+        # Keep 62 bits, so that the seed plus a worker's number fits in an int64.
+        return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "little") >> 2
+    return record.base_seed
 
 
 def resumed_at(record: Record, samplers: SamplerStack, skipped_by_patch: int) -> str:
-    """Return a string that identifies where a map-style reader starts, or "" if it starts at the very first batch.
+    """Return a string that identifies where a reader resumes. It is "" for a fresh start or an IterableDataset.
 
     Batches may have been skipped by a loaded state, by Accelerate, or by a patch to PyTorch's base iterator.
     """
@@ -62,9 +64,12 @@ def sampled_rows(loader: TorchLoader) -> bytes:
 
 
 def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
-    """Return the settings for image transforms in Go, and do the setup that forked workers can inherit."""
+    """Return the settings for image transforms in Go, and do the setup that forked workers can inherit.
+
+    `tally` has what earlier iterations found out about those transforms.
+    """
     if is_tensor_dataset(loader.dataset):
-        return tally.settings(1, 1)  # Go is not used, so the numbers of ranks do not matter
+        return tally.settings(local_ranks=1, ranks_on_cores=1)  # Go is not used, so these do not matter
     local = local_ranks()
     settings = tally.settings(local, ranks_on_my_cores(local))
     can_use_go = not settings.obstacle
@@ -77,7 +82,9 @@ def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
 def _prepare_for_forks(dataset: UserDataset, has_used_go: bool) -> None:
     """Do the setup for image transforms once, in the main process, instead of in every worker."""
     expects_go = has_used_go or has_image_folder(dataset) or uses_array_reader(dataset)
-    if has_used_go:  # delayed until Go is known to be used, because it imports Pillow's JPEG plugin
+    if has_used_go:
+        # Prepare the hooks with which workers redirect image functions to Go. This imports Pillow's JPEG plugin, so it
+        # waits until Go is known to be used.
         all_diversions(in_worker=True)
     if expects_go or "PIL.Image" in sys.modules:
         # Search for patched library functions now. In a forked worker, that would copy about 8 MB of shared pages.

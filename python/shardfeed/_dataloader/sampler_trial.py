@@ -62,7 +62,7 @@ class _Findings(NamedTuple):
     replayed_batches: list[Index]  # the rest of the epoch, according to the replayed iterator
     has_position: bool  # the state includes a position, as in cases 2 and 3
     keeps_position: bool  # a loaded position stays in the sampler until the next iter(sampler)
-    loads_immediately: bool  # False if a loaded state is only set aside for __iter__, so that a running one misses it
+    loads_immediately: bool  # load_state_dict takes effect at once, rather than at the next iter(sampler)
     same_batches: bool  # both iterators yielded the same batches
     same_final_states: bool  # both left the samplers in the same states at the end of the epoch
 
@@ -118,9 +118,9 @@ class SamplerTrial:
                 warn(UNCHECKED)
             return replayed
 
-        # Case 2: the iterators agree. Assume so too if the replayed one never saw the loaded state.
         iterators_agree = self.findings.same_batches and self.findings.same_final_states
-        if iterators_agree or not self.findings.loads_immediately:
+        only_new_iterator_sees_state = not self.findings.loads_immediately  # a disagreement then proves nothing
+        if iterators_agree or only_new_iterator_sees_state:  # case 2
             return self._start_new_iterator(skips_rest)
 
         # The iterators disagree, so the state is incomplete. Only an exact replay is more reliable than the state.

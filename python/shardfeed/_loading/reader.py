@@ -135,6 +135,7 @@ class Reader:
     def running(self) -> Feed:
         """Return the reader process, restarting it if it has exited."""
         self.lifetime.check()
+        # A Feed that was inherited through a fork belongs to the parent process, so only the parent restarts it.
         if self.feed is not None and not self.feed.forked and not self.feed.alive():
             self._close()
             self.feed = None
@@ -209,7 +210,8 @@ class Reader:
             return
         feed = self.ready()
         queue = self._take_prefetched_queue(feed, epoch, skip) if prefetch_next else None
-        # After a mid-epoch resume, prefetching the next epoch would download shards that this epoch no longer needs.
+        # Prefetch the next epoch only if this one is read from its start. A run that resumes mid-epoch should not
+        # download the shards that it has already finished in this epoch.
         reads_into_next_epoch = prefetch_next and skip == 0
         queue = queue or feed.start(epoch, skip, _NO_END if reads_into_next_epoch else epoch + 1)
         # These are looked up once, because the loop below is a hot path.
@@ -278,7 +280,7 @@ class Reader:
         waiting: deque[Step] = deque()  # steps that were sent, but whose batches have not been yielded
         try:
             while True:
-                free_slots = self.table["prefetch"] + 1 - len(waiting)
+                free_slots = self.table["prefetch"] + 1 - len(waiting)  # the 1 is the step that is yielded next
                 for step in itertools.islice(steps, free_slots):
                     feed.add_step(queue, step.samples)
                     waiting.append(step)
@@ -306,7 +308,7 @@ class Reader:
                     positions: Sequence[int] = positions_by_sample(self, optimizer_step, samples)
                 else:
                     positions = positions_in_epoch(self, step, place)
-                sources = batch.sources if batch.sources is None else batch.sources.tolist()
+                sources = None if batch.sources is None else batch.sources.tolist()
                 yield Step(epoch, step.number, samples, step.padded, step.last, positions, "", sources)
 
     # Resuming from a saved state.
@@ -326,7 +328,8 @@ class Reader:
         if self.table["endless"]:  # an endless Stream has no next epoch, so point at the resumed position
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
         elif resumed["Recorded"]:
-            # The order depends on the run's history. Point at the start of an epoch, which is valid for any world size.
+            # The order depends on the run's history, so the new process needs a cursor. Use the start of the next
+            # epoch as its position, which is valid for any world size.
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
         else:  # the usual case: the Loader's options alone determine the order
             self.adopted = None

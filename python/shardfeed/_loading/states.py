@@ -4,7 +4,8 @@ A state's "order" string describes the sampling order. Normally Go writes and pa
 Order. With a custom sampler, this module writes and parses it as a SamplerNote.
 
 The ranks of a run have identical states, with two exceptions. For a Stream, each rank has its own bookmarks, which are
-its positions in the files. With a custom sampler, each rank has its own digest of the indices yielded so far.
+its positions in the files. With a custom sampler, each rank has its own digest of the indices yielded so far. That
+digest is stored under the key "indices", and usually in the SamplerNote too.
 """
 
 from __future__ import annotations
@@ -112,7 +113,7 @@ def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mappin
     for state in rank_states:
         if state.get("rank") == rank:  # only states with a custom sampler have a "rank"
             return state
-    return first
+    return first  # either the states are identical, or this rank was not in the list
 
 
 class NoStateError(ValueError, KeyError):
@@ -159,9 +160,8 @@ def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
     has_custom_sampler = parse_note(first_state["order"]) is not None
     if not has_custom_sampler:
         return dict(first_state)
-    # A rank's state may have its digest under a separate key, "indices". _all_notes moves each digest into its rank's
-    # note, so drop that key. torch.distributed.checkpoint would not restore it anyway, because it loads only the keys
-    # that a new Loader's state has.
+    # Drop the key "indices", since _all_notes puts each rank's digest into its note. torch.distributed.checkpoint would
+    # not restore that key anyway, because it loads only the keys that a new Loader's state has.
     shared = {name: value for name, value in first_state.items() if name != "indices"}
     return {**shared, "order": _all_notes(states)}
 

@@ -38,13 +38,15 @@ class Trials:
         self._steps_to_retry = 0  # the steps left in that delay
 
     def begin(self, workers: int, recent_need: float, average_need: float) -> None:
-        """Record that workers are about to be added. If the current trial is too small to judge, this extends it.
+        """Start a trial, just before workers are added.
 
+        If the current trial is still too small to judge, the new workers become part of that trial instead.
         recent_need covers only the latest steps, and average_need all steps since the last adjustment.
         """
         if self._can_judge(workers):
             need = recent_need
-            if self.last_has_failed() and not self._steps_to_retry:
+            is_retry_after_full_delay = self.last_has_failed() and self._steps_to_retry == 0
+            if is_retry_after_full_delay:
                 need = min(need, average_need)  # a few slow steps must not make the new workers look helpful
             self._baselines.append(_Baseline(workers, need))
         self._failed_need, self._steps_to_retry = 0.0, 0
@@ -71,7 +73,7 @@ class Trials:
         That number follows the measured speedup: if 16 workers were 1.125 times as fast as 8, it is 8 * 1.125 = 9.
         """
         before = self._baselines.pop()
-        self._failed_need = max(1e-9, need)
+        self._failed_need = max(1e-9, need)  # must be positive, since 0 means that no trial has failed
         speedup = max(1, before.need / self._failed_need)
         useful_workers = int(before.workers * speedup + 0.5)
         self._retry_rounds = min(max(_FIRST_RETRY_ROUNDS, _RETRY_BACKOFF * self._retry_rounds), _MAX_RETRY_ROUNDS)

@@ -59,7 +59,7 @@ def set_states(states: States) -> None:
         set_torch_state(private or sys.modules["torch"].default_generator, states.torch)
     if not owns_generators():
         return
-    _seed_at_import = None
+    _seed_at_import = None  # cancels a seed_torch call that is waiting for the import of torch
     twisters.set_random(*states.random)
     if isinstance(states.numpy, dict):
         NUMPY.set_state(states.numpy)

@@ -69,7 +69,7 @@ class Attempt:
         return bool(self.bad) and self.bad[-1].is_fatal
 
     def run_unseeded(self, draws: DrawWatch) -> None:
-        """Call the transform once per row, but seed and observe only the job as a whole."""
+        """Call a transform that is not known to use random numbers. Seed and observe only the job, not each row."""
         seed_generators(self._job.seeds[0])
         with draws.watching():
             self.run_per_row(draws=None)
@@ -178,9 +178,11 @@ class Attempt:
         """Add the result of a batched call on the rows at input_indices. Attribute any error to blamed_row."""
         try:
             output_rows = rows_of_batch(result)
-            # An output row may name its input row under the key __input__. Remove that key so that it does not reach
-            # the batch, except for packing, which ignores scalar values anyway.
-            self.output.add_all(output_rows if self._job.packed else list(map(without_input, output_rows)))
+            # An output row may name its input row under the key __input__, which must not reach the batch.
+            if self._job.packed:  # packing ignores scalar values, so the key can stay
+                self.output.add_all(output_rows)
+            else:
+                self.output.add_all(list(map(without_input, output_rows)))
             # An invalid __input__ is an error only if the job tracks where each row came from (origins).
             self.inputs += inputs_of(output_rows, input_indices, strict=self._job.origins)
         except Exception as error:
