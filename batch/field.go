@@ -67,7 +67,7 @@ func (f Field) validate() error {
 		return fmt.Errorf("batch: column %s has a missing or invalid type", f.Name)
 	}
 	fixedDimensions := f.Shape
-	if f.Ragged() && f.Shape[0] == -1 {
+	if len(f.Shape) > 0 && f.Shape[0] == -1 { // ragged; any other negative dimension is rejected below
 		fixedDimensions = f.Shape[1:]
 	}
 	for _, d := range fixedDimensions {

@@ -19,7 +19,7 @@ type indexed interface {
 // placeholders without samples, and the caller must call at to get each complete step.
 func stepsOf(plan Plan, epoch, skip int) (steps iter.Seq[batch.Step], at func(index int) batch.Step) {
 	n := 0
-	if p, ok := plan.(indexed); ok && skip >= 0 {
+	if p, ok := plan.(indexed); ok && skip >= 0 { // a negative skip is left for plan.Epoch to reject
 		n, at = p.Indexed(epoch)
 	}
 	if at == nil {

@@ -19,7 +19,8 @@ func (p *Pool) acquire(size int) (*slab, error) {
 	if s := p.free.take(size); s != nil {
 		return s, nil
 	}
-	// A pool without a limit restrains itself: it aims to stay within twice its peak usage.
+	// No free slab has exactly this size. A pool without a limit aims to stay within twice its peak usage, so it
+	// reuses a larger slab if that wastes at most half of it, or if a new slab would make the pool too large.
 	if p.cfg.Limit == 0 {
 		if larger, ok := p.free.nextSizeAbove(size); ok {
 			atMostDouble := larger/2 <= size
@@ -62,7 +63,8 @@ func (p *Pool) exceedsTwicePeak(size int) bool {
 }
 
 // shrinkToTwicePeak frees the smallest free slabs, until a new slab of this size keeps the pool within twice its peak
-// usage. Slabs are only ever replaced by larger ones, so batches of varying sizes soon need no more allocations.
+// usage. It frees only slabs that are smaller than the new one. The slabs therefore grow over time, and batches of
+// varying sizes soon need no more allocations.
 func (p *Pool) shrinkToTwicePeak(size int) {
 	for p.exceedsTwicePeak(size) {
 		smallest, ok := p.free.nextSizeAbove(0)

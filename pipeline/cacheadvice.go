@@ -20,7 +20,7 @@ func (a *cacheAdvisor) explain(demand cacheDemand) string {
 }
 
 // advice names a cache size that is large enough. It also names an order that fits the present size,
-// if there is one.
+// if there is one. It is called only when the cache is, or will be, out of space.
 func (a *cacheAdvisor) advice(demand cacheDemand) string {
 	size := demand.recommendedSize(demand.peak)
 	if size <= demand.budget.Bytes { // this dataset alone would fit, so other data must be using the space
@@ -51,7 +51,7 @@ func (a *cacheAdvisor) largerCache(bytes int64) string {
 // fittingOrder returns a sampling order whose demand fits in the cache, or "" if there is none. It prefers
 // "streaming:auto", and then "streaming:N" with the most lanes N. Each lane reads one shard at a time.
 func (a *cacheAdvisor) fittingOrder(demand cacheDemand) string {
-	if a.data.cfg.Sampler != nil {
+	if a.data.cfg.Sampler != nil { // a custom sampler takes the place of Config.Order
 		return ""
 	}
 	if a.data.cfg.Order != StreamingAuto && a.fits(StreamingAuto, demand) {
@@ -72,11 +72,12 @@ func (a *cacheAdvisor) fittingOrder(demand cacheDemand) string {
 func (a *cacheAdvisor) fits(order string, demand cacheDemand) bool {
 	cfg := a.data.cfg
 	cfg.Order = order
-	cfg.Warn = func(string) {}
-	other, err := newPlan(cfg, a.data.set)
-	if err != nil {
+	cfg.Warn = func(string) {} // this plan is only a trial
+	trial, err := newPlan(cfg, a.data.set)
+	if err != nil { // the order does not work with this dataset, so it must not be recommended
 		return false
 	}
-	peak := demand.meter.Peak(machineSteps(other.sampler, demand.ranks), a.data.reader.Needs)
+	samplesByStep := machineSteps(trial.sampler, demand.ranks) // of all ranks that share this machine's cache
+	peak := demand.meter.Peak(samplesByStep, a.data.reader.Needs)
 	return demand.recommendedSize(peak) <= demand.budget.Bytes
 }

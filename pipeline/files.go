@@ -32,7 +32,7 @@ func Borrowed(t *shards.Table, path string) Dataset {
 // listing holds a list of files from shards.Table.Snapshot, or nil if the files have not been listed yet.
 type listing = atomic.Pointer[[]byte]
 
-// files is a Dataset without operations. It lists its files anew at each Open.
+// files implements the Dataset that Files returns. It lists its files anew at each Open.
 type files struct {
 	path   string
 	opts   shards.Options
@@ -52,7 +52,7 @@ func (f files) open(common shards.Options, use view.Use) (*view.Set, error) {
 	return set, nil
 }
 
-// listingOf returns the listing of a set from view.Files.
+// listingOf returns the listing of a set from view.Files, which has exactly one table.
 func listingOf(set *view.Set) *[]byte { return new(set.Tables()[0].Snapshot()) }
 
 // frozen returns a Dataset that always reads the same files: those of f's latest Open. If f was never opened, the
@@ -82,8 +82,8 @@ func (f frozenFiles) open(common shards.Options, use view.Use) (*view.Set, error
 	if err != nil {
 		return nil, err
 	}
-	// Store the listing wherever there is none yet: in the original, for its later frozen copies, and in f.
 	opened := listingOf(set)
+	// If the original has never been opened, give it this listing, so that its later frozen copies read the same files.
 	f.original.latest.CompareAndSwap(nil, opened)
 	isFirstListing := f.fixed.CompareAndSwap(nil, opened)
 	madeNewListing := opts.Snapshot == nil

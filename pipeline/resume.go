@@ -23,8 +23,9 @@ type resumer struct {
 // resume returns the plan that continues a run from cursor c, and the position in that plan. Both c and the
 // position count batches.
 //
-// For example, with 3 batches per optimizer step, a c.Step of 7 is 2 optimizer steps (saved.cursor.Step) and 1 more
-// batch (saved.extraBatches). The run resumes at optimizer step 2, which converts back to batch 2*3 + 1 = 7.
+// For example, with 3 batches per optimizer step (saved.shape.Batches), a c.Step of 7 is 2 optimizer steps
+// (saved.cursor.Step) and 1 more batch (saved.extraBatches). The run resumes at optimizer step 2, which converts back
+// to batch 2*3 + 1 = 7.
 func (r resumer) resume(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
 	saved, err := inOptimizerSteps(c)
 	if err != nil {
@@ -41,7 +42,7 @@ func (r resumer) resume(c sampler.Cursor) (next *plan, at sampler.Cursor, err er
 	}
 	if next.splitter.accumulates() { // convert the position from optimizer steps back to batches
 		batchesDone := at.Step * next.splitter.Batches
-		if at.Epoch == saved.cursor.Epoch { // otherwise the run continues with the next epoch
+		if at.Epoch == saved.cursor.Epoch { // the extra batches belong to the saved epoch, not to the next one
 			batchesDone += saved.extraBatches
 		}
 		at.Step = min(batchesDone, next.steps) // the last optimizer step of an epoch may have fewer batches
@@ -123,9 +124,10 @@ func (r resumer) resumeAtBoundary(c sampler.Cursor) (*plan, sampler.Cursor, erro
 // checkSettings fails if the cursor's Seed or Tail differs from the Config, or its numbers are invalid.
 func (r resumer) checkSettings(c sampler.Cursor) error {
 	d := r.fresh.sampler
-	// d.Resume checks the whole cursor. The order and the step are checked later, so replace them with valid ones.
+	// d.Resume would also check the sampling order and the step. That happens later, so give it values that pass:
+	// its own order, and step 0. Only a negative step is kept, to be rejected here.
 	c.Order = d.Cursor(0, 0).Order
-	c.Step = min(c.Step, 0) // a negative step stays invalid
+	c.Step = min(c.Step, 0)
 	_, err := d.Resume(c)
 	return err
 }
@@ -138,13 +140,14 @@ func (r resumer) checkChanges(changes []string) error {
 	return fault.Optionf("%s; to resume with these changes, set Config.AllowChanges", strings.Join(changes, "; "))
 }
 
-// resumeAt returns the plan next, and the cursor at which the run continues in it. c is the saved cursor, and position
-// counts the samples that the run has read in its epoch. It fails if no step begins there under the new global batch
-// size. The warnings are emitted only on success.
+// resumeAt returns the plan next, and the cursor at which the run continues in it. c is the saved cursor. position has
+// the epoch, and the number of its samples that the run has read. resumeAt fails if no step of the new global batch
+// size begins there. It emits the warnings only on success.
 func (r resumer) resumeAt(next *plan, c sampler.Cursor, position runstate.EpochPosition, warnings []string) (*plan, sampler.Cursor, error) {
 	// Rewrite c as a cursor of the new plan, and let the sampler convert its step to the new global batch size.
 	c.Order = next.sampler.Cursor(0, 0).Order // the caller has already compared the two orders
-	if next.stream != nil {                   // for streams, the position is already aligned to the new global batch
+	if next.stream != nil {
+		// For streams, the position is already a multiple of the new size, so there is nothing to convert.
 		c.Global = next.sampler.Global
 	}
 	c.Epoch = position.Epoch

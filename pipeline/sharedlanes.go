@@ -13,8 +13,8 @@ import (
 // files. If there are fewer lanes than ranks, several ranks share a lane, and each of them reads and transforms all
 // of that lane's rows.
 
-// warnOfSharedLanes warns if this rank reads at least 10% more rows than it uses. The warning names the stream that
-// wastes the most.
+// warnOfSharedLanes warns if shared lanes make this rank read at least 10% more rows than it uses, over all sources.
+// The warning names the stream that wastes the most.
 func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 	world := max(1, d.cfg.World)
 	shared := plan.sharedStreams(world)
@@ -81,9 +81,9 @@ func (d *openData) sharedLanesAdvice(shared []sharedStream, currentLanes int) st
 // maxRanksPerLane is the most ranks that may share a lane in the result of recommendLanes.
 const maxRanksPerLane = 4
 
-// recommendLanes returns the number of lanes to recommend, or 0 if none is possible. It tries 1 to maxRanksPerLane
-// ranks per lane, so 8, 4 and 2 lanes for 8 ranks. It returns the first number among which all files can be divided
-// evenly, or else the last possible one.
+// recommendLanes returns the number of lanes to recommend. It tries 1 to maxRanksPerLane ranks per lane, which means
+// 8, 4 and 2 lanes for 8 ranks. The first number that gives all lanes a similar amount of data wins. Failing that, it
+// returns the smallest number for which there are enough files, or 0.
 func recommendLanes(world int, streams []sharedStream) int {
 	lastPossible := 0
 	for ranksPerLane := 1; ranksPerLane <= maxRanksPerLane; ranksPerLane++ {

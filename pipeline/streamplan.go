@@ -11,7 +11,7 @@ import (
 )
 
 // streamPlan is the part of a plan that knows the positions of streams. This file saves those positions in a
-// cursor, and streamstart.go restores them.
+// cursor (a rank's saved state), and streamstart.go restores them.
 //
 // It uses these terms:
 //
@@ -48,8 +48,10 @@ func (s *streamPlan) totalWeight() (sum int) {
 	return sum
 }
 
-// withBookmarks returns cursor c with the bookmarks of this rank's lanes, and with its encoded counts.
+// withBookmarks returns cursor c with the bookmarks of this rank's lanes, and with counts, the encoded numbers of
+// rows and tokens that the rank has delivered.
 func (p *plan) withBookmarks(c sampler.Cursor, counts string) sampler.Cursor {
+	// c.Step counts batches. With gradient accumulation, an optimizer step consists of several.
 	optimizerSteps, extraBatches := p.splitter.Steps(c.Step)
 	progress := p.stream.progressAt(c.Epoch, optimizerSteps, extraBatches)
 	otherBytes := len(c.Order) + len(counts)
@@ -79,14 +81,15 @@ func (s *streamPlan) progressAt(epoch, completedSteps, extraBatches int) lanePro
 // bookmarks encodes the bookmarks of this rank's lanes. otherBytes is the size of the rest of the cursor, which
 // limits how detailed they can be.
 func (s *streamPlan) bookmarks(progress laneProgress, otherBytes int) string {
-	// Start with the saved lists of the streams that have changed (Changed), or may have (Allowed).
+	// Carry over the IDs of the streams that have changed, and of those that an earlier resume allowed to change.
 	marks := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
 	var choices []streamstate.Choice
 	hasNewMarks := map[int]bool{} // by source ID
 	for source, component := range s.streams() {
 		id := component.ID
-		// After a resume, a stream checks in the background whether it has changed. Until then it is "unchecked", and
-		// keeps the loaded bookmarks. Call IsUnchecked before Changed, because the check may finish in between.
+		// After a resume, a stream checks in the background whether it has changed, and keeps the loaded bookmarks
+		// until it knows. Call IsUnchecked before Changed. Otherwise a check that finishes between the two calls could
+		// make us save new bookmarks without recording the change.
 		hasNewMarks[id] = !source.IsUnchecked()
 		if source.Changed() {
 			marks.Changed = append(marks.Changed, id)
@@ -126,7 +129,8 @@ func (s *streamPlan) carriedOverMarks(hasNewMarks map[int]bool) (marks []streams
 		first, end := s.rank.LanesOf(mark.ID)
 		isOwnLane := first <= mark.Lane && mark.Lane < end
 		// If the number of lanes has changed since a bookmark was made, no rank owns its lane, so every rank keeps it.
-		laneChangesThen, laneChangesNow := mark.Deal, len(s.Sources[mark.ID].EarlierLanes)
+		laneChangesThen := mark.Deal // how often the number had changed when the bookmark was made
+		laneChangesNow := len(s.Sources[mark.ID].EarlierLanes)
 		predatesLaneChange := laneChangesThen < laneChangesNow
 		if isOwnLane || predatesLaneChange {
 			marks = append(marks, mark)

@@ -23,7 +23,7 @@ func newShardList(rows []int) shardList {
 			panic(fmt.Sprintf("sampler: shard %d has a negative row count %d", shard, n))
 		}
 		if n > 0 {
-			l.first = append(l.first, checkLength(l.Len()+n))
+			l.first = append(l.first, checkLength(l.Len()+n)) // an overflow makes the sum negative, which panics
 			digest.Write(binary.BigEndian.AppendUint64(nil, uint64(n)))
 		}
 	}

@@ -10,7 +10,7 @@ import (
 //
 //	validation, err := sampler.Subset(sampler.Shuffled(len(ids)), ids)
 //
-// With Torch, this is PyTorch's SubsetRandomSampler. Subset fails if order and
+// With the order [Torch], this is PyTorch's SubsetRandomSampler. Subset fails if order and
 // samples differ in length, or if a sample is negative.
 func Subset(order Order, samples []int) (Order, error) {
 	if err := checkUngrouped(order); err != nil {
@@ -31,7 +31,7 @@ func Subset(order Order, samples []int) (Order, error) {
 type subset struct {
 	order   Order
 	samples []int
-	digest  uint64
+	digest  uint64 // a hash of samples, which identifies the subset in String
 }
 
 func (o *subset) Len() int       { return len(o.samples) }
@@ -42,7 +42,8 @@ func (o *subset) Epoch(seed uint64, epoch int) func(pos int) int {
 	return func(pos int) int { return o.samples[at(pos)] }
 }
 
-// The next three methods implement slotted, so that a subset of a streaming order is a streaming order too.
+// A streaming order gives each slot (a row of the global batch) its own sequence of samples. The next three methods
+// forward that interface, slotted, so that a subset of a streaming order is a streaming order too.
 
 func (o *subset) slots() int          { return slotsOf(o.order) }
 func (o *subset) streamsEvenly() bool { return streamsEvenly(o.order) }
@@ -63,7 +64,8 @@ func Exclude(order Order, samples []int) (Order, error) {
 		return nil, err
 	}
 	all, ok := order.(Invertible)
-	if !ok || slotsOf(order) > 0 { // in a streaming order, closing the gaps would move samples to other ranks
+	// In a streaming order, which has slots, removing a sample would move the later ones to other ranks.
+	if !ok || slotsOf(order) > 0 {
 		return nil, fmt.Errorf("sampler: Exclude does not support sampling order %v; "+
 			"use Shuffled, Interleaved, Torch or Sequential, or leave the samples out with Subset or a weight of 0", order)
 	}
@@ -93,7 +95,7 @@ func (o *exclusion) Epoch(seed uint64, epoch int) func(pos int) int {
 	gaps := o.gaps(seed, epoch)
 	return func(pos int) int {
 		checkPosition(pos, o.Len())
-		skipped, _ := slices.BinarySearch(gaps, pos+1) // the number of gaps at or before pos
+		skipped, _ := slices.BinarySearch(gaps, pos+1) // the number of excluded samples before the one at pos
 		return at(pos + skipped)
 	}
 }

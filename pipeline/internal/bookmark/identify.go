@@ -9,11 +9,11 @@ import (
 // document that some input rows produced. Those rows are transformed again, and the two lists of fingerprints are
 // aligned. The saved fingerprints may be truncated to a few bits each, so short matches can occur by chance.
 
-// Identify returns the index in newFingerprints of each of p's documents, or -1 if the document is missing or
+// Identify returns the index in newFingerprints of each of p's saved documents, or -1 if the document is missing or
 // ambiguous. If A, B, C became A, C, it returns 0, -1, 1.
 func (p PartialInput) Identify(newFingerprints []uint32) []int {
 	before := p.Fingerprints
-	now := lowBits(newFingerprints, p.Bits)
+	now := lowBits(newFingerprints, p.Bits) // truncated like the saved ones
 	newIndex := alignSubsequence(before, now, p.Bits)
 	if p.Bits < FullFingerprintBits {
 		return newIndex
@@ -45,7 +45,7 @@ func alignSubsequence(before, now []uint32, width int) []int {
 		return newIndex
 	}
 	if len(now) > len(before) { // documents may have been added
-		copy(newIndex, findSubsequence(before, now))
+		copy(newIndex, findSubsequence(before, now)) // without a match, this copies nothing
 		return newIndex
 	}
 	for i, oldIndex := range findSubsequence(now, before) { // documents may have been removed
@@ -61,7 +61,7 @@ func alignSubsequence(before, now []uint32, width int) []int {
 //
 // A match provides shortLen*width bits of evidence. But the short sequence can be placed in the long one in many
 // ways, and each doubling of that number costs one bit. For example, 9 fingerprints of 7 bits provide 63 bits.
-// Placing them among 10 costs at most 6, which leaves more than minMatchBits.
+// There are 10 ways to place them among 10, which costs about 4 bits. The rest must be at least minMatchBits (32).
 func isSignificant(shortLen, longLen, width int) bool {
 	return shortLen*width-log2Binomial(longLen, shortLen) >= minMatchBits
 }

@@ -13,7 +13,7 @@ type IntSet []Range
 // Range is the range of numbers from First to End-1.
 type Range struct{ First, End int }
 
-// NoLimit exceeds every row number. As the end of a range, it means "up to the last number".
+// NoLimit is the End of a range that has no upper bound. It exceeds every row number of a stream.
 const NoLimit = Samples
 
 // SetOf returns the set of the given numbers. It sorts its argument in place.

@@ -17,7 +17,7 @@ type Config struct {
 	Images  Options
 	Seed    uint64
 	Whole   bool               // shards.Options.Whole: the program decodes the images itself
-	Pad     map[string]float64 // shards.Options.Pad, which must not name a mask
+	Pad     map[string]float64 // shards.Options.Pad: the columns to pad, which must not be segmentation masks
 	Workers int
 	Alloc   batch.Allocator // allocates the decoded batches
 	Warn    func(string)
@@ -33,7 +33,8 @@ type BatchDecoder struct {
 	decoders   []columnDecoder          // in the order in which they run
 }
 
-// columnDecoder returns a copy of a batch in which one column has pixels instead of files.
+// columnDecoder decodes one column. Its decode returns a copy of a batch in which that column has pixels instead of
+// files. frames has, for each row, the image size for which the row's shared random crop is chosen.
 type columnDecoder struct {
 	column string
 	decode func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error)
@@ -57,7 +58,7 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 	if b.aligner != nil {
 		b.aligner.warnOfSpatialColumns(columns)
 	}
-	if cfg.Whole {
+	if cfg.Whole { // there is nothing to decode, so the columns stay as they are
 		warnOfWholeRowMasks(columns, decoders, cfg.Images.Columns, warnings)
 		b.Columns = append(b.Columns, columns...)
 		return b, nil
@@ -107,8 +108,10 @@ func decodedColumns(d images.Decoder, c shards.Column) ([]shards.Column, error) 
 		return nil, err
 	}
 	kinds := []string{"image", "size"}
-	staysBoolean := c.Kind == "bool" && d.Type == 0 // a boolean mask that is not converted
-	if staysBoolean && len(fields) == 1 {
+	// A boolean mask keeps its kind if it is resized to a fixed shape, and not converted to another type.
+	staysBoolean := c.Kind == "bool" && d.Type == 0
+	isResized := len(fields) == 1
+	if staysBoolean && isResized {
 		kinds[0] = c.Kind
 	}
 	columns := make([]shards.Column, len(fields))
@@ -126,7 +129,7 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 		if i == len(decoders)-1 {
 			d.Alloc = cfg.Alloc
 		}
-		d.Warn = func(loss string) {
+		d.Warn = func(loss string) { // called if pixel values do not fit in the decoded type
 			advice := "set Images.Type to uint16 or float32 in Config.Images"
 			if augments(d) {
 				advice += ", and remove Images.Augment"
@@ -141,10 +144,12 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 // Decodes reports whether there is any column to decode. If not, don't call Decode.
 func (b *BatchDecoder) Decodes() bool { return len(b.decoders) > 0 }
 
-// Frames determines the reference sizes (frames) through which the images of one row share a random crop. It
-// also warns about columns that would be misaligned. The result is valid until the batch is released.
+// Frames returns the frames of a row. The images of a row share a random crop, which is chosen for the largest image
+// and scaled to the others. The size of that image is the frame.
+//
+// Frames also warns about columns that would be misaligned. The result is valid until the batch is released.
 func (b *BatchDecoder) Frames(files *batch.Batch, row int) Frames {
-	return b.aligner.frames(files, row)
+	return b.aligner.frames(files, row) // a nil aligner returns the zero Frames
 }
 
 // Decode returns a new batch that has pixels instead of image files. The caller releases both batches.
@@ -165,7 +170,7 @@ func (b *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 	columnFrames := make([]image.Point, len(rowFrames)) // each row's frame for the column being decoded
 	for _, d := range b.decoders {
 		for row := range rowFrames {
-			// A nested value may contain several images. Passing nil selects the first.
+			// A row may have several images in one column. Passing nil selects the first.
 			columnFrames[row] = rowFrames[row].Of(d.column, nil)
 		}
 		out, err := d.decode(ctx, current, columnFrames)
@@ -177,6 +182,7 @@ func (b *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 		}
 		current = out
 	}
+	// Give the result the input's own epoch, and its information about the rows.
 	current.Epoch = originalEpoch
 	current.Sources = files.Sources
 	current.Origins = files.Origins

@@ -18,7 +18,8 @@ import (
 // produces those rows continues exactly. Any other lane must restart: it reads on from a position near its bookmarks,
 // and produces new rows. To make that exact, a bookmark has a record of the input rows that were not delivered yet.
 //
-// A rank compares its own lanes with their bookmarks, and also a few common lanes, which are the same on every rank.
+// A rank compares its own lanes with their bookmarks. It also compares a few common lanes, which are the same on every
+// rank, so that the ranks can agree on whether the stream has changed.
 
 // runCheck compares the lanes with their bookmarks, and restarts those that need it. It fails if they differ and
 // may not restart.
@@ -35,7 +36,8 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 	outcome := resumeOutcome{rowsDiffer: anyDiffers}
 	switch {
 	case anyDiffers:
-		coverageErr := start.CanChange() // set if some bookmarks are missing or out of date
+		// A restart is exact if the bookmarks are complete and up to date. Otherwise it needs AllowChanges.
+		coverageErr := start.CanChange()
 		if coverageErr != nil && !start.AllowChanges {
 			return fmt.Errorf("pipeline: stream %s produces different rows than when the state was saved: %w", s.name, coverageErr)
 		}
@@ -44,8 +46,8 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 		}
 		outcome.isApproximate = coverageErr != nil
 	case start.Changed:
-		// Nothing differs now, but the stream changed at an earlier resume. CanGoOn checks that each lane that was read
-		// has a bookmark. A rank that resumes from its own state (OwnOnly) doesn't need that check.
+		// Nothing differs now, but the stream changed at an earlier resume. Each lane that was read then needs a
+		// bookmark, or else CanGoOn returns an error. A rank that resumes from its own state (OwnOnly) skips that check.
 		outcome.isApproximate = !start.OwnOnly && start.CanGoOn() != nil
 	default: // the stream has never changed
 		return nil
@@ -69,16 +71,15 @@ type restartMethod int
 const (
 	noRestart    restartMethod = iota
 	fromRecords                // read exactly the undelivered input rows (restart.go)
-	atNextWindow               // skip the current shuffle window, since an old release saved no records (legacy.go)
+	atNextWindow               // skip the current window of shuffled rows, since an old release saved no records (legacy.go)
 	fromEstimate               // guess the position, since the lane's bookmarks are missing (estimate.go)
 )
 
 // chooseRestartMethods returns a method for each lane. The lanes of other ranks get noRestart. isApproximate says
 // that the saved state lacks bookmarks that this resume needs.
 func chooseRestartMethods(start bookmark.Start, compared comparison, isApproximate bool) []restartMethod {
-	// A lane may have delivered rows beyond its last bookmark, unless Coverage.Exact rules that out. A change in those
-	// rows cannot be seen. So if such a lane has no records, it restarts whenever one of the common lanes differs.
-	// That makes all ranks decide alike.
+	// Rows that a lane delivered beyond its last bookmark have no hash to compare. If the state may have such rows (it
+	// is not Exact), assume that they differ whenever a common lane does. This affects only lanes without records.
 	distrustUncomparedRows := !start.Coverage.Exact && slices.ContainsFunc(compared.commonLanes, compared.differs)
 
 	methods := make([]restartMethod, len(compared.marks))
@@ -87,7 +88,8 @@ func chooseRestartMethods(start bookmark.Start, compared comparison, isApproxima
 		deliveredEnd := start.Reached[lane] // the row after the highest delivered one
 		bookmarksMissing := len(marks) == 0 && deliveredEnd > 0
 		hasRecords := savedWithRecords(marks, start.Marks)
-		hasUncomparedRows := !marks.Cover(deliveredEnd, 0)
+		const toleranceRows = 0
+		hasUncomparedRows := !marks.Cover(deliveredEnd, toleranceRows)
 		assumedToDiffer := distrustUncomparedRows && hasUncomparedRows
 		switch {
 		case bookmarksMissing && isApproximate:
@@ -105,7 +107,7 @@ func chooseRestartMethods(start bookmark.Start, compared comparison, isApproxima
 // bookmarks, it goes by those of the other lanes.
 func savedWithRecords(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
 	if len(laneMarks) > 0 {
-		return laneMarks[len(laneMarks)-1].IsRecent
+		return laneMarks[len(laneMarks)-1].IsRecent // the recent format is the one with records
 	}
 	return slices.ContainsFunc(allMarks, func(b bookmark.Bookmark) bool { return b.IsRecent })
 }

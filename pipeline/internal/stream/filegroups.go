@@ -70,7 +70,8 @@ func descendingSizes(files []shards.StreamFile) []int64 {
 }
 
 // assignToSmallest assigns each size in turn to the group with the smallest sum, reports the assignment to
-// add, and returns the sums. The sizes must be in descending order.
+// add, and returns the sums. The sizes must be in descending order. Empty files count as 1 byte, so that they do not
+// all go to one group.
 func assignToSmallest(sizes []int64, groups int, add func(i, group int)) []int64 {
 	sums := make([]int64, groups)
 	for i, size := range sizes {
@@ -84,8 +85,8 @@ func assignToSmallest(sizes []int64, groups int, add func(i, group int)) []int64
 // groupOfPass returns the index of the group that a lane reads in a pass.
 func groupOfPass(numLanes, lane, pass int) int { return (lane + pass) % numLanes }
 
-// maxEmptyPasses returns the number of passes after which a lane is certain to have read every file. If none
-// of them produces a row, no later pass will. That is one pass per group, plus one because the first may start midway.
+// maxEmptyPasses returns how many passes a lane needs to read every file: one per group, plus one because the first
+// may start midway. If that many passes in a row produce nothing, no later pass will.
 func (set *laneSet) maxEmptyPasses() int { return set.Lanes + 1 }
 
 // filesOfGroup returns the names of the files in a group.
@@ -131,8 +132,8 @@ func (set *laneSet) wholePass(numLanes, lane, pass int) bookmark.FileRange {
 	return bookmark.FileRange{Lanes: numLanes, Lane: lane, Pass: pass, EndFile: len(files)}
 }
 
-// rangeAt returns the range of files that a lane is reading at a position. That is a whole pass, unless the lane is
-// still in its backlog: the ranges that were left over when the run resumed with a change.
+// rangeAt returns the range of files that a lane is reading at a position, which is normally a whole pass. After a run
+// has resumed with a change, such as a new transform, the lane first reads the ranges left over from before: its backlog.
 func (set *laneSet) rangeAt(backlog bookmark.Backlog, numLanes, lane int, at bookmark.Position) bookmark.FileRange {
 	if at.InBacklog() {
 		return backlog.Ranges[backlog.IndexOf(at)]

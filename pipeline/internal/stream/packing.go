@@ -18,22 +18,22 @@ import (
 
 // Packing says how to pack the result of the transform.
 type Packing struct {
-	Length   int
+	Length   int // the number of tokens in a packed row
 	Strategy groups.Strategy
 	Keep     []string // the per-document columns, such as images, that accompany the tokens
 	Drop     bool     // whether to leave out documents that are longer than a row
 	// Fills maps each per-token column that a document may omit to its fill value. The caller does the filling.
 	Fills map[string]float64
-	// Choose returns the columns to pack, the tokens first. It gets a few transformed rows.
+	// Choose looks at a few transformed rows, and returns the names of the columns to pack, the tokens first.
 	Choose func(columns []shards.Column, rows []batch.Column) ([]string, error)
-	// LeftOut is notified of each array column that is not packed, and Split of each batch with a split document.
+	// LeftOut is called for each array column that is not packed.
 	LeftOut func(column string)
-	Split   func()
+	// Split is called for each batch in which a document is split across rows.
+	Split func()
 }
 
-// measureDocuments sets the length of each document of a section, and sums the tokens. A document that Packing.Drop
-// omits gets the length 0. It fails if the per-token columns of a document differ in length, or if its values
-// in the columns of Packing.Keep cannot be packed.
+// measureDocuments sets the length of each document of a section, and sums the tokens. It fails if the per-token
+// columns of a document differ in length, or if its values in the columns of Packing.Keep cannot be packed.
 func (s *Stream) measureDocuments(sec *section) error {
 	for i, doc := range sec.pieces {
 		// Column 0 contains the tokens. The other per-token columns, such as labels, follow it.
@@ -50,7 +50,7 @@ func (s *Stream) measureDocuments(sec *section) error {
 		if s.packing.Drop && length > s.packing.Length {
 			s.warnOfTooLong(doc, length)
 			sec.tooLong++
-			sec.pieces[i].length = 0
+			sec.pieces[i].length = 0 // an empty document is not packed
 			continue
 		}
 		if err := s.checkKept(doc, length); err != nil {
@@ -96,10 +96,11 @@ func (sec *section) pack(rows [][]groups.Segment) {
 		}
 		sec.rowEnds = append(sec.rowEnds, len(sec.pieces))
 	}
-	sec.shuffle = nil // the closure refers to the input rows, which can now be freed
+	sec.shuffle = nil // this function value would keep the input rows in memory
 }
 
-// documentName names a row of a result in a message.
+// documentName describes a document for a message, by the input row that it comes from. If a transform has made that
+// row impossible to tell, it names only the file.
 func (s *Stream) documentName(doc piece) string {
 	if s.Transform == nil {
 		return s.rowName(doc.result.origins[doc.row])

@@ -9,7 +9,7 @@ import (
 // This file provides the read position of a lane (one of a stream's parallel readers) for a saved state.
 //
 // A lane produces its rows in chunks called sections, and keeps a bookmark for each, which says where in the files the
-// section comes from. A saved state has the bookmarks of the sections that training is in.
+// section comes from. A saved state has the bookmarks of the current sections, whose rows training is receiving.
 //
 // That is enough unless the run resumes with a change, such as a new transform. For that case, a saved bookmark also
 // has a record, which lists the input rows whose output training has not received yet.
@@ -17,7 +17,8 @@ import (
 // Bookmarks returns the bookmarks to save for a lane. Each comes in several levels of detail, so that the caller
 // can choose one that fits its size limit.
 //
-// progress says which rows of the lane were delivered. streamHasBegun says that some lane has delivered a row.
+// progress says which rows of the lane were delivered: all rows below Passed, and none from Reached on.
+// streamHasBegun says that some lane has delivered a row.
 func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun bool) (all []bookmark.Forms) {
 	set := s.laneSet.Load()
 	l := set.lanes[lane]
@@ -25,9 +26,8 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	defer l.mu.Unlock()
 	streamHasChanged := set.hasChanged.Load()
 	marks := l.marks.Current(progress.Passed, progress.Reached(), streamHasChanged)
-	// An unread lane has no current section. It gets a bookmark that points to its start, so that a resume can tell
-	// it from a lane whose bookmarks are missing. That matters once the stream has begun or changed.
-	// Training has used all of the lane's rows below Passed, and none from Reached on.
+	// A lane at its start may have no current section. Once the stream has begun or changed, a resume must be able to
+	// tell such a lane from one whose bookmarks are missing. So it gets a bookmark that points to its start.
 	atStartAfterChange := progress.Passed == 0 && streamHasChanged
 	unreadInBegunStream := progress.Reached() == 0 && streamHasBegun
 	if len(marks) == 0 && (atStartAfterChange || unreadInBegunStream) {
@@ -36,7 +36,7 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	for i, mark := range marks {
 		records := l.recordsOf(mark, progress)
 		mark.Passed = progress.Passed
-		mark.Contents = nil // exists only in memory
+		mark.Contents = nil // needed only to build the records, and never saved
 		// The backlog has the input rows left over from an earlier change. It is saved once, with the first bookmark.
 		mark.Backlog = nil
 		if i == 0 {
@@ -54,14 +54,18 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 // recordsOf returns the record for a bookmark at each level of detail. It returns nil if the bookmark
 // cannot have a record. The caller holds the lane's mutex.
 func (l *lane) recordsOf(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.Record {
-	if !mark.HasRows() || !mark.HasWindowEnd() { // a bookmark that was saved by v0.2.0 has no window end
+	if !mark.HasRows() {
 		return nil
 	}
+	if !mark.HasWindowEnd() { // the bookmark was saved by v0.2.0, and does not say where its input rows end
+		return nil
+	}
+	// The pending rows are the section's output rows that training has not received.
 	pending := progress.PendingOf(mark)
 	if mark.Contents != nil { // this process produced the section, so it can build an exact record
 		return mark.Contents.Records(pending)
 	}
-	// Otherwise there is at most the record that was loaded. It is outdated if rows were delivered since.
+	// Otherwise the bookmark may have a record from the loaded state, which is outdated if rows were delivered since.
 	if mark.Record != nil {
 		// If the loaded state had the bookmarks of all ranks, an outdated record does no harm: the rank
 		// that delivered those rows saves a newer one, which takes precedence.
@@ -70,7 +74,7 @@ func (l *lane) recordsOf(mark bookmark.Bookmark, progress bookmark.Progress) []*
 			return mark.Record.DetailLevels()
 		}
 	}
-	// An outdated record could repeat documents, so save one that lists no rows.
+	// The record is missing, or is outdated and could repeat documents. Save one that lists no input rows.
 	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).DetailLevels()
 }
 
@@ -115,6 +119,6 @@ func (s *Stream) Replay(lane, row int) int {
 	l := s.laneSet.Load().lanes[lane]
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	mark, _ := l.marks.At(row)
+	mark, _ := l.marks.At(row) // if there is none, the zero Bookmark ends at row 0
 	return max(0, row-mark.End())
 }

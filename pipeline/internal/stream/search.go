@@ -15,11 +15,11 @@ import (
 const (
 	sampleFiles = 32 // the search first samples about this many files, since a filter may drop whole files
 
-	smallCallRows = 16      // the number of rows in the first call of the transform
-	largeOutput   = 1 << 24 // once the output totals this many bytes, all calls are that small, to save memory
+	smallCallRows = 16      // the number of rows in the first call of the transform; later calls grow
+	largeOutput   = 1 << 24 // after this many bytes of output, calls shrink to smallCallRows again, to save memory
 
 	// The search gives up after reading this much.
-	maxSearchRows  = manyDropped
+	maxSearchRows  = manyDropped // a filter that drops this many rows probably drops all
 	maxSearchBytes = 1 << 30
 )
 
@@ -29,7 +29,7 @@ var searchWindow = shards.WindowLimit{Rows: 256, Bytes: 1 << 20}
 type columnSearch struct {
 	stream     *Stream
 	isDone     func() bool
-	unshuffled *laneSet // the settings with which the windows are read
+	unshuffled *laneSet // settings for newWindow that keep the rows in their stored order
 
 	rows        int   // the rows read so far
 	inputBytes  int64 // the bytes read so far
@@ -82,7 +82,7 @@ func (s *columnSearch) searchFiles(ctx context.Context, files []string, maxWindo
 		if err != nil {
 			return err
 		}
-		allRows := bookmark.Share{}
+		allRows := bookmark.Share{} // a Share selects some rows of a window, and the zero Share selects all
 		if err := s.searchRows(ctx, newWindow(s.unshuffled, loaded, files, pass, allRows)); err != nil {
 			return err
 		}
@@ -95,7 +95,8 @@ func (s *columnSearch) searchFiles(ctx context.Context, files []string, maxWindo
 func (s *columnSearch) searchRows(ctx context.Context, w *window) error {
 	defer w.Close()
 	s.inputBytes += w.Size
-	for rest := w.shuffledRows; len(rest) > 0 && !s.isDone(); {
+	rest := w.shuffledRows // in stored order here, because of s.unshuffled
+	for len(rest) > 0 && !s.isDone() {
 		// Taking as many rows as were read so far gives calls of 16, 16, 32, 64 rows and so on.
 		n := min(len(rest), max(smallCallRows, s.rows))
 		if s.outputBytes > largeOutput {

@@ -7,19 +7,21 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file fits a rank's bookmarks into its cursor. A bookmark is the saved position of a lane (a sequence of a
-// stream's files). It comes in several levels of detail, and the cursor may have no space for the most detailed ones.
+// This file fits a rank's bookmarks into its cursor, which is the rank's position in a saved state. A bookmark is the
+// position of one lane (a sequence of a stream's files).
+//
+// Each bookmark comes in several forms, one per level of detail. If a run resumes with a changed stream, such as a new
+// transform, more detail means that fewer documents are lost. But the cursor may have no space for the larger forms.
 
 // stateBytes is the size limit of a rank's cursor. It leaves space below 64 KB for the rest of the saved state.
 const stateBytes = 60_000
 
-// spareBytes is the part of stateBytes that Choose does not spend on the most detailed version of the bookmarks,
-// which helps least. If the stream later changes, the cursor needs this space to list the input rows that were
-// still undelivered at the change.
+// spareBytes is the part of stateBytes that must remain free after an upgrade to the highest level of detail. That
+// level gains little, and a later change of the stream needs the space to list the input rows that it leaves over.
 const spareBytes = 36_000
 
-// Choice is a bookmark in several levels of detail, with the ID of its source. Forms[0] is the smallest version,
-// and is nil if the bookmark may be omitted. More detail loses fewer documents if the stream later changes.
+// Choice has the forms of one bookmark, and the ID of its source. Forms[0] is the smallest form, and is nil if the
+// bookmark may be omitted.
 type Choice struct {
 	ID int
 	bookmark.Forms
@@ -79,6 +81,6 @@ func storedSize(mark *bookmark.Bookmark) int {
 	if mark == nil {
 		return 0
 	}
-	const wordBytes = len("999: ") // the source ID, the colon and the separating space
-	return mark.Size() + wordBytes
+	const overheadBytes = len("999: ") // the source ID, the colon and the separating space
+	return mark.Size() + overheadBytes
 }

@@ -13,17 +13,17 @@ import (
 // shuffle windows (groups of rows that are shuffled together) in memory, and the first batch waits for one window
 // from each lane. The limits must not depend on the number of ranks, because the lanes determine the row order.
 const (
-	usualLanes   = 64  // the limit for one stream: see laneLimit
-	mixtureLanes = 256 // the streams of a mixture share this limit by their weights
-	fewLanes     = 8   // the limit for a stream with a small weight
+	usualLanes   = 64  // the usual limit for one stream
+	mixtureLanes = 256 // the usual limit for a mixture, which its streams share by their weights
+	fewLanes     = 8   // no limit is lower than this
 )
 
 // laneLimit returns the maximum number of lanes for one stream, which is normally usualLanes.
 //
-// With packing, the limit grows by one lane per 8 rows of the global batch. Each rank takes only a few packed rows
-// per step, so a large global batch implies many ranks to supply.
+// If documents are packed into rows, each rank takes only a few rows per step, so a large global batch (d.Global)
+// implies many ranks to supply. The limit then rises to one lane per 8 rows of the global batch.
 func (d Data) laneLimit() int {
-	if d.Set.Keeps() { // with Packing.Keep, each lane may buffer hundreds of megabytes of images
+	if d.Set.Keeps() { // packed rows keep columns such as images, so each lane may buffer hundreds of megabytes
 		return min(max(fewLanes, d.Global/8), bookmark.MaxLanes)
 	}
 	if d.Set.Packed() {
@@ -45,8 +45,8 @@ func (d Data) chooseLanes(source view.Source, slots int) int {
 	for _, other := range d.Sources() {
 		totalWeight += other.Weight
 	}
+	mixtureLimit := d.laneLimit() * mixtureLanes / usualLanes // mixtureLanes, scaled in proportion to laneLimit
 	// With the usual limits, a stream with an eighth of the weight gets at most 256/8 = 32 lanes.
-	mixtureLimit := d.laneLimit() * mixtureLanes / usualLanes // 4 times the limit for one stream
 	share := max(fewLanes, mixtureLimit*source.Weight/totalWeight)
 	return stream.ChooseLanes(s.Files(), slots, min(d.laneLimit(), share))
 }
@@ -55,7 +55,7 @@ func (d Data) chooseLanes(source view.Source, slots int) int {
 // laneLimit, such as 48 for a batch of 96. For the order "sequential", it is 1.
 //
 // The slots must also divide evenly among the lanes that each stream prefers. If they don't, as with 48 slots and 32
-// lanes, it returns the maximum instead: one slot per row of the global batch.
+// lanes, chooseSlots instead returns one slot per row of the global batch.
 func chooseSlots(d Data) int {
 	slots := min(d.Global, d.laneLimit())
 	if d.Order == "sequential" {

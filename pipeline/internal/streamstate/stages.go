@@ -14,7 +14,11 @@ import (
 // slot, so the stage suits any batch size that is a multiple of the number of slots. Otherwise the stage is "tied" to
 // one batch size. With 4 slots, one stage can serve the batch sizes 4, 8 and 12, but 6 needs a tied stage.
 //
-// A stage "renumbers" if it changes the number of slots or restarts the row numbers of a stream: see lanechange.go.
+// A stage "renumbers" if it splits each slot into several, or restarts the row numbers of a stream. That happens when
+// a stream's number of lanes (parallel readers) changes.
+//
+// Below, n is the state with which the run resumes, and d has the current settings, such as the global batch size
+// d.Global. tail says how an epoch ends if its rows do not divide evenly among the ranks.
 
 // isTiedToBatchSize reports whether a stage works with only one global batch size, which it then stores in Global.
 func isTiedToBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 0 }
@@ -29,7 +33,8 @@ func isTiedToBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 
 func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessStage, at position, mixChanged bool) position {
 	last := n.last()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
-	needsNoRounding := d.firstRow(tail, at.row()) == at.row() // rounding up to a whole step takes a new stage
+	// If firstRow moves the start forward to a whole step, only a new stage can record that jump.
+	needsNoRounding := d.firstRow(tail, at.row()) == at.row()
 	tiedToSameBatch := last.Global == d.Global && needsNoRounding
 	if sameSettings && tiedToSameBatch {
 		return at // case 1
@@ -50,8 +55,8 @@ func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessS
 	return newStage.From
 }
 
-// lastStageIsUnused reports whether the last stage was added in this epoch for a batch size with which no step
-// was taken.
+// lastStageIsUnused reports whether the last stage can be undone: it is a tied stage that was added in this epoch,
+// and has not taken a step yet.
 func (n *Next) lastStageIsUnused(at position) bool {
 	last := n.last()
 	if len(n.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
@@ -96,20 +101,24 @@ func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, newStage sampler.Endles
 		return false
 	}
 	// The row is not a multiple of the batch size, such as row 40 with a global batch size of 32. Only a tied
-	// stage can start a step there. If the epoch has no rows left, however, the next step starts at row 0 of the
-	// next epoch, so the stage is tied only if it splits the slots.
+	// stage can split the slots there, or start a step there.
+	if newStage.Split > 1 {
+		return true
+	}
+	// A step starts there only if the epoch has rows left. Otherwise it starts at row 0 of the next epoch.
 	epochEnd := newStage.Length
 	if tail == sampler.Drop && !isTiedToBatchSize(n.last()) {
 		lastStepRows := newStage.Length % d.Global
 		epochEnd -= lastStepRows % max(1, d.World) // the rows that do not divide among the ranks are dropped
 	}
-	return newStage.Split > 1 || row < epochEnd
+	return row < epochEnd
 }
 
-// firstRow returns the row at which a stage with a new global batch size begins. If the last step of an epoch
-// may be dropped or is split into batches, it must have the same size in every epoch. The row is then rounded up
-// to a whole step: 40 becomes 64 for a global batch size of 32. This skips no data, since each source continues
-// where it was. It only makes the current epoch shorter.
+// firstRow returns the row at which a tied stage begins. That is normally the given row.
+//
+// But if the last step of an epoch may be dropped or is split into batches, that step must have the same size in
+// every epoch. The row is then rounded up to a whole step: 40 becomes 64 for a global batch size of 32. This only
+// makes the current epoch shorter. It skips no data, since each source continues where it was.
 func (d Data) firstRow(tail sampler.Tail, row int) int {
 	needsFixedLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
 	if d.Set.Endless() || !needsFixedLastStep {

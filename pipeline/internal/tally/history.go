@@ -9,15 +9,12 @@ import (
 // This file counts the rows and tokens that one rank has delivered to the training loop, called the rank's share.
 //
 // Steps are read ahead and may then be skipped, so a running total would be wrong. Instead, History keeps a
-// record for each step that was read, and tracks streaks (streak.go) of steps that were delivered consecutively. The
-// counts at a position are those at the start of its streak, plus the records since. If one of these records
-// is missing, the share is marked as lost.
+// record for each step that was read. It also tracks streaks, which are runs of steps that were delivered
+// consecutively. The counts at a position (an epoch and a step) are those at the start of its streak, plus the records
+// since. If one of these records is missing, the share is marked as lost.
 //
 // For example, the loop gets steps 0 to 9, and then 20 to 24. The second streak starts at step 20 with the counts
 // of 10 steps. Steps 10 and 11 do not count, even if they were read ahead.
-//
-// Count.All, the rows delivered to all ranks together, needs no records. It is computed from Plan.Taken, which
-// returns the rows of each source that lie before a position, whether they were delivered or skipped.
 //
 // A subtotal is the counts at one position. Each streak has two: start, at its first step, and compacted, at a later
 // step. To bound its memory, History adds old records to the compacted subtotal, and then deletes them.
@@ -39,8 +36,8 @@ type record struct {
 	serial int
 }
 
-// keptRecords is the number of records that are kept in addition to Plan.Ahead, since a program may save the state
-// of an earlier step.
+// keptRecords is the number of records that are kept for delivered steps, since a program may save the state of an
+// earlier step. Plan.Ahead more are kept for the steps that were read ahead.
 const keptRecords = 1024
 
 // New returns the history of a new run.
@@ -67,8 +64,8 @@ func (h *History) compact(keepFrom int) {
 	last := &h.streaks[len(h.streaks)-1]
 	isOld := func(r record) bool { return r.serial < keepFrom }
 	last.compacted = h.addRecords(last.compacted, func(_ Position, r record) bool { return isOld(r) })
-	// An old record is not added if an earlier step has none yet, since workers finish out of order. Such a record
-	// is kept until Plan.Ahead more steps have been read.
+	// Workers finish out of order, so addRecords may have stopped at a step that has no record yet. The old records
+	// after that gap expire only once Plan.Ahead more steps have been read.
 	maps.DeleteFunc(h.records, func(at Position, r record) bool {
 		isCompacted := at.Before(last.compacted.at) && isOld(r)
 		isExpired := r.serial < keepFrom-h.Ahead
@@ -95,7 +92,7 @@ func (h *History) At(at Position) Counts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	counts, complete := h.countsAt(at)
-	// A custom loader delivers steps without calling Deliver. If it asks for a later position, and all steps
+	// A custom loader does not report the steps that it delivers. So if it asks for a later position, and all steps
 	// before that were read, assume that they were delivered.
 	if complete && h.reached.Before(at) {
 		h.reached = at
@@ -112,8 +109,10 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 		base = current.start
 	}
 	sum := h.addRecords(base, func(step Position, _ record) bool { return step.Before(at) })
+	// All, the rows delivered to all ranks together, needs no records. Taken returns the rows of each source that lie
+	// before a position, whether they were delivered or skipped. The streak's offset removes the skipped ones.
 	taken := h.Taken(at)
-	for id, rows := range taken { // the streak's offset corrects for skipped steps
+	for id, rows := range taken {
 		sum.counts[id].All = max(0, rows+current.offset[id])
 	}
 	if isRecordMissing := sum.at.Before(at); isRecordMissing {
@@ -126,8 +125,8 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 // markLostSince handles a missing record. It sets Lost in counts for each source that may have been read since the
 // start of the streak. taken is Plan.Taken at the position of counts.
 func (h *History) markLostSince(start subtotal, counts Counts, taken []int) {
-	// Taken only grows at the beginning of an optimizer step, by all of its rows. So compare with the position before
-	// the streak's first optimizer step. With an Accumulation of 4, a streak that starts at step 6 uses step 4.
+	// With gradient accumulation, several steps form one optimizer step, and Taken counts all of their rows at once.
+	// So round the streak's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes step 4.
 	optimizerStep := start.at
 	optimizerStep.Step -= optimizerStep.Step % h.Accumulation
 	for id, takenAtStart := range h.Taken(optimizerStep) {

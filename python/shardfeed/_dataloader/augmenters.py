@@ -1,8 +1,8 @@
 """Seed albumentations transforms, which have had their own random number generators since version 1.4.19.
 
-A program may have thousands of transforms, or create new ones for each sample, so we do not search for them. Instead,
-we install descriptors on their base classes that return one shared pair of generators while a sample is being read.
-Calling set_random_seed on each transform would make them all produce the same numbers.
+We do not call set_random_seed on each transform. That would make them all produce the same numbers, and a program may
+have thousands of transforms, or create new ones for each sample. Instead, we install descriptors on their base classes.
+While a sample is being read, these give all transforms the same two generators: one of numpy, and one of random.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class _Sample:
     seeded_by_user: dict[int, object] = field(default_factory=dict)  # transforms that the user has seeded, by id
 
 
-# The sample that is being read. _sample.get() returns None outside of a seed ... release pair.
+# The sample that this thread is reading. It is set by seed(), and is None again after release().
 _sample: BySample[_Sample] = BySample()
 
 
@@ -93,7 +93,7 @@ class _Generator:
         if sample is None:
             return
         # Respect a seed that the Dataset sets itself, for example to augment an image and its mask identically.
-        # It has done so if the transform has a seed, or if this assignment comes from the method set_random_state.
+        # The Dataset can do that with the transform's `seed`, or by passing generators to its set_random_state.
         has_seed = vars(transform).get("seed") is not None
-        if has_seed or sys._getframe(1).f_code.co_name == "set_random_state":
+        if has_seed or sys._getframe(1).f_code.co_name == "set_random_state":  # frame 1 made this assignment
             sample.seeded_by_user[id(transform)] = transform

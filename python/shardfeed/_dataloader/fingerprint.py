@@ -45,14 +45,15 @@ def fingerprint(value: object, depth: int = _MAX_DEPTH) -> int:
     if depth == 0:
         return 0
     if isinstance(value, Mapping):
-        # A sum does not depend on the order of the keys.
+        # Add up the values' checksums, so that their order does not matter. The mask keeps the sum within 32 bits.
         return sum(fingerprint(item, depth - 1) for item in islice(value.values(), _MAX_NUMBERS)) & 0xFFFFFFFF
-    if isinstance(value, (type, ModuleType)) or callable(value):
+    if isinstance(value, (type, ModuleType)) or callable(value):  # code, not data
         return 0
     # Any other object is represented by its dataclass fields, or else by its instance attributes.
     fields = {name: getattr(value, name, None) for name in getattr(type(value), "__dataclass_fields__", ())}
     attributes = fields or getattr(value, "__dict__", {})
-    # Halve the depth, since the object may refer to large structures such as its Dataset. Rounding up keeps it above 0.
+    # Halve the depth, since the object may refer to large structures such as its Dataset.
+    # Round up, since at depth 0 the attributes would not be read at all.
     return fingerprint(attributes, (depth + 1) // 2)
 
 
@@ -78,9 +79,9 @@ def extend(checksum: int, number: int) -> int:
 
 
 def as_int64(items: Sequence[object]) -> bytes | None:
-    """Pack integers as int64, or return None if an item is not one. struct is faster here than numpy or array."""
+    """Pack integers as int64, or return None if an item is not such an integer."""
     try:
-        return struct.pack(f"{len(items)}q", *items)
+        return struct.pack(f"{len(items)}q", *items)  # faster than numpy or array
     except (struct.error, TypeError):
         return None
 

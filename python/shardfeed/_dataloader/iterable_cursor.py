@@ -16,8 +16,6 @@ A bookmark has these fields for the states of the RNGs and of the Dataset:
     before the iteration's first batch     first_reading
     before the batch after the bookmark    reading          state
     after the last row                     ending           end_state
-
-While the bookmark is still the opening and rows remain, end_state has the Dataset's state after the first batch.
 """
 
 from __future__ import annotations
@@ -66,6 +64,7 @@ class Cursor:
     def start_at_first_row(self) -> None:
         """Start at the first row, and make the opening bookmark."""
         self.reads = self.checksum = 0
+        # Without workers, this is the program's own Dataset, which a later resume may have to rewind to this state.
         state = None if self._context.workers else self.state.take_opening()
         self.bookmark = Bookmark(0, 0, self.samplers.snapshot(), state=state)
         self._create_iterator()
@@ -83,19 +82,20 @@ class Cursor:
         if self._next_bookmark is not None:  # move the bookmark to just before this batch
             self.bookmark = self._next_bookmark._replace(reading=_global_rngs())
             self._next_bookmark = None
+        # Seed albumentations' own RNGs for this batch, unless the user has asked for exactly PyTorch's seeding.
         if augmenters.is_imported() and not self._spec.torch_seeds:
             augmenters.seed(fingerprint(f"{task.key} {self._context.number} {self.reads}"))
         batch = failure = None
         try:
             with self._recorder.batch(1 if task.rows is None else len(task.rows)):
                 batch = self._fetcher.fetch(task.rows)
-        except StopIteration:
+        except StopIteration:  # the end of the data is not a failure
             raise
         except Exception as error:
             failure = Failure(error, task.describe())
         finally:
             augmenters.release()
-            self.state.huggingface.reset_started()  # so that later iterations do not reuse a loaded state
+            self.state.huggingface.reset_started()  # or Hugging Face would reuse a loaded state in later iterations
         if rngs_before_first_batch is not None and not self.used_rng:
             self.used_rng = self.samplers.snapshot().has_drawn_since(rngs_before_first_batch)
         self.reads += 1
@@ -120,13 +120,16 @@ class Cursor:
         if state is None:
             return
         after_batch = current._replace(reads=self.reads, checksum=self.checksum, state=state, end_state=None)
-        if has_failed and not self.used_rng:  # the error may not recur in a replay, so bookmark the point after it
+        # An error may not recur in a replay, so move the bookmark past the failed batch at once. That leaves no batch
+        # to verify, so it is done only for a Dataset that uses no RNG.
+        if has_failed and not self.used_rng:
             self.bookmark = after_batch._replace(reading=_global_rngs())
             return
         self._next_bookmark = after_batch
         is_opening = mid_iteration_state(current) is None
         if is_opening:
-            # Restoring the next iteration may require a state, even if this iteration stops after one batch.
+            # If the program stops after this first batch, the next iteration starts from this state. Keep it as the
+            # provisional end_state, so that a resume can restore it.
             self.bookmark = current._replace(end_state=state)
 
     def note_exhausted(self) -> None:
@@ -146,7 +149,9 @@ class Cursor:
         """Restore a mark's bookmark, and read forward to the mark."""
         assert mark.bookmark is not None
         self._replay_once(mark, task, reloads_dataset=False)
-        if self.is_at(mark) or mid_iteration_state(mark.bookmark) is None:
+        if self.is_at(mark):
+            return
+        if mid_iteration_state(mark.bookmark) is None:  # no state was loaded, so there is nothing else to try
             return
         is_own_iterator = self._fetcher.dataset_iter is self._spec.dataset
         if not is_own_iterator:
@@ -167,9 +172,9 @@ class Cursor:
         state = mid_iteration_state(bookmark)
         if state is None:
             self._restore_rngs(bookmark.opening)
-        else:  # the Dataset's generators are part of its state
-            self.state.load(state)
-            set_states(bookmark.opening.states)
+        else:
+            self.state.load(state)  # includes the Dataset's own RNGs
+            set_states(bookmark.opening.states)  # the global RNGs
         if bookmark.at_end:  # note_exhausted made this bookmark, so there is nothing to read
             self.ended = True
             return

@@ -13,7 +13,8 @@ two batches with the same rows get identical random numbers from shardfeed but w
     another rank            the same              different           _EQUAL_RANKS
 
 A FirstBatch has checksums of its indices (`rows`) and of its values (`content`), and the string from which shardfeed
-derived its seeds (`seed`). Its `origins` identify the states that the generators would have had in PyTorch.
+derived its seeds (`seed`). Its `origins` identify the states that the global random number generators (of random,
+numpy and torch) would have had in PyTorch.
 """
 
 from __future__ import annotations
@@ -128,7 +129,10 @@ class _SeenIteration:
         return batches_delivered_since <= _MAX_AHEAD and not record.ended
 
     def is_like(self, earlier: _SeenIteration) -> bool:
-        """Report whether an earlier iteration started with the same rows, in a live or similarly configured loader."""
+        """Report whether an earlier iteration started with the same rows, and so can be compared with this one.
+
+        If its loader no longer exists, it counts only if the same code probably created both loaders.
+        """
         if earlier.loader_is_gone() and not self._setup.is_like(earlier._setup):
             return False
         same_rows = self.batch.rows == earlier.batch.rows and self.data_checksum == earlier.data_checksum
@@ -150,11 +154,11 @@ def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
     states_match = this.batch.compare_origins(earlier.batch)  # one bool for each generator that both batches used
     if len(states_match) == 0:
         return ""
-    # With several generators, PyTorch may repeat some numbers and vary others, so both of these can be true.
-    if this.has_workers:
+    # Find out whether PyTorch would repeat the earlier numbers, or vary them. With several generators, it may do both.
+    if this.has_workers:  # each generator's state alone decides
         torch_would_repeat = any(states_match)
         torch_would_vary = not all(states_match)
-    else:
+    else:  # the numbers repeat only if the program has set the same seed again
         is_reseeded = _is_reseeded(this, earlier)
         torch_would_repeat = is_reseeded and any(states_match)
         torch_would_vary = not is_reseeded
@@ -172,7 +176,8 @@ def _is_reseeded(this: _SeenIteration, earlier: _SeenIteration) -> bool:
     Equal generator states prove nothing here, because we restore the generators after each batch. But each iteration
     advances them by drawing a base seed, so two equal base seeds show that the program has reseeded in between.
 
-    The result is False for loaders that are read together. In PyTorch, each would advance the generators for the other.
+    Loaders that are read together never count as reseeded. In PyTorch, each would advance the generators between the
+    other's batches, so their numbers would differ anyway.
     """
     return this.base_seed == earlier.base_seed and not earlier.is_still_at_start()
 
@@ -212,9 +217,9 @@ class LoaderSetup:
     """Identifies loaders that were probably created by the same code. It does not keep the Dataset alive."""
 
     def __init__(self, loader: TorchLoader, samplers: SamplerStack) -> None:
-        self.is_sharded = samplers.rank() is not None
+        self.is_sharded = samplers.rank() is not None  # whether the sampler gives each rank its own rows
         init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # unwrap a functools.partial
-        self._init = getattr(init, "__code__", None)
+        self._init = getattr(init, "__code__", None)  # the same for all closures made from one definition
         dataset = innermost(loader.dataset)
         root = root_of(dataset)
         split = [inspect.getattr_static(dataset, name, None) for name in ("split", "train")]  # torchvision's attributes

@@ -28,7 +28,7 @@ TorchIterator = dataloader._BaseDataLoaderIter
 
 def indices_of(owner: TorchIterator) -> Iterator[Index]:
     """Return an iterator that calls owner._next_index, without keeping the owner and its workers alive."""
-    # This ends when _next_index raises StopIteration. Unlike a generator, it can be called again after an exception.
+    # The map ends when _next_index raises StopIteration. A generator would also end for good at any other exception.
     return map(lambda proxy: proxy._next_index(), repeat(weakref.proxy(owner)))
 
 
@@ -42,21 +42,20 @@ def is_patched(function: object, module: ModuleType = dataloader) -> bool:
 def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIterator | None:
     """Warn and return PyTorch's iterator if ours cannot support this loader. Otherwise, return None.
 
-    `position` is shardfeed's state for the loader. Its tracking_advice is set while PyTorch's iterator is in use, which
-    makes state_dict warn that it has no position to save.
+    `position` is shardfeed's state for the loader. While PyTorch's iterator is in use, state_dict has no position to
+    save, and warns with the advice that is stored here in position.tracking_advice.
     """
     if _has_threads_as_workers(loader):
         reason = "its multiprocessing_context does not start real processes"
         fix = "remove the multiprocessing_context argument"
     elif patch := _find_patch(loader):
-        # The loader is either a shardfeed.DataLoader, or PyTorch's class under python -m shardfeed. The former keeps
-        # our iterator, because the program may rely on its state_dict.
-        if is_of_our_class(loader):
+        if is_of_our_class(loader):  # a shardfeed.DataLoader keeps our iterator, as the program may need its state_dict
             position.warn_once(
                 f"The program has patched PyTorch's {patch}, but shardfeed.DataLoader may not call it, so the patch "
                 "may have no effect. If you rely on the patch, use torch.utils.data.DataLoader."
             )
             return None
+        # The loader is PyTorch's own class, which python -m shardfeed has taken over, so the patch must keep working.
         reason = f"the program has patched PyTorch's {patch}"
         fix = f"stop patching {patch}"
     else:
@@ -83,6 +82,7 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
 
 
 def _has_threads_as_workers(loader: TorchLoader) -> bool:
+    """Report whether the multiprocessing_context's Process class is a substitute, such as a thread."""
     context = loader.multiprocessing_context
     if context is None or loader.num_workers == 0:
         return False

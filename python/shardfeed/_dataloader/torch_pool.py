@@ -49,7 +49,8 @@ class TorchPool:
             timeout=loader.timeout,
             multiprocessing_context=loader.multiprocessing_context,
             generator=torch.Generator(),  # avoids consuming numbers from the global generator
-            prefetch_factor=(pacer.settings.factor + 2) * loader.num_workers,  # room for the empty tasks
+            # Here this only caps the tasks in flight, so make it large enough for the real and the empty ones.
+            prefetch_factor=(pacer.settings.factor + 2) * loader.num_workers,
         )
         self._iterator = dataloader._MultiProcessingDataLoaderIter(inner)
 
@@ -68,10 +69,10 @@ class TorchPool:
                 return ticket
 
     def wait(self, tickets: Collection[int]) -> bool:
-        """Wait until one of the tickets, if there are any, has a result. Report whether it arrived in time."""
+        """Wait until one of the tickets has a result. With no tickets, return at once."""
         while tickets and self._results.keys().isdisjoint(tickets):
             self._receive()
-        return True  # on a timeout, PyTorch raises an error instead
+        return True  # Pool returns False on a timeout, but here PyTorch raises an error
 
     def hanging(self, ticket: int) -> str:
         """Describe an overdue task, for a timeout message."""

@@ -9,11 +9,13 @@ recovered in one of three ways:
  3. From the sampler alone, if it is deterministic, as DistributedSampler is.
 
 `samplers` is the loader's SamplerStack. samplers.outer is its batch sampler or, without one, its sampler.
-samplers.snapshot() captures the epoch and the states of the random number generators. That is unrelated to the
-fields that end in _at_snapshot, which describe the last time that torchdata saved the sampler's state.
+samplers.snapshot() captures the epoch and the states of the random number generators.
 
 A Record has three such snapshots: `start` before iter(sampler), `first` before the first next(), and `now` at the
 checkpoint. Its `length` is the number of batches per epoch, and `drawn` the number taken from the sampler.
+
+torchdata has a "snapshot" of its own, which contains the sampler's state and may be a few batches older than the
+checkpoint. The names that end in _at_snapshot or _since_snapshot refer to that one.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ class TorchdataState:
         self._fields = read_fields(self.state, samplers)
         # These two attributes have the same meaning as in a Record.
         self.given = self._fields.given  # the number of batches that the training loop had received
-        self.left = self._fields.is_finished  # whether the training loop had left the saved iteration
+        self.left = self._fields.is_finished  # whether the training loop had left the iteration, as it does at the end
         matching_sampler(self._fields, samplers)  # fail early if the sampler does not match
 
     def advance_epoch(self, samplers: SamplerStack) -> None:
@@ -93,7 +95,7 @@ class TorchdataState:
 
     def _recover_order(self, record: Record, samplers: SamplerStack, sampler: Any) -> None:
         """Recover the sampling order, in one of the three ways listed at the top of this file."""
-        if self._fields.iterator_state is not None:  # case 1
+        if self._fields.iterator_state is not None:  # case 1: the sampler's iterator has saved its generator
             sampler.generator.set_state(self._fields.iterator_state["generator"].cpu())
             self._run_sampler(record, samplers, self.given, ahead=0)
         elif self._fields.sampler_state is not None and not _is_distributed(sampler):  # case 2
@@ -120,8 +122,9 @@ class TorchdataState:
         if rows is not None and batches:
             size = samplers.outer.batch_size
             rows_per_epoch = samplers.length(record.start, samplers.outer.sampler)
-            # All batches were full, unless the epoch's last row was reached.
-            if rows not in (batches * size, rows_per_epoch):
+            # Either all batches were full, or the epoch had ended with a short one.
+            rows_match = rows in (batches * size, rows_per_epoch)
+            if not rows_match:
                 raise load_error(
                     f"The state was saved after {rows} rows in {batches} batches, which does not match "
                     f"batch_size={size}.",
@@ -182,8 +185,8 @@ class TorchdataState:
         if is_count_complete and self._check_starts_over(record, sampler, remaining):
             self.left = True
 
-        # Counting has run the sampler to its end. That may be just where the saved run stopped: for example, torchdata
-        # took its snapshot after 8 of 10 batches, and then delivered the other 2. In any other case, rewind it.
+        # Counting has advanced the sampler, so rewind it, unless it is now exactly where the saved run stopped.
+        # That happens if torchdata took its snapshot after 8 of 10 batches, say, and then delivered the other 2.
         is_at_saved_end = self.left and remaining == self._batches_since_snapshot()
         if not is_at_saved_end:
             samplers.restore(after_load)
@@ -205,13 +208,13 @@ class TorchdataState:
         self._run_sampler(record, samplers, self._batches_since_snapshot(), ahead=1)
 
     def _check_starts_over(self, record: Record, sampler: Any, remaining: int) -> bool:
-        """Report whether the loaded sampler has started a new epoch. Raise ValueError if the saved one is unfinished.
+        """Report whether the loaded sampler starts a new epoch, rather than continuing the saved one.
 
-        For example, after 4 of 10 batches, it should yield 6 more. If `remaining` is larger, its state either has no
-        position, or already points to the next epoch.
+        For example, after 4 of 10 batches, 6 should remain. If `remaining` is larger, the sampler has started over.
+        That is correct if the saved epoch was complete. Otherwise its state lacks a position, so raise ValueError.
         """
         epoch_length = self.given if self.left else record.length  # a finished iteration has delivered every batch
-        if epoch_length is None or self._fields.batches_at_snapshot <= 0:
+        if epoch_length is None or self._fields.batches_at_snapshot <= 0:  # a new epoch cannot be recognized
             return False
         starts_over = remaining > epoch_length - self._fields.batches_at_snapshot
         if starts_over and self.given != epoch_length:

@@ -44,9 +44,9 @@ def reading(arguments: Mapping[str, object], more: dict[str, Any]) -> dict[str, 
     keywords = more.pop("_keywords")  # added by noting_keywords
     more.pop("in_order", None)  # this DataLoader argument is ignored, since batches are always in order
     for name, advice in _INSTEAD.items():
-        if more.pop(name, None):
+        if more.pop(name, None):  # DataLoader's defaults, None and "", are accepted
             raise TypeError(f"Loader does not support the {name} argument. {advice}")
-    check_names(more, arguments.keys() - {"self", "options"})  # rejects unknown options
+    check_names(more, arguments.keys() - {"self", "options"})  # rejects unknown options, and suggests similar names
     given = {name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}
     given = {name: value for name, value in given.items() if value is not None}  # None means "not set"
     return {**given, **more}
@@ -56,7 +56,7 @@ def own_sampler(sampler: object, batch_sampler: object, batch_size: int | None, 
     """Wrap the custom sampler or batch sampler. Return None if there is neither."""
     if batch_sampler is None:
         return None if sampler is None else OwnSampler(sampler, batch_size or 1, drop_last)
-    has_batching_options = batch_size != 1 or drop_last
+    has_batching_options = batch_size != 1 or drop_last  # 1 is the default batch_size
     if sampler is not None or has_batching_options:
         raise ValueError("batch_sampler cannot be combined with sampler, batch_size or drop_last.")
     return OwnSampler(batch_sampler, size=None, drop_last=False)
@@ -80,7 +80,8 @@ def advise_collate_rows(error: Exception) -> None:
         KeyError: "0$",  # batch[0]
         TypeError: "string indices",  # row["label"]
         AttributeError: "'str' object",  # row.items()
-        ValueError: ".* (values to unpack|has a variable-length list type)",  # the latter comes from Go
+        # `image, label = row`, or the Go reader's error for a column of lists that it cannot stack
+        ValueError: ".* (values to unpack|has a variable-length list type)",
     }
     if any(type(error) is kind and re.match(pattern, str(error)) for kind, pattern in patterns.items()):
         error.args = (
@@ -98,7 +99,7 @@ def import_library(as_: str) -> None:
 
 
 def context(given: object) -> str | None:
-    """Return the start method of multiprocessing_context."""
+    """Return the start method of the multiprocessing_context argument, which is a context, a method's name or None."""
     method = given.get_start_method() if hasattr(given, "get_start_method") else given
     if method not in (None, *multiprocessing.get_all_start_methods()):
         raise ValueError(f'multiprocessing_context must be "fork", "spawn" or "forkserver", but got {given!r}.')
@@ -106,7 +107,10 @@ def context(given: object) -> str | None:
 
 
 def check_drop_bad(source: Source, native: bool) -> None:
-    """Raise ValueError if drop_bad=True doesn't work with the data or the other options."""
+    """Raise ValueError if drop_bad=True doesn't work with the data or the other options.
+
+    skip_bad is the number of unreadable rows to tolerate. They are replaced by other rows, or with drop_bad, omitted.
+    """
     if replaces_rows(source.data):
         raise ValueError(
             "drop_bad=True cannot drop bad rows, because the wrapped shardfeed.Dataset has skip_bad set and replaces "

@@ -22,10 +22,11 @@ def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
     if isinstance(cause, WorkerEnded) and feed.workers is not None:
         reason: BaseException = feed.workers.why_ended(str(cause))
         return reason
-    if isinstance(error, WorkerEnded):  # the workers are already gone, so they cannot tell the reason
+    if isinstance(error, WorkerEnded):  # feed.workers is None, so the reason for the exit is unknown
         return RuntimeError("The Loader's worker processes have exited. Call iter(loader) again to restart them.")
-    # If the transform ran in this process, its original exception is still available.
-    in_loop = feed.in_loop()  # None unless this process runs the transform of a Stream
-    failure: Failure = error if in_loop is None else in_loop.original(error)
-    used_cuda_in_fork = failure.trace and _CUDA_IN_FORK.search(str(failure.error))  # only workers set trace
+    # What remains is a Failure. If a Stream's transform ran in this process, use its original exception and traceback.
+    local_transform = feed.in_loop()  # None unless this process runs that transform
+    failure: Failure = error if local_transform is None else local_transform.original(error)
+    is_from_worker = bool(failure.trace)  # only workers send their traceback as text
+    used_cuda_in_fork = is_from_worker and _CUDA_IN_FORK.search(str(failure.error))
     return failure.explained(_NO_CUDA if used_cuda_in_fork else "")

@@ -17,8 +17,8 @@ from .._workers.pool import Connect, Pool
 class Workers(NamedTuple):
     """A Loader's worker options."""
 
-    count: int | None  # type: ignore[assignment]  # num_workers
-    method: str | None  # the start method
+    count: int | None  # type: ignore[assignment]  # num_workers, or None if the user did not pass it
+    method: str | None  # the start method of multiprocessing_context, or None if the user did not pass one
     init: Callable[[int], object] | None  # worker_init_fn
     persistent: bool
 
@@ -29,7 +29,7 @@ class Workers(NamedTuple):
         return self.count > 0
 
     def start(self, spec: WorkerSpec, count: int, connect: Connect, new_pool: Callable[[], Pool]) -> Pool | None:
-        """Start `count` workers in a Pool from new_pool. spec is their code, and connect links each to Go.
+        """Start `count` workers in a Pool from new_pool. spec is their code, and connect links each to the Go reader.
 
         Start methods other than fork fail if the code cannot be pickled, or the main module cannot be imported again.
         The first of these rules that applies then decides what happens:
@@ -38,7 +38,7 @@ class Workers(NamedTuple):
         2. If the user passed num_workers or multiprocessing_context, raise TypeError.
         3. Otherwise, warn and return None, so that the code runs in the main process.
         """
-        spawn_by_default()  # has no effect on Linux
+        spawn_by_default()  # outside Linux, makes spawn the default method
         default = default_start_method()
         method = self.method or multiprocessing.get_start_method(allow_none=True) or default
         on_failure = self._on_failure(method, default)
@@ -68,7 +68,8 @@ class Workers(NamedTuple):
             return False
         if has_fallback:
             return True
-        # Outside Linux, the default method imports the main module, which may surprise a user who is used to Linux.
+        # Without a fallback, a check only gives a clearer error. That matters most where the user has not
+        # chosen the method: a program that works with fork on Linux gets spawn on other systems.
         return self.method is None and not is_linux()
 
 

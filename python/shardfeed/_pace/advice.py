@@ -83,8 +83,12 @@ def diagnose(report: Report) -> tuple[str, str]:
 
 def _main_cause(report: Report) -> str:
     """Return the first cause whose test applies."""
-    gaps_dominate = report.gaps > report.wait and min(report.shortfall, report.wait) < report.gaps / 2
-    # For batches that take under a millisecond, the wait is just the cost of handing them over.
+    # The gaps are the main cause if they exceed the other waits, and are more than twice the part of those waits that
+    # no prefetching could remove.
+    unavoidable_wait = min(report.shortfall, report.wait)
+    gaps_dominate = report.gaps > report.wait and unavoidable_wait < report.gaps / 2
+    # A deeper prefetch queue helps if it would remove most of the wait. It cannot help with batches that take under a
+    # millisecond, since the wait is then just the cost of handing them over.
     deeper_queue_helps = report.shortfall < report.wait / 2 and report.fetch > 0.001
     if report.sampling > (report.wait + report.gaps) / 2:
         return SAMPLER
@@ -135,13 +139,13 @@ def _for_busy_main_process(setup: Setup) -> str:
 
 def _for_short_queue(cause: str, report: Report, setup: Setup) -> str:
     """Return the advice for a prefetch queue that runs empty although the workers are fast enough on average."""
-    if cause == SLOW_SAMPLES and report.prefetch >= MOST_AHEAD * report.workers:
+    if cause == SLOW_SAMPLES and report.prefetch >= MOST_AHEAD * report.workers:  # the depth is at its maximum
         return (
             "the prefetch queue is large, but starts empty in each epoch, "
             f"so {setup.for_gaps}, or speed up the slowest samples"
         )
-    factor = max(2, math.ceil(report.prefetch / report.workers))
-    return f"set prefetch_factor={4 * factor} if there is enough memory"
+    current_factor = max(2, math.ceil(report.prefetch / report.workers))  # batches per worker; 2 is the default
+    return f"set prefetch_factor={4 * current_factor} if there is enough memory"
 
 
 def _for_computing(stage: str, report: Report, setup: Setup) -> str:
@@ -177,6 +181,7 @@ def _for_waiting_dataset(report: Report, setup: Setup) -> str:
     if not threads:
         otherwise = _more_workers(report, setup)
         return f"decorate the Dataset method that reads from storage with @shardfeed.read_ahead. Otherwise, {otherwise}"
+    # The threads can only read the rows that are queued for their worker, so the queue must exceed their number.
     queues_one_batch = setup.auto or not report.workers
     queued_rows = report.read_batch_size * (1 if queues_one_batch else report.prefetch_factor)
     if queued_rows > threads:
@@ -190,7 +195,8 @@ def _for_waiting_dataset(report: Report, setup: Setup) -> str:
     else:
         problem += f"so its {threads} read_ahead threads run out of work after one read each"
     if not queues_one_batch:
-        return f"{problem}. Set prefetch_factor={math.ceil(2 * threads / report.read_batch_size)}"
+        wanted_rows = 2 * threads
+        return f"{problem}. Set prefetch_factor={math.ceil(wanted_rows / report.read_batch_size)}"
     setting = 'With num_workers="auto"' if setup.auto else "Without workers"
     return f"{problem}. {setting}, only the current batch is queued, so set num_workers and prefetch_factor explicitly"
 

@@ -11,9 +11,9 @@ from . import procfs
 
 _SPACING = 200  # the interval between measurements, as a multiple of the time that one measurement takes
 _MIN_BYTES = 8 << 20  # the memory that any worker copies at startup
-_EXACT_SHARE = 1 / 32  # mapped files are subtracted once a worker uses this fraction of its limit
-# This shared memory is freed when its process ends. The names are Linux's for a worker's batches, for mmap(-1),
-# and for torch's shared tensors.
+_EXACT_SHARE = 1 / 32  # a worker that uses more than this fraction of its limit is measured exactly, which is slower
+# Shared memory that counts as the worker's own, because it is freed when the worker exits. The names are those in
+# /proc/self/smaps for the worker's batches, for mmap(-1), and for torch's shared tensors.
 _OWN_SHARED_MEMORY = re.compile("/memfd:shardfeed-worker|/dev/zero|/dev/shm/torch_")
 # The files with a cgroup's memory limits, and the fields of memory.stat that count against each. The page cache can be
 # reclaimed, so it does not count.
@@ -37,7 +37,10 @@ class MemoryWatch:
         self._next_measurement = 0.0  # the time at which a new measurement is due
 
     def own_bytes(self, limit: int) -> int:
-        """Return the private memory in bytes. Reuse a recent measurement, unless the limit may have been exceeded."""
+        """Return the private memory in bytes. limit is the worker's memory limit in bytes, or 0 for none.
+
+        A recent measurement is reused, unless the limit may have been exceeded since.
+        """
         peak, faults = _peak_and_faults()
         began = perf_counter()
         estimate = self._bytes + self._bytes_per_fault * (faults - self._faults)
@@ -55,7 +58,8 @@ class MemoryWatch:
 def _private_bytes(limit: int) -> int:
     """Return this process's private memory, or 0 if unknown. Far below the limit, a quick upper bound is enough."""
     upper_bound = 1024 * procfs.field("/proc/self/smaps_rollup", "Private_Dirty")
-    if 0 < _EXACT_SHARE * limit < upper_bound:
+    may_be_near_limit = 0 < _EXACT_SHARE * limit < upper_bound
+    if may_be_near_limit:
         return _private_bytes_without_files()
     return upper_bound
 
@@ -74,7 +78,7 @@ def _private_bytes_without_files() -> int:
         elif line.startswith("Anonymous:"):  # within each mapping, this line comes after Private_Dirty
             anonymous_kb = int(line.split()[1])
             total_kb += dirty_kb if is_own_memory else min(dirty_kb, anonymous_kb)
-            is_own_memory = False
+            is_own_memory = False  # for the next mapping
         elif _OWN_SHARED_MEMORY.search(line):  # a mapping's first line has its name
             is_own_memory = True
     return 1024 * total_kb
@@ -85,13 +89,14 @@ def _peak_and_faults() -> tuple[int, int]:
     import resource
 
     usage = resource.getrusage(resource.RUSAGE_SELF)
-    return usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024), usage.ru_minflt
+    bytes_per_unit = 1 if sys.platform == "darwin" else 1024  # macOS reports bytes, and other systems KiB
+    return usage.ru_maxrss * bytes_per_unit, usage.ru_minflt
 
 
 def free_bytes() -> int:
     """Return the memory still available to this process, within the limits of its container or job."""
     free = 1024 * procfs.field("/proc/meminfo", "MemAvailable")
-    if not free:  # assume that half of the machine's memory is available
+    if not free:  # the system does not report it, so assume half of the machine's memory
         free = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
     for directory in procfs.cgroups("memory"):
         for limit_name, usage_names in _CGROUP_LIMITS.items():

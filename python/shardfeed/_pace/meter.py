@@ -44,11 +44,12 @@ class Sums:
 
     def has_bursts(self, workers: int) -> bool:
         """Report whether training time varies more between steps than loading time, as with gradient accumulation."""
-        # Both values are sums of squared deviations from the mean. workers * need is the time to build one batch.
+        # Each variation is a sum of squared deviations from the mean, in squared seconds.
         steps = max(1, self.steps)
         work_variation = self.work_squares - self.work**2 / steps
-        loading_variation = workers**2 * (self.need_squares - self.need**2 / steps)
-        return work_variation > max(1e-6, loading_variation)
+        need_variation = self.need_squares - self.need**2 / steps
+        loading_variation = workers**2 * need_variation  # building one batch takes workers * need
+        return work_variation > max(1e-6, loading_variation)  # less than 1e-6 is only noise
 
     def has_idled(self) -> bool:
         """Report whether the workers' idle time exceeds half of the time that training was blocked on them."""
@@ -89,18 +90,21 @@ class Meter:
         self._newer += steps
         self.others += steps
 
-        # The workers gain on training when a step's work exceeds its need, up to the time that a full queue lasts.
-        greatest_lead = MOST_AHEAD * workers * self.others.work / max(1, self.others.steps)
+        # The workers' lead grows when training (work) takes longer than loading (need). It is at most the time that
+        # training takes to consume a full queue.
+        full_queue_batches = MOST_AHEAD * workers
+        greatest_lead = full_queue_batches * self.others.work / max(1, self.others.steps)
         self._lead = min(max(0, self._lead + steps.work - steps.need), greatest_lead)
 
-        # outdate() resets `others`. If _newer has all steps since then, _older is from before workers were added.
+        # When workers are added, outdate() moves the steps so far to _older, and empties _newer and `others`. As long
+        # as those two have the same steps, _older is from before that change. Drop it once there are enough new steps.
         older_is_outdated = self._newer.steps == self.others.steps
         if older_is_outdated and self._newer.steps >= 2 * workers:
             self._older = Sums()
 
     def _is_newer_full(self, workers: int) -> bool:
-        """Report whether _newer has enough steps, and covers a quarter of the run, limited to 1 to 30 seconds."""
-        half_window_seconds = min(max(1, self.others.elapsed() / 4), 30)
+        """Report whether _newer has enough steps and seconds to form one half of the sliding window."""
+        half_window_seconds = min(max(1, self.others.elapsed() / 4), 30)  # a quarter of the run, but 1 to 30 s
         return self._newer.steps >= max(64, 2 * workers) and self._newer.elapsed() > half_window_seconds
 
     def outdate(self) -> None:

@@ -63,9 +63,10 @@ def owns_generators() -> bool:
 
 @contextmanager
 def claiming_generators(warning: str = "") -> Iterator[None]:
-    """Temporarily make this thread an owner of the global generators, for cases where unseeded data would be wrong.
+    """Temporarily make this thread an owner of the global generators, for work that is only correct with its seeds.
 
-    If the thread isn't already an owner, a loader issues the given warning when it runs user code in this thread.
+    Outside the main thread, that risks rewinding the training loop's generators. So if this thread was no owner before,
+    `warning` is stored, and a loader issues it when it runs user code here.
     """
     before = _thread.owns, _thread.claim_warning
     _thread.claim_warning = "" if owns_generators() else warning
@@ -95,8 +96,8 @@ def private_torch_generator() -> Iterator[torch.Generator]:
     generator.set_state((before or torch.default_generator).get_state())
     _thread.generator = generator
     try:
-        mode_class = _redirection()
-        with mode_class():
+        redirection_class = _redirection()
+        with redirection_class():  # makes torch's random functions use _thread.generator
             yield generator
     finally:
         _thread.generator = before
@@ -134,6 +135,7 @@ def _is_on_cpu(args: Iterable[object], kwargs: dict[str, Any]) -> bool:
     """Report whether a torch call runs on the CPU. Other devices have their own generators."""
     torch = sys.modules["torch"]
     tensors = [value for value in args if isinstance(value, torch.Tensor)]
+    # Without a tensor argument, let torch resolve the `device` argument, which may be a string or absent.
     device = tensors[0].device if tensors else torch.empty((), device=kwargs.get("device")).device
     return bool(device.type == "cpu")
 

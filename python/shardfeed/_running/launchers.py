@@ -52,7 +52,7 @@ def variable_showing_several_processes() -> str | None:
     count_names = [total_name for total_name, _ in _MPI]
     if "SLURM_STEP_NUM_TASKS" in os.environ:
         count_names.append("SLURM_STEP_NUM_TASKS")
-    elif not _is_sbatch_script():  # such a script is one process, but sees the SLURM_NTASKS of the whole job
+    elif not _is_sbatch_script():
         count_names.append("SLURM_NTASKS")
     for name in count_names:
         if env_int(name) > 1:
@@ -63,6 +63,7 @@ def variable_showing_several_processes() -> str | None:
 
 
 def _is_sbatch_script() -> bool:
+    """Report whether an sbatch script started this process without srun. SLURM_NTASKS then describes the whole job."""
     is_outside_srun = "SLURM_JOB_ID" in os.environ and "SLURM_STEP_ID" not in os.environ
     return is_outside_srun and env_int("SLURM_PROCID") == 0
 
@@ -76,6 +77,7 @@ def _slurm_cores(local: int) -> int:
     """Return the number of cores that srun has given to the local ranks together, or 0."""
     if _slurm_tasks() != local:  # the ranks were started by a task, not directly by srun
         return 0
+    # Either variable may be unset, and then counts as 0.
     return max(local * env_int("SLURM_CPUS_PER_TASK"), env_int("SLURM_CPUS_ON_NODE"))
 
 
@@ -84,13 +86,14 @@ def _launcher_cores(local: int) -> int:
 
     The launcher is the nearest ancestor of this process whose environment lacks the variables that ranks get.
     """
+    # Each of these variables can give the number of local ranks.
     names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", *(local_name for _, local_name in _MPI)]
     counts = {name: env_int(name) for name in names}
     counts["SLURM_STEP_TASKS_PER_NODE"] = _slurm_tasks()
-    # The environment entries that mark a process as one of these ranks, such as b"LOCAL_WORLD_SIZE=8".
+    # Those that say `local` mark a process as a rank. Keep them as environment entries, such as b"LOCAL_WORLD_SIZE=8".
     rank_vars = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}
     cores, pid = 0, os.getppid()
-    with suppress(OSError):  # the launcher may belong to a different user
+    with suppress(OSError):  # an ancestor of a different user has an unreadable environment, and counts as the launcher
         while rank_vars and pid > 0:
             cores = len(os.sched_getaffinity(pid))
             environment = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
@@ -98,7 +101,7 @@ def _launcher_cores(local: int) -> int:
                 break
             # This ancestor is only a wrapper script for the rank, so continue with its parent.
             fields_after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-            pid = int(fields_after_name[1])
+            pid = int(fields_after_name[1])  # the file reads "pid (name) state parent_pid ..."
     return cores
 
 

@@ -1,4 +1,4 @@
-"""The decorator read_ahead, and the function that receives the calls of a marked method."""
+"""The decorator read_ahead. It marks a method, and passes its calls to a Scheduler, which prefetches the results."""
 
 from __future__ import annotations
 
@@ -75,8 +75,8 @@ def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any
         return functools.partial(read_ahead, threads=threads)
     mark = _new_mark(method, threads)
 
-    # cloudpickle copies this function along with every global that it uses. this_thread cannot be pickled, so
-    # the work is done in _call, which is pickled by name.
+    # cloudpickle copies `marked` along with every global that it uses, but this_thread cannot be pickled. So only
+    # _call uses this_thread. As a module-level function, _call is pickled by name.
     @functools.wraps(method)
     def marked(*args: object, **kwargs: object) -> object:
         return _call(method, mark, args, kwargs)
@@ -132,5 +132,5 @@ def _call(method: Callable[..., Any], mark: Mark, args: tuple[object, ...], kwar
 
 @after_fork
 def _after_fork() -> None:
-    """Run all calls directly in a process that the Dataset forks. It has none of the threads."""
+    """Make a process that the Dataset forks call marked methods directly, since it lacks the Scheduler's threads."""
     this_thread.scheduler = None
