@@ -34,7 +34,7 @@ type finder struct {
 
 // finderFor returns a finder whose scanners can decode b, reusing an earlier one if possible.
 func (t *tree) finderFor(b *Batch, format traits.Format) (f *finder, err error) {
-	f, ok := t.finders.Get().(*finder)
+	f, ok := t.finders.Get().(*finder) // from a sync.Pool
 	if ok && f.format == format && f.canReuseFor(b) {
 		f.batch = b
 		return f, nil
@@ -92,7 +92,7 @@ func (f *finder) bindColumns() error {
 
 // structScanner returns the scanner for a struct or a list of structs, whose columns begin with prefix.
 func (f *finder) structScanner(m member, prefix string) (*scanner, error) {
-	s := &scanner{member: m, finder: f, fields: []*scanner{}}
+	s := &scanner{member: m, finder: f, fields: []*scanner{}} // nil fields would make it a leaf
 	for _, field := range m.members {
 		if isListType(indirect(m.typ)) { // a list of structs is stored as one list per field
 			field.typ = listOf(indirect(m.typ), field.typ, field.omitsEmpty)
@@ -130,7 +130,8 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 		return f.structScanner(m, prefix)
 	}
 	formatTag := f.batch.Traits.Tag // the struct tag of the file's format: "json", "parquet", "csv" or ""
-	// Try each candidate name, first as a single column and then as a group.
+	// A field has several candidate names, from its tags and its Go name. Try each, first as a single column
+	// and then as a group.
 	for _, candidate := range m.candidateNames(formatTag) {
 		columns, groups := f.matches(m, prefix, candidate)
 		switch {
@@ -162,8 +163,11 @@ func (f *finder) matches(m member, prefix string, candidate candidateName) (colu
 		if candidate.isCaseSensitive && name != wanted {
 			return true
 		}
-		isOwnName := name == m.column || name == nameInFormatTag
-		return !isOwnName && f.tree.columns[name] // f.tree.columns has the names of all fields
+		if isOwnName := name == m.column || name == nameInFormatTag; isOwnName {
+			return false
+		}
+		belongsToOtherField := f.tree.columns[name]
+		return belongsToOtherField
 	}
 	columns = slices.DeleteFunc(f.lookUp(wanted), isRejected)
 	groups = slices.DeleteFunc(f.lookUp(wanted+"."), isRejected)
@@ -188,7 +192,7 @@ func (f *finder) isAlwaysNull(m member, prefix string) bool {
 		return false
 	}
 	isNested := prefix != ""
-	if m.omitsEmpty || isNested {
+	if m.omitsEmpty || isNested { // the key may be absent from every row, because it is omitted or its parent is null
 		return true
 	}
 	// encoding/json writes a top-level field without omitempty even if it is null. If its key is missing

@@ -49,8 +49,8 @@ func (p *parser) decodeField(key string, dst reflect.Value, f *keyField) error {
 		}
 		dst = reflect.Indirect(dst).Field(i)
 	}
-	if dst.CanSet() {
-		dst.SetZero() // the object may repeat a key
+	if dst.CanSet() { // an embedded struct of an unexported type cannot be set as a whole
+		dst.SetZero() // discard any earlier value, because the object may repeat a key
 	}
 	switch first := p.Peek(); {
 	case first == 'n' && f.omitsEmpty: // null leaves the field zero
@@ -59,7 +59,8 @@ func (p *parser) decodeField(key string, dst reflect.Value, f *keyField) error {
 	case first == '"' && f.isQuoted: // with the tag option "string", the string contains the value's JSON
 		return new(parser).parse(dst, p.Unquote())
 	}
-	// parquet-go decodes a field that has its "json" option with encoding/json.
+	// p.format selects which Unmarshal methods are called, and is Binary for Parquet files. If a field's parquet tag
+	// has the "json" option, treat its value as coming from a JSON file, as the parquet-go library does.
 	if p.format == traits.Binary && f.isJSONInParquet {
 		p.format = traits.JSON
 		defer func() { p.format = traits.Binary }()
@@ -132,7 +133,7 @@ func (p *parser) decodePair(key, value reflect.Value) (isPair bool, err error) {
 // scale is the number of decimal places in the field's decimal tag, or 0.
 func (p *parser) decodeValueOfKey(key string, dst reflect.Value, scale int) error {
 	outerPath, outerScale := p.path, p.scale
-	if p.encodings != nil {
+	if p.encodings != nil { // the path is only needed to look up in p.encodings how a value was stored
 		p.path += "." + key
 	}
 	p.scale = scale

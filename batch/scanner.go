@@ -63,9 +63,10 @@ func (s *scanner) scan(dst reflect.Value, row int) error {
 
 // scanChildren assembles a value that is stored in several columns.
 func (s *scanner) scanChildren(dst reflect.Value, row int) error {
-	isNestedObject := s.isObject && !s.isFlattened() // a field, as opposed to the whole row
+	// If all its columns are null, an object in a field is null. The whole row is never null: UnmarshalJSON gets {}.
+	isObjectInField := s.isObject && !s.isFlattened()
 	switch {
-	case isNestedObject && s.isUnfilledNull(row): // a whole row is never null, and is passed as {} instead
+	case isObjectInField && s.isUnfilledNull(row):
 		return s.rowError(row, s.scanNull(dst, row))
 	case s.isObject:
 		return s.rowError(row, s.callUnmarshalJSON(dst, row))
@@ -88,7 +89,7 @@ func (s *scanner) scanMap(dst reflect.Value, row int) error {
 	entries := reflect.MakeMap(s.mapType)
 	dst.Set(entries)
 	for _, field := range s.fields {
-		if field.isUnfilledNull(row) {
+		if field.isUnfilledNull(row) { // this row's map does not have the key
 			continue
 		}
 		key := reflect.New(s.mapType.Key()).Elem()

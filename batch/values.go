@@ -7,11 +7,11 @@ import (
 )
 
 // Values returns a fixed-shape column with the given values, to be passed to
-// [From]. shape is the shape of a row. The column refers to values, without a
-// copy. Values panics if the last row is incomplete.
+// [From]. shape is the shape of a row. Values panics if shape has a variable
+// length (use [Ragged] for that), or if the last row is incomplete.
 //
-// Values of type int and bool are copied, and stored as they are in files: int as Int64, and bool as
-// Uint8 with 0 or 1. For text, see [Strings].
+// The column normally shares the memory of values. Only int and bool values are copied, to convert them to
+// the types used in files: int to Int64, and bool to Uint8 with 0 or 1. For text, see [Strings].
 func Values[T Element | int | bool](name string, values []T, shape ...int) Column {
 	c := Column{Field: Field{Name: name, Shape: shape}}
 	c.Type, c.Data = encode(values)
@@ -30,7 +30,7 @@ func Values[T Element | int | bool](name string, values []T, shape ...int) Colum
 // differ in length, to be passed to [From].
 func Ragged[T Element | int | bool](name string, rows [][]T) Column {
 	c := Column{Field: Field{Name: name, Shape: []int{-1}}, Rows: len(rows), Offsets: make([]int32, 1, len(rows)+1)}
-	c.Type, _ = encode[T](nil)
+	c.Type, _ = encode[T](nil) // only the type is needed
 	_, c.Bool = any(rows).([][]bool)
 	for _, row := range rows {
 		_, data := encode(row)

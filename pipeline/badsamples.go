@@ -41,7 +41,8 @@ func newSkipper(batches *batchReader) *skipper {
 	// These orders read from all shards at once anyway, so replacements may come from any shard.
 	s.replacer.Everywhere = s.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, s.cfg.orderName())
 	if s.cfg.World > 1 {
-		s.set.WarnOfUnmeasured() // ranks may disagree on which rows of custom data are bad
+		// Packing and bucketing may have found bad rows in a user's Data. Warn that ranks may disagree on those rows.
+		s.set.WarnOfUnmeasured()
 	}
 	return s
 }
@@ -52,12 +53,12 @@ func newSkipper(batches *batchReader) *skipper {
 // The replacements must not depend on the rank or on the order in which failures are found. So read starts over
 // whenever any goroutine has found a lost shard in the meantime.
 func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
-	step, err := s.batches.resolve(ctx, step) // bad rows are replaced, not their buckets
+	step, err := s.batches.resolve(ctx, step) // expand buckets first, so that single rows can be replaced
 	if err != nil {
 		return nil, step, err
 	}
 	for {
-		losses := s.failures.losses()
+		losses := s.failures.losses() // a snapshot of the lost shards; the pointer changes when one is added
 		replaced, err := s.replaceLost(ctx, step, losses)
 		if err != nil {
 			return nil, step, err
@@ -133,8 +134,8 @@ func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, los
 	return b, unwrapNotBadSample(err)
 }
 
-// bucketsMayShrink reports whether a bucket may lose rows to stay within its size limit. It may not with
-// Options.Whole, because Python's workers then request arbitrary rows and require exactly one result for each.
+// bucketsMayShrink reports whether a bucket may lose rows to stay within its size limit, which it normally may. The
+// exception is Options.Whole, with which Python's workers request arbitrary rows and need exactly one result for each.
 func (s *skipper) bucketsMayShrink() bool { return !s.cfg.Whole }
 
 // replacementsOf yields the eligible rows that are not known to be unreadable, in the order in which to try them.
@@ -153,9 +154,10 @@ func (s *skipper) tryRead(ctx context.Context, step batch.Step, losses *view.Los
 	if !ok {
 		return b, err
 	}
-	isNewLoss := s.reader.Loss(err) != nil // skipper.read records the loss, and restarts the step
-	outOfRange := bad.Sample >= s.reader.Rows()
-	isTransient := fault.IsPassing(err)
+	// These errors are not the fault of one sample, so they must not lead to a replacement.
+	isNewLoss := s.reader.Loss(err) != nil      // skipper.read records the loss, and restarts the step
+	outOfRange := bad.Sample >= s.reader.Rows() // the step asks for a row that does not exist
+	isTransient := fault.IsPassing(err)         // such as a network timeout
 	if isNewLoss || outOfRange || isTransient {
 		return nil, notBadSample{err}
 	}
@@ -187,7 +189,7 @@ func unwrapNotBadSample(err error) error {
 	return err
 }
 
-// prefetchReplacements tells the cache to expect the replacements of lost samples. Otherwise it would consider
+// prefetchReplacements tells the shard cache to expect the replacements of lost samples. Otherwise it would consider
 // their shards unused, and evict them first.
 func (s *skipper) prefetchReplacements() {
 	p := s.batches.plan.Load()

@@ -33,13 +33,15 @@ func metadataOf(b *batch.Batch) rowMetadata {
 // changed the batch. samples lists the original samples. Metadata that user code has set is not overwritten.
 func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
 	hasMetadata := in.Sources != nil || in.Origins != nil || in.Nulls != nil
-	if !hasMetadata || out.Traits.Unnumbered {
+	isUntraceable := out.Traits.Unnumbered // out was built without sample numbers
+	if !hasMetadata || isUntraceable {
 		return
 	}
 	originalRows, ok := traceRows(out.Samples, samples)
 	if !ok {
 		return
 	}
+	// Sources and Origins are optional, so check that the input has an entry for each row.
 	if out.Sources == nil && len(in.Sources) == len(samples) {
 		out.Sources = pick(in.Sources, originalRows)
 	}
@@ -85,7 +87,7 @@ func inheritTraits(out, in *batch.Batch) {
 	if out.Traits.Units != nil { // the output already has traits of its own
 		return
 	}
-	if !out.Traits.FromStructs {
+	if !out.Traits.FromStructs { // batch.FromStructs encodes values anew, so the input's format does not apply to them
 		out.Traits.Format = in.Traits.CombinedFormat()
 	}
 	hasColumnTraits := len(in.Traits.Units)+len(in.Traits.Encodings) > 0
@@ -93,7 +95,7 @@ func inheritTraits(out, in *batch.Batch) {
 	if !hasColumnTraits || !hasData {
 		return
 	}
-	inherited := traits.New()
+	inherited := traits.New() // will replace out.Traits, if any column has something to inherit
 	inherited.Unnumbered = out.Traits.Unnumbered
 	inherited.Format = out.Traits.Format
 	for _, f := range in.Layout.Fields() {

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
 )
 
-// This file has the methods that few programs need. They are exported for trainer/loop, and for the
-// command, which serves Python's Loader.
+// This file has the methods that few programs need. They are exported for package trainer/loop, and for the
+// shardfeed command, which reads data on behalf of Python's Loader.
 
 // ReadReplaced is like [Pipeline.Read], but also returns the step that was actually read. That step is resolved
 // (see [Pipeline.Resolve]), and samples from missing or corrupt shards are replaced in it. Replacements for
@@ -29,8 +29,9 @@ func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Ba
 	return b, step, err
 }
 
-// Resolve expands the buckets of a step into rows, and sets Groups. This matters after [Dataset.Bucket], when
-// the samples in the plan are buckets. Other steps are returned unchanged. Read accepts both forms.
+// Resolve expands the buckets of a step into rows. After [Dataset.Bucket], each sample in a planned step is a
+// bucket: a group of rows of similar length. Resolve lists those rows instead, and sets Step.Groups. Steps
+// without buckets are returned unchanged. Read accepts both forms.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
@@ -53,7 +54,7 @@ func (p *Pipeline) Sources(ctx context.Context, step batch.Step) ([]int, error) 
 // corrects the counts. To change what is read, pass a position to Epochs. Jump is unrelated to the rows that a
 // stream omits after a change (see Config.AllowChanges).
 func (p *Pipeline) Jump(after, next batch.Step) {
-	if c := p.batches.counter.Load(); c != nil {
+	if c := p.batches.counter.Load(); c != nil { // only a pipeline with streams has a counter
 		from := c.history.Position(after.Epoch, after.Index+1)
 		to := c.history.Position(next.Epoch, next.Index)
 		c.history.Jump(from, to)
@@ -73,7 +74,8 @@ func (p *Pipeline) DropsLast() bool { return p.cfg.DropLast }
 func (p *Pipeline) AddStats(s loader.Stats) { p.loader.Add(s) }
 
 // Buckets returns the name of the column that [Dataset.Bucket] has sorted by, not the buckets
-// themselves. It returns "*" if each row's length is a given number, and "" if the data has no buckets.
+// themselves. It returns "*" if the user supplied the row lengths instead of a column, and "" if the data has
+// no buckets.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Buckets() string { return p.reader.Tokens }
@@ -97,7 +99,7 @@ func (p *Pipeline) Snapshots() (all [][]byte) {
 }
 
 // Stamp returns a text that changes if one of the local files is written or replaced: see
-// shards.Origin.Stamp. It is not a time. Unlike Version, it looks at each file again.
+// shards.Origin.Stamp. It is not a timestamp. Unlike [Pipeline.Version], it checks the files again on each call.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Stamp() (string, error) {
@@ -118,9 +120,9 @@ func (p *Pipeline) Stamp() (string, error) {
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) FileOf(sample int, column string) string { return p.fileOf(sample, column) }
 
-// ImageEpoch returns the number to pass as the epoch to the decoders of [Images.Decoders], where it
-// seeds the crops and flips of a step. It is usually step.Epoch. After Weighted and Mix, and for a
-// [Stream], it is a random number for each step, so that a repeated sample gets another crop.
+// ImageEpoch returns the epoch argument for the decoders of [Images.Decoders], which seeds the random crops and
+// flips of a step. The result is usually step.Epoch. After Weighted or Mix, and in a [Stream], a sample can
+// repeat within an epoch. The result is then a random number for each step, so that the repeat gets another crop.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ImageEpoch(step batch.Step) int { return p.batches.imageEpoch(step) }
@@ -137,8 +139,8 @@ func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
 	return Frames{p.images.Frames(files, row)}
 }
 
-// ImageAdvice returns advice on decoding images faster. It returns "" if images account for at most half of
-// Decode.
+// ImageAdvice returns advice on decoding images faster. It returns "" if images take at most half of the
+// total decoding time.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (s Stats) ImageAdvice() string {

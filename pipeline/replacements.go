@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// allowedRows finds the rows that may replace an unreadable row. Held-out rows are excluded, so that validation
-// data cannot leak into training. The result is computed on first use and cached.
+// allowedRows finds the rows that may replace an unreadable row. Only rows that training could read anyway are
+// allowed, so that validation data cannot leak into it. The result is computed on first use and cached.
 type allowedRows struct {
 	*openData
 	plan *currentPlan
@@ -51,13 +51,13 @@ func (a *allowedRows) forStep(ctx context.Context, step batch.Step) (*view.Allow
 	if err != nil {
 		return nil, err
 	}
-	// An empty Config.Sampler is only a placeholder for an external one.
+	// A Config.Sampler without samples does not count: it is only a placeholder for an external sampler.
 	hasConfigSampler := a.cfg.Sampler != nil && a.plan.Load().sampler.Order.Len() > 0
 	key := allowedKey{external: external}
 	if hasConfigSampler {
 		key.epoch = step.Epoch
 	}
-	// reader.Allowed expands any buckets among the samples into their rows.
+	// A sample is a row, or a bucket of rows of similar length. reader.Allowed converts allowed samples to rows.
 	return a.cached(key, func() (*view.Allowed, error) {
 		switch {
 		case external != nil:
@@ -105,8 +105,9 @@ func (a *allowedRows) cached(key allowedKey, compute func() (*view.Allowed, erro
 
 // ofBitset returns the samples that are in a bitset.
 func (a *allowedRows) ofBitset(samples skipping.Bits) *view.Allowed {
-	nextSample := skipping.From(samples.From) // finds the next sample in the bitset
-	return a.fromSampler(samples.Has, nextSample.After)
+	// After yields the samples of the bitset that follow a given one, and then wraps around.
+	replacementsOf := skipping.From(samples.From).After
+	return a.fromSampler(samples.Has, replacementsOf)
 }
 
 // ofConfigSampler returns the samples that Config.Sampler allows in an epoch.
@@ -121,10 +122,10 @@ func (a *allowedRows) ofConfigSampler(epoch int) *view.Allowed {
 	return sampled
 }
 
-// fittingFirst yields the rows that may replace a bad row. It is for callers that cannot shrink a bucket, so it also
-// yields rows that exceed the bucket's size limit, as a last resort.
+// fittingFirst yields the rows that may replace a bad row. Rows that keep its bucket within the size limit come
+// first. Longer rows follow as a last resort, for callers that cannot make room by removing rows from the bucket.
 func (a *allowedRows) fittingFirst(allowed *view.Allowed, row int) iter.Seq[int] {
-	if hasBuckets := allowed.BucketRows != nil; !hasBuckets {
+	if allowed.BucketRows == nil { // the data has no buckets
 		return allowed.After(row)
 	}
 	warnOfOversize := func() {

@@ -57,9 +57,13 @@ type Streaming struct {
 	Window int
 
 	// Foreign marks a Transform that runs in another process. It is for shardfeed's internal use. Such a
-	// transform receives its rows as with Options.Whole and Options.Nulls, and must not reuse the memory of its
-	// result. [Pipeline.Describe] calls it instead of Open. Unless the rows are packed, it returns two binary
-	// columns: the rows for [Pipeline.ForeignRows], and a digest of each row that is the same in every process.
+	// transform differs in these ways:
+	//
+	//   - It receives its rows as if Options.Whole and Options.Nulls were set.
+	//   - It must not reuse the memory of its result.
+	//   - Open does not run it to determine the columns. Call [Pipeline.Describe] for that.
+	//   - Without Pack, it returns two binary columns: the rows for [Pipeline.ForeignRows], and a digest of each
+	//     row that is the same in every process.
 	Foreign bool
 }
 
@@ -160,14 +164,14 @@ func (r Rows) Skip(i int, why error) error { return r.input.Skip(i, why) }
 // changed transform may skip the undelivered output of this call.
 func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
 
-// LeaveOut says that the transform has made a column of arrays, and doesn't return it because it
-// wouldn't be packed.
+// LeaveOut reports a column of arrays that the transform has omitted from its result because Pack would not
+// pack it. The pipeline can then warn that the column is missing.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (r Rows) LeaveOut(column string) { r.input.LeaveOut(column) }
 
-// Head returns the first rows of the stream's files, which have the columns of r. It is valid until
-// the pipeline is closed.
+// Head returns a Dataset with the first rows of the stream's files. It has the same columns as r, and is valid
+// until the pipeline is closed.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (r Rows) Head() Dataset {
@@ -177,7 +181,7 @@ func (r Rows) Head() Dataset {
 // HasStreams reports whether the data is a [Stream], or a mixture with one.
 func (p *Pipeline) HasStreams() bool { return p.set.HasStreams() }
 
-// Endless reports whether the data is a stream whose epoch never ends. Len and Steps are huge then.
+// Endless reports whether the data is a stream whose epoch never ends. Len and Steps then return huge numbers.
 func (p *Pipeline) Endless() bool { return p.set.Endless() }
 
 // Origin describes the file and row that a sample of a recent batch comes from. It returns "" unless the sample

@@ -27,7 +27,7 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	if out == in {
 		return c.finishInPlace(out, step, metadata)
 	}
-	// Transform has returned a new batch. adoptBatch rejects a nil one.
+	// Transform has returned a new batch, or nil, which adoptBatch rejects below.
 	if out != nil && hasAmbiguousPadding(out, step) {
 		c.Warn("Config.Transform returned rows without sample indices for a padded batch, so the last rows are assumed to be padding; " +
 			"pass the batch's Step to batch.FromStructs, and reorder Step.Samples together with the rows")
@@ -66,8 +66,8 @@ func hasAmbiguousPadding(out *batch.Batch, step batch.Step) bool {
 	return len(out.Samples) == len(step.Samples) && !slices.Equal(out.Samples, step.Samples)
 }
 
-// adoptBatch takes ownership of a batch created by user code. The result is in memory from Alloc, and has the
-// epoch, index and padding of the step. from names the user code in errors.
+// adoptBatch takes ownership of a batch created by user code. The result is in memory from Config.Alloc, and has
+// the epoch, index and padding of the step. from names the user code in errors.
 func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch.Batch, error) {
 	if b == nil {
 		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", from)
@@ -76,7 +76,8 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch
 	if destination == batch.Heap { // no special memory is required
 		destination = nil // tells Move that the batch may stay where the program put it
 	}
-	b, err := b.Move(destination) // this also copies a batch that user code returns for several steps
+	// Move copies the batch if it is in the wrong memory, or if user code still holds a reference to it.
+	b, err := b.Move(destination)
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: cannot use the batch from %s: %w", from, err)
 	}

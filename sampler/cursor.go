@@ -44,9 +44,9 @@ func (d Distributed) name() string {
 	return d.Order.String() + " over " + d.Data
 }
 
-// CursorAfter returns the position after a step of Batches. Save it once the
-// step is trained. A cursor counts steps of Global samples, so do not modify the plan's
-// Size. CursorAfter panics if Global is 0.
+// CursorAfter returns the position after a step of the plan from [Distributed.Batches]. Save it once the
+// step is trained. A cursor counts steps of Global samples, so it is only correct if the plan's batch
+// size (Size) is unmodified. CursorAfter panics if Global is 0.
 func (d Distributed) CursorAfter(step batch.Step) Cursor { return d.Cursor(step.Epoch, step.Index+1) }
 
 // WithBookmarks returns a copy of c that also includes the Bookmarks of other ranks, without duplicates.
@@ -82,7 +82,8 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 		return Cursor{}, err
 	}
 
-	epochLength := min(d.totalPositions(), d.Order.Len()) // without padding
+	// totalPositions is the order's length after Tail has padded it or dropped its last samples. Ignore the padding.
+	epochLength := min(d.totalPositions(), d.Order.Len())
 	if epochFinished := c.Step >= intmath.CeilDiv(epochLength, c.Global); epochFinished {
 		return d.Cursor(c.Epoch+1, 0), nil
 	}

@@ -6,10 +6,9 @@ import (
 	"fmt"
 )
 
-// Fingerprint returns a hash of what all ranks must agree on in the epoch: the
-// order and its samples, the seed, the tail and Global. Compare it between
-// ranks to find a rank with different data or settings, or keep it in a test to
-// notice that an order has changed.
+// Fingerprint returns a hash of what all ranks must agree on in the epoch: the sampling order and its samples,
+// the seed, the handling of leftover samples (Tail) and the global batch size. Compare it between ranks to find
+// a rank with different data or settings, or keep it in a test to notice that an order has changed.
 //
 // If the order is longer than 65,536, only that many samples, evenly spread,
 // are hashed.
@@ -18,12 +17,12 @@ func (d Distributed) Fingerprint(epoch int) uint64 {
 	h := sha256.New()
 	fmt.Fprintf(h, "%v %d %v %d %d\n", d.Order, d.Seed, d.Tail, d.Global, epoch)
 	n := d.Order.Len()
-	at := d.Order.Epoch(d.Seed, epoch)
+	sampleAt := d.Order.Epoch(d.Seed, epoch)
 	hashed := min(n, 1<<16)
 	var sample [8]byte
 	for i := range hashed {
 		pos := mulDiv(i, n, hashed) // i*n/hashed, without overflow
-		binary.BigEndian.PutUint64(sample[:], uint64(at(pos)))
+		binary.BigEndian.PutUint64(sample[:], uint64(sampleAt(pos)))
 		h.Write(sample[:])
 	}
 	return binary.BigEndian.Uint64(h.Sum(nil))

@@ -12,9 +12,9 @@ import (
 // and the new one starts at time 130.
 type stage struct {
 	*mixture                    // has the epoch length, and a component for each source with a positive weight
-	sources            []Source // only the sources that are still part of the last stage
+	sources            []Source // this stage's sources, except those that the last stage no longer has
 	startTime, endTime int      // endTime is not set in the last stage
-	alone              bool     // Stage.Alone
+	alone              bool     // the only source was read directly, without a mixture; possible only in the first stage
 }
 
 // maxTime limits times, so that arithmetic on them cannot overflow an int.

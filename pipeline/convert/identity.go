@@ -31,14 +31,15 @@ type identity struct {
 	Listing string `json:"listing"`
 	// Typed reports whether the shards preserve the Arrow types of the source. The first part decides that for all.
 	Typed bool `json:"typed,omitempty"`
-	// HiddenKeys reports whether the shards also store the JSON keys that are not columns of batches. It is
-	// false if v0.4.0 wrote the first part.
+	// HiddenKeys reports whether the shards also store the keys of a JSON source that batches do not show as
+	// columns. It is true unless v0.4.0 wrote the first part.
 	HiddenKeys bool `json:"hidden_keys,omitempty"`
 }
 
 // identify returns the identity of this part. It hashes the contents of the local files only if that is necessary.
 func (c *conversion) identify(ctx context.Context, opts Options) (id identity, err error) {
-	id = identity{Layout: c.layout.hash, Typed: c.reader != nil, HiddenKeys: true}
+	hasTypedReader := c.reader != nil
+	id = identity{Layout: c.layout.hash, Typed: hasTypedReader, HiddenKeys: true}
 	if c.job.Parts == 1 && !upload.IsURL(c.job.Out) { // no other process takes part
 		return id, nil
 	}
@@ -47,7 +48,7 @@ func (c *conversion) identify(ctx context.Context, opts Options) (id identity, e
 	if opts.Shuffle || len(opts.Split) > 0 {
 		id.Options += fmt.Sprintf(" Shuffle=%t Split=%v Seed=%d", opts.Shuffle, opts.Split, opts.Seed)
 	}
-	id.Layout = hashOf(c.layout.hash, c.table.Categories())
+	id.Layout = hashOf(c.layout.hash, c.table.Categories()) // parts must also agree on the names of categories
 	id.Listing = listingOf(origin.Files)
 	id.Stamp, err = origin.Stamp()
 	if err != nil || c.job.Parts == 1 { // a single part has no others to compare file contents with
@@ -144,7 +145,8 @@ func (id identity) check(stored []byte, dir string) error {
 		"run all parts with the same source and options, or %s", dir, changes[0], job.StartAgain(dir))
 }
 
-// fingerprint returns the fields that must match, keyed by the phrases that name them in error messages.
+// fingerprint returns the fields that must match, keyed by the phrases that name them in error messages. Plan has
+// the values that a message can show, and Checks has the hashes.
 func (id identity) fingerprint() job.Fingerprint {
 	return job.Fingerprint{
 		Plan:   map[string]string{"the list of options": id.Options, "the setting that preserves Arrow types": strconv.FormatBool(id.Typed)},

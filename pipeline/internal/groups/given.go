@@ -43,11 +43,12 @@ func checkLength(row int, length, size float64) error {
 	return nil
 }
 
-// givenBuckets divides the rows into buckets. In the result, pieces lists the rows, and ends has the index in
-// that list at which each bucket ends.
+// givenBuckets divides the rows into buckets. In the result, pieces has one entry per row, whose document field is
+// the row number. ends has the index in pieces at which each bucket ends.
 func givenBuckets(lengths []float64, size float64) (g grouping) {
-	// In the size of a bucket, a zero length counts as minLength. Otherwise any number of empty rows would fit.
-	minLength := 1.0 // lowered to the smallest positive length
+	// Any number of empty rows would fit in a bucket, so count their length as minLength: the smallest positive
+	// length, but at most 1.
+	minLength := 1.0
 	for _, length := range lengths {
 		if length > 0 {
 			minLength = min(minLength, length)
@@ -60,6 +61,7 @@ func givenBuckets(lengths []float64, size float64) (g grouping) {
 		length := max(minLength, lengths[p.document])
 		rows++
 		longest = max(longest, length)
+		// Whatever the lengths, no bucket can have more than MaxSize rows.
 		overflows := float64(rows)*longest > size || rows > MaxSize
 		if overflows && rows > 1 { // start a new bucket with this row
 			g.ends = append(g.ends, i)

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Sources are opened in parallel, but their hooks (callbacks for warnings and progress) must run in source
+// Data sources are opened in parallel, but their hooks (callbacks for warnings and progress) must run in source
 // order. A source's turn begins when all earlier sources are open. Until then, its hook calls are queued.
 // A source may itself consist of several sources, and open them with a nested call of Each.
 
@@ -26,7 +26,7 @@ type group struct {
 type sourceState struct {
 	group  *group
 	number int
-	ctx    context.Context // is passed to open, and leads Hooks and a nested Each to this state
+	ctx    context.Context // the context for opening the source; it carries this state under sourceKey
 	cancel context.CancelFunc
 
 	done  bool
@@ -40,9 +40,11 @@ type sourceKey struct{}
 // goroutinesKey is the context key for the semaphore that nested groups share.
 type goroutinesKey struct{}
 
-// Each calls open for each i from 0 to n-1, and waits for all calls. It returns the error with the
-// lowest i. An error cancels the contexts of the later calls, and their hooks aren't called.
-// The other contexts last as long as ctx does. open may call Each with its context.
+// Each calls open for each i from 0 to n-1, and waits for all calls. open may itself call Each with the
+// context that it receives.
+//
+// If calls fail, Each returns the error with the lowest i. It cancels the contexts of the later sources, and
+// their hooks never run. The contexts of the earlier sources, or of all if none fails, stay valid after Each returns.
 func Each(ctx context.Context, n int, open func(ctx context.Context, i int) error) error {
 	if n == 1 {
 		return open(ctx, 0)
@@ -118,7 +120,7 @@ func (g *group) finish(i int, err error) {
 	for ; g.current < len(g.sources); g.current++ {
 		source := g.sources[g.current]
 		for _, c := range source.queue {
-			g.passOutward(c)
+			g.passOutward(c) // runs the call, or in a nested group submits it to the enclosing source
 		}
 		source.queue = nil
 		if !source.done || source.err != nil {

@@ -69,8 +69,8 @@ func (c *comparison) warn(format string, args ...any) {
 // singleLabel names the dataset in messages if there is no mixture.
 const singleLabel = "the dataset"
 
-// continueSingle resumes a run over a single dataset. Its epochs are independent, so it needs no history. The only
-// decision is whether to keep the saved number of lanes, or to use the number that a new run would choose.
+// continueSingle resumes a run over a single dataset. The result is the state of a new run, except that it
+// normally keeps the saved number of lanes, on which the sampling order depends.
 func (c *comparison) continueSingle() error {
 	saved, now := c.saved.Sources[0], c.now.Sources[0]
 	c.result.State = c.now
@@ -78,7 +78,9 @@ func (c *comparison) continueSingle() error {
 		return c.checkSingleGrowth(saved, now)
 	}
 	c.warnIfMoved(singleLabel, saved, now)
+	// A state stores the lanes in its stages (periods with fixed settings), which have one component per source.
 	savedLanes := c.saved.last().Components[0].Lanes
+	// Describe the order that the current options give with the saved lanes.
 	order, err := c.data.describeOrder(c.data.Set, c.data.Set.Rows(), savedLanes)
 	if err != nil {
 		return err
@@ -95,13 +97,14 @@ func (c *comparison) continueSingle() error {
 }
 
 // checkSingleGrowth examines a single dataset whose facts have changed. It fails unless rows were appended between
-// epochs. The larger dataset has a new sampling order with new lanes, but that order must be of the same kind.
+// epochs. The larger dataset has a new sampling order with new lanes, but that order must be of the same family,
+// such as shuffled or streaming.
 func (c *comparison) checkSingleGrowth(saved, now Source) error {
 	midEpoch := c.at.Position > 0
 	if err := c.checkGrowth(singleLabel, saved, now, midEpoch); err != nil {
 		return err
 	}
-	order, err := c.data.describeOrder(c.data.Set, c.data.Set.Rows(), nil)
+	order, err := c.data.describeOrder(c.data.Set, c.data.Set.Rows(), nil) // nil chooses new lanes
 	if err != nil {
 		return err
 	}

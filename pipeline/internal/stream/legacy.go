@@ -9,13 +9,17 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file resumes a changed stream from a state that was saved by v0.3.0 or earlier.
+// This file resumes a stream from a state that was saved by v0.3.0 or earlier, if the stream has changed since then,
+// for example by getting a new transform.
 //
 // Each lane (one of a stream's parallel readers) shuffles one window of input rows at a time. Its saved positions,
 // called bookmarks, normally record which rows of the window were delivered to training. Older bookmarks don't. To
 // avoid repeating documents, the lane then restarts at the beginning of the next window.
+//
+// Input rows are the rows of the files. Output rows are what the lane makes of them, by transforming them and
+// possibly packing the resulting documents into rows of a fixed length (the packed length).
 
-// restartAtNextWindow returns the restart of a lane whose bookmarks are in an old format, or that has no bookmarks.
+// restartAtNextWindow returns where a lane restarts if its bookmarks are in an old format, or if it has none.
 func (l *lane) restartAtNextWindow(ctx context.Context, start bookmark.Start, marks bookmark.List) (restart, error) {
 	// Rows may be delivered out of order. The lane has delivered all output rows below contiguousEnd, and none from
 	// deliveredEnd on.
@@ -46,7 +50,7 @@ func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliv
 // skipBeyondBookmark handles a lane that has delivered rowsBeyond output rows after those of its last bookmark. It
 // guesses how many windows they came from, and returns the position after those.
 func (l *lane) skipBeyondBookmark(ctx context.Context, last bookmark.Bookmark, rowsBeyond int) (bookmark.Position, error) {
-	if isPacked := last.PackedLength > 0; !isPacked {
+	if isUnpacked := last.PackedLength <= 0; isUnpacked {
 		// Assume that the rows are within 1024 input rows of the bookmark, which starts at row Offset of its
 		// window. If the window ends sooner than that, the next one is skipped too.
 		minRows := last.Offset + 1024
@@ -77,13 +81,14 @@ const noMinRows = 0
 // is the packed length before the change, on which the size of the window depends. If the window
 // has fewer than minRows rows, skipWindow skips the next one too.
 func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, packedLength, minRows int) (bookmark.Position, error) {
-	// If no rows are left in this pass over the lane's files, try the next, until every file has been tried.
+	// The files are divided into one group per lane, and a lane reads another group in each pass. If no rows are
+	// left in this pass, try the following ones, until every group has been tried.
 	lastPass := from.Pass + l.set.Lanes
 	for ; from.Pass <= lastPass; from = from.NextPass() {
 		files := l.set.passFiles(l.set.Lanes, l.number, from.Pass)
 		unread := files[min(from.File, len(files)):]
 		scanner := l.stream.files.Scan(ctx, unread, from.Row, l.stream.windowLimit(packedLength))
-		read, err := scanner.Next()
+		loaded, err := scanner.Next()
 		scanner.Close()
 		switch {
 		case err == io.EOF:
@@ -93,15 +98,15 @@ func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, packedLen
 		case err != nil:
 			return from, err
 		}
-		shiftFileIndexes(read, from.File)
-		end := bookmark.EndOf(read.Spans)
-		rows := read.Len()
-		_ = read.Close() // it was only read
+		shiftFileIndexes(loaded, from.File) // from indexes in unread to indexes in files
+		end := bookmark.EndOf(loaded.Spans)
+		rows := loaded.Len()
+		_ = loaded.Close() // nothing was written, so an error loses no data
 		next := bookmark.Position{Pass: from.Pass, File: end.File, Row: end.Row}
 		if rows < minRows {
 			return l.skipWindow(ctx, next, packedLength, noMinRows)
 		}
 		return next, nil
 	}
-	return from, nil
+	return from, nil // no file has any rows to skip
 }

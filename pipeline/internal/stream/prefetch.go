@@ -8,6 +8,9 @@ import "context"
 // Rows are produced and evicted in chunks called sections. The producer must acquire a permit before it starts a
 // section, and the section is in flight until that permit is released. A readSession has the buffered sections and
 // the counters for one sequential reading of the lane. The lane's mutex guards it.
+//
+// Several steps are read at once, so requests arrive out of order. The slack (Pace.Slack) is how far a requested
+// row may lie below the highest one so far.
 
 // acquirePermit waits until the producer should start another section, and counts that section as in flight.
 func (l *lane) acquirePermit(ctx context.Context, session *readSession) error {
@@ -34,7 +37,7 @@ func (l *lane) acquirePermit(ctx context.Context, session *readSession) error {
 func (l *lane) releasePermit(session *readSession) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.session == session {
+	if l.session == session { // a seek may have replaced the session
 		session.inFlight--
 		l.wakeProducer()
 	}
@@ -57,15 +60,16 @@ func (l *lane) needsSection(session *readSession) bool {
 		return false
 	}
 	missingRows := session.maxRequested + 1 - session.end // negative if the buffer extends beyond the requests
-	if l.stream.keepsColumns() {                          // such sections may contain images, and are too large to prefetch
+	// Do not prefetch if rows keep extra columns (Packing.Keep). Those may be images, which make sections very large.
+	if l.stream.keepsColumns() {
 		return missingRows > 0
 	}
 	if session.totalSections == 0 && session.inFlight > 0 { // wait for the first section, to learn the typical size
 		return false
 	}
 	rowsPerSection := session.totalRows / max(1, session.totalSections)
-	// Prefetch only after the requests have advanced by a quarter of a section. At startup, this lets every
-	// lane produce its first section before any lane starts a second.
+	// Prefetch one section or a quarter of the slack, whichever is more. But first wait until the requests have
+	// advanced by a quarter of a section, so that at startup every lane produces one section before any starts a second.
 	prefetchRows := 0
 	if advanced := session.maxRequested - session.firstRequested; 4*advanced >= max(1, rowsPerSection) {
 		prefetchRows = max(rowsPerSection, pace.Slack/4)
@@ -77,17 +81,17 @@ func (l *lane) needsSection(session *readSession) bool {
 // evict drops the sections that will not be requested any more. The caller holds the mutex.
 func (l *lane) evict() {
 	session := l.session
-	// Several steps are read at once, so a request may still arrive for a row up to slack rows below the highest.
 	slack := l.set.pace.Load().Slack
 	oldestNeeded := session.maxRequested - slack
-	for _, row := range l.waiting {
+	for _, row := range l.waiting { // the rows that consumers are waiting for
 		oldestNeeded = min(oldestNeeded, row)
 	}
 	for len(session.sections) > 0 && session.sections[0].end() <= oldestNeeded {
 		session.first = session.sections[0].end()
 		session.sections[0] = nil
 		session.sections = session.sections[1:]
-		// Keep the sections' bookmarks (read positions) longer, because a program may save the state of an earlier step.
+		// Keep the sections' bookmarks (read positions) for another 8 times the slack, because a program may save
+		// the state of an earlier step.
 		l.marks = l.marks.Trim(session.first - 8*slack)
 	}
 }

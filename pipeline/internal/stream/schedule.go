@@ -45,7 +45,8 @@ func (s *scheduler) awaitPermit(ctx context.Context) error {
 	return s.lane.acquirePermit(ctx, s.session)
 }
 
-// run reads one range after another, beginning at start. A lane is endless, so run returns only on an error.
+// run reads one range after another, beginning at start. A lane is endless, so run returns only on an error. In
+// particular, it fails once consecutive passes have covered all of the stream's files without finding a row.
 func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 	set := s.lane.set
 	from := start.Position
@@ -53,8 +54,8 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 		fileRange := set.rangeAt(s.backlog, set.Lanes, s.lane.number, from)
 		windows, err := s.readRange(ctx, fileRange, from)
 
-		// If the file was replaced by one that ends before from.Row, continue with the next file. But that is an
-		// error if the saved state has rows at this very position, which the lane must reproduce.
+		// ErrShortened means that the file was replaced by one that ends before from.Row. Normally, continue with
+		// the next file. But if the saved state has rows at this very position, the lane must reproduce them, and fails.
 		mustReproduce := from == start.Position && start.HasRows()
 		if errors.Is(err, fault.ErrShortened) && !mustReproduce {
 			nextFile := bookmark.Position{RangesLeft: from.RangesLeft, Pass: from.Pass, File: from.File + 1}
@@ -67,7 +68,7 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 		s.tasks <- &task{flush: true, afterLostFile: s.afterLostFile}
 
 		if windows > 0 || from.InBacklog() {
-			emptyPasses = 0
+			emptyPasses = 0 // an empty backlog range does not count, because it is not a full pass
 		} else {
 			emptyPasses++
 		}
@@ -110,6 +111,7 @@ func (s *scheduler) readRange(ctx context.Context, fileRange bookmark.FileRange,
 		sorting.add(ctx, loaded)
 
 		w := s.prepareWindow(loaded, files, fileRange, from)
+		// A backlog range may select rows from particular windows, and then ends with the last of those.
 		isLastSelectedWindow := fileRange.SelectsRows() && bookmark.EndOf(w.Spans).Compare(fileRange.SelectionEnd()) >= 0
 		if err := s.startTasks(ctx, w); err != nil || isLastSelectedWindow {
 			return windows, err
@@ -131,8 +133,8 @@ func (s *scheduler) windowLimitOf(fileRange bookmark.FileRange) shards.WindowLim
 func (s *scheduler) prepareWindow(loaded *shards.Window, files []string, fileRange bookmark.FileRange, from bookmark.Position) *window {
 	shiftFileIndexes(loaded, from.File)
 	w := newWindow(s.lane.set, loaded, files, from.Pass, fileRange.Share)
-	w.start.RangesLeft = from.RangesLeft
-	if fileRange.SelectsRows() {
+	w.start.RangesLeft = from.RangesLeft // the position in the backlog, or 0
+	if fileRange.SelectsRows() {         // a backlog range that lists the rows still to deliver
 		w.selectUndelivered(fileRange, files)
 	}
 	// A resumed run may skip the first from.Offset shuffled rows of its first window. If that window has shrunk, keep
@@ -156,7 +158,7 @@ func (s *scheduler) startTasks(ctx context.Context, w *window) error {
 	var running sync.WaitGroup
 	closeWhenDone := func() {
 		running.Wait()
-		_ = w.Close() // it was only read
+		_ = w.Close() // nothing was written, so an error loses no data
 	}
 	defer s.background.Go(closeWhenDone)
 
@@ -165,7 +167,8 @@ func (s *scheduler) startTasks(ctx context.Context, w *window) error {
 	rows := w.selected.Size()
 	end := rows
 	if len(w.partial) > 0 {
-		// The first section also finishes the rows whose output was partly delivered, so it is needed even if rows is 0.
+		// w.partial has the input rows whose output was partly delivered before a change. The first section finishes
+		// them, so it is needed even if no other rows are selected.
 		end = max(end, 1)
 	}
 	for offset := w.start.Offset; offset < end; offset += sectionRows {

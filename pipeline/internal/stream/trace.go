@@ -9,11 +9,13 @@ import (
 // This file traces the documents that the user's transform returns back to its input rows, so that a saved state can
 // list the input rows that still have undelivered documents.
 
-// provenance says where the documents of a result come from. A result is the output of one call of the transform.
+// provenance is the part of a result that says where its documents come from. A result is the output of one call of
+// the transform. It has one row per document, and one entry in result.origins per input row.
 type provenance struct {
-	windowIndex int // the shuffle window of the input rows, as an index in section.windows
+	windowIndex int // the input rows' window (rows that are shuffled together), as an index in section.windows
 
-	// wasPartlyDelivered says that some output of the input rows was delivered before the run resumed with a change.
+	// wasPartlyDelivered says that some output of the input rows was delivered before the run resumed with a
+	// change, such as a new transform.
 	wasPartlyDelivered bool
 	// isUntraced says that the input rows must be tracked together, because a document may be from any of them.
 	isUntraced bool
@@ -24,7 +26,7 @@ type provenance struct {
 
 // groupByInput sets r.siblings. If the input of any document is unknown, it sets r.isUntraced instead.
 func (s *Stream) groupByInput(r *result) {
-	if s.Transform == nil {
+	if s.Transform == nil { // each input row is exactly one document
 		return
 	}
 	firstDocument := slices.Repeat([]int{-1}, len(r.origins)) // for each input row; -1 until it has one
@@ -89,7 +91,7 @@ func (s *Stream) describeInput(in inputRef, documentRow int) bookmark.PartialInp
 	default:
 		inputRows, documentRows = r.origins[in.index:in.index+1], r.siblings[in.index]
 	}
-	described := bookmark.PartialInput{Bits: bookmark.FullFingerprintBits}
+	described := bookmark.PartialInput{Bits: bookmark.FullFingerprintBits} // the fingerprints are not truncated
 	for _, o := range inputRows {
 		described.Positions = bookmark.AppendRange(described.Positions, o.position, o.position+1)
 	}

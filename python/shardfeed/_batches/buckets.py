@@ -17,12 +17,16 @@ GIVEN_LENGTHS = "*"  # The value of Go's Pipeline.Buckets when the user supplies
 
 
 def padded(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
-    """Collate rows with join, padding the variable-length columns. Add attention_mask if there are input_ids."""
+    """Collate rows, padding the variable-length columns. Add attention_mask if there are input_ids.
+
+    join is the collator for dict rows. Padding values that are set in join.pad override the defaults.
+    """
     if not all(isinstance(row, Mapping) and row.keys() == rows[0].keys() for row in rows):
         return join(rows, stack)  # This raises an error that describes the invalid row.
     ragged = [name for name in rows[0] if _is_ragged([row[name] for row in rows])]
-    pad = {name: -100 if name == "labels" else 0 for name in ragged}
-    return bucket(replace(join, pad={**pad, **join.pad}), "input_ids", rows, stack)
+    default_pad = {name: -100 if name == "labels" else 0 for name in ragged}  # Cross-entropy loss ignores -100.
+    join_padded = replace(join, pad={**default_pad, **join.pad})
+    return bucket(join_padded, "input_ids", rows, stack)  # Without input_ids, this just calls join_padded.
 
 
 def _is_ragged(values: list[Any]) -> bool:

@@ -128,7 +128,7 @@ def old_release_note(saved: Record) -> str:
 def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     """Compare this rank's sampler states with those that another rank saved.
 
-    The other rank can load its sampler states and this rank cannot, so a successful replay there proves nothing here.
+    Only the rank that saved the states can load them. This rank keeps its current ones, which may give other indices.
     `start` has the states before the iteration, and `origin` is a checksum of those at the start of the run.
     """
     theirs, ours = saved.sampler_states, replayed.sampler_states
@@ -166,7 +166,7 @@ def resharding_mismatch(
     new = replayed.share
     assert new is not None
     if _replay_matches(saved, replayed) and new.ranks == 1:
-        return ""  # each rank reads all rows
+        return ""  # the sampler does not divide the rows among ranks, so the world size is irrelevant
     cannot_resume = f"Cannot resume mid-epoch after the world size changed from {old.ranks} to {new.ranks}"
     # States from early releases have no share, so `old` is a guess that assumes the new global batch size.
     old_is_guessed = saved.share is None
@@ -177,6 +177,7 @@ def resharding_mismatch(
             f"saved global batch size{saved_size_text} (not counting gradient accumulation), or resume from the end of "
             "an epoch."
         )
+    # States from early releases also lack the in_order option, so assume that it is unchanged.
     in_order = replayed.in_order if old_is_guessed else saved.in_order
     has_out_of_order_batches = bool(saved.progress.early)
     other_ranks_may_be_out_of_order = not in_order and old.ranks > 1
@@ -189,6 +190,7 @@ def resharding_mismatch(
         return _DATASET_CHANGED
     if with_other_generators:
         return _different_seeds_message(saved, replayed)
+    # Dividing the order among the old ranks must give the saved batches, and among the new ranks the replayed ones.
     if not order.reproduces(old, saved) or not order.reproduces(new, replayed):
         return (
             f"{cannot_resume}: the sampling order does not match the saved run. Use the same sampler, seed and global "
@@ -238,9 +240,10 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
 
 
 def _needs_own_state(saved: Record, record: Record, dataset: UserDataset) -> bool:
-    """Report whether this rank cannot reproduce its own batches from scratch, as using another rank's state requires.
+    """Report whether this rank needs a state that it saved itself.
 
-    Newly started workers can reproduce them, because they have freshly seeded generators and fresh Dataset copies.
+    With another rank's state, it must reproduce its batches from scratch. That is impossible if they depend on random
+    number generators or Dataset state left by earlier iterations. Newly started workers have no such history.
     """
     has_new_workers = saved.workers > 0 and saved.passes == 0  # `passes` counts the workers' earlier iterations
     uses_rng = any(mark is not None and mark.drew for mark in saved.progress.marks)

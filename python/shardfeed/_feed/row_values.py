@@ -31,7 +31,7 @@ def raise_error(message: str, lacks_library: bool = False) -> NoReturn:
 
 
 def tensor(dtype: str, data: bytes, *shape: int) -> Any:
-    """Return an array. numpy lacks bfloat16, so that type comes as a tensor if the program uses torch."""
+    """Return a NumPy array. NumPy lacks bfloat16, so that dtype gives a torch tensor if the program uses torch."""
     if dtype == "bfloat16":
         return image_options.bfloat16(tensor("int16", data, *shape), "torch" in sys.modules)
     return numpy.frombuffer(data, dtype).reshape(shape).copy()
@@ -81,9 +81,9 @@ def _insert(whole: Any, path: list[str], value: Any) -> Any:
         whole = whole or {}
         whole[key] = _insert(whole.get(key), rest, value)
         return whole
-    if value is None:
-        return whole
     # An empty key stands for a list: insert each item of value into the corresponding element.
+    if value is None:  # the list is null, so there are no items
+        return whole
     return [_insert(element, rest, item) for element, item in zip_longest(whole or (), value)]
 
 

@@ -24,7 +24,7 @@ from .._base.system import is_linux
 from .._random.threads import READ_AHEAD_THREAD
 from . import procfs
 
-_SPACING = 200  # the interval between measurements, as a multiple of the time that one measurement takes
+_SPACING = 200  # the interval between measurements, as a multiple of the time that one takes (but at most 1 s)
 
 
 class Cost(NamedTuple):
@@ -37,17 +37,18 @@ class Cost(NamedTuple):
 
 
 class Stopwatch:
-    """Measures the Cost of tasks in this process. feed is the process ID of the reader process, or 0.
+    """Measures the Cost of tasks in this process. reader_pid is the ID of the reader process, or 0.
 
     Measuring CPU demand takes longer than a fast task, so only some tasks are measured. The others reuse the last
     measurement.
 
-    With read_ahead, that would be inaccurate, because some tasks wait for I/O while others find their reads finished.
-    The last measurement is then scaled by each task's CPU time, which is cheap to read.
+    A Dataset that uses shardfeed.read_ahead reads in background threads. Its tasks vary too much for plain reuse: some
+    wait for I/O, while others find their reads finished. The last measurement is then scaled by each task's CPU time,
+    which is cheap to read.
     """
 
-    def __init__(self, feed: int = 0) -> None:
-        self._feed = feed
+    def __init__(self, reader_pid: int = 0) -> None:
+        self._reader_pid = reader_pid
         self._began = self._next_measurement = 0.0
         self._before: Array | None = None  # the demand at the start of the current task, if that task is measured
         self._measured = Cost(0.0, 0.0, 0.0, 1.0)  # the cost of the last measured task
@@ -83,7 +84,8 @@ class Stopwatch:
     def _finish_measurement(self, before: Array, seconds: float) -> None:
         """Record the demand during a measured task, given the result of _measure at its start."""
         cpu_seconds = time.process_time() - self._cpu_at_start
-        spent = (self._measure() - before).clip(1e-12)  # rows: this process, reader process; columns: running, queued
+        # The rows are this process and the reader process. The columns are the seconds running and waiting for a core.
+        spent = (self._measure() - before).clip(1e-12)  # keep it positive, for the division below
         own_demand, reader_demand = spent.sum(axis=1).tolist()
         running = float(spent[:, 0].sum())  # of both processes
         self._measured = Cost(
@@ -102,8 +104,9 @@ class Stopwatch:
             str(each.native_id) for each in threading.enumerate() if each.name == READ_AHEAD_THREAD
         }
         running, queued = _demand(os.getpid(), self._reading_threads)
-        running = (running or cpu_time) + times.children_user + times.children_system  # includes exited children
-        return numpy.array([(running, queued), _demand(self._feed)])
+        running = running or cpu_time  # _demand returns 0 on systems that don't report it
+        running = running + times.children_user + times.children_system  # add the children that have exited
+        return numpy.array([(running, queued), _demand(self._reader_pid)])
 
 
 def _demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, float]:

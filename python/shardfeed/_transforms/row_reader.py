@@ -43,7 +43,8 @@ class RowReader:
     """Reads rows for one BatchBuilder.
 
     process is the connection to the reader process, or None if the rows come from the user's Dataset.
-    can_hold_rows is true if write() wants the reader process to keep the rows that it sends (see held_rows.py).
+    can_hold_rows makes the reader process keep ("hold") the rows that it sends until the next request, so that
+    shardfeed.write can copy their unchanged values straight to its output (see held_rows.py).
     """
 
     def __init__(self, spec: BatchSpec, process: Calls | None, decoder: ImageDecoder, can_hold_rows: bool) -> None:
@@ -67,6 +68,7 @@ class RowReader:
         self.decode_seconds = 0.0
 
     def close(self) -> None:
+        """Fetch the files of held images that are still in use, before the reader process discards them."""
         if self._held is not None:
             self._held.fetch_files_in_use()
 
@@ -83,7 +85,7 @@ class RowReader:
     def _read_held(self, held: HeldRowDecoder, step: Step, rows: list[Index]) -> Sequence[Sample]:
         """Return rows that the reader process keeps for write()."""
         assert self.process is not None
-        files = held.begin_request()
+        files = held.begin_request()  # fetches the image files of these rows on demand
         if type(step.samples) is HeldRows:  # the reader process already holds these rows, under a number
             payload = self.process.exchange({"Held": step.samples.number}, self.warnings.append)
             return held.decode(payload, files, key_order=step.samples.names)
@@ -155,10 +157,11 @@ class RowReader:
         return self.process.replacements(step.epoch, row, self._allowed_in(step), self.warnings)
 
     def _allowed_in(self, step: Step) -> bytes:
-        """Return the set of rows that the user's sampler allows."""
+        """Return the encoded set of rows that the user's sampler allows, or ALL if there is no restriction."""
         if step.allowed is None:
             return ALL
-        # A step always has the key that identifies the set, but includes the rows only on request. Cache them.
+        # The set is expensive to compute, so a step normally has only a key that identifies it. AllowedRowsMissing asks
+        # for the step to be sent again with the rows, which are then cached for later steps.
         if step.allowed.rows is not None:
             self._allowed = step.allowed
         if self._allowed is None or self._allowed.key != step.allowed.key:
@@ -175,7 +178,7 @@ class RowReader:
         return Origins(encoded)
 
     def stream_origin(self, row: Index) -> str:
-        """Describe a stream sample by file and row, because its number changes in each pass. Otherwise return ""."""
+        """Return the file and row of a stream sample, whose number changes in each pass. Return "" for other data."""
         if self.process is None or not self.has_streams:
             return ""
         return str(json.loads(self.process.exchange({"Origin": row}, self.warnings.append)))

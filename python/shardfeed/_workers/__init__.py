@@ -3,16 +3,20 @@
 The main class is Pool (pool.py). Its caller provides a WorkerSpec (context.py), which contains the user's code and
 its settings. The spec's start method runs in each new worker, and returns the function that handles a task.
 
-    caller                          spec                        task and result
-    Loader with user code, write    _transforms' BatchSpec      a Step of sample numbers, and its batch
-    the transform of a Stream       _transforms' TransformSpec  one endless task: serve the reader process (Go)
-    DataLoader                      _dataloader's ReaderSpec    a batch's indices or "continue", and its batch
+There are three kinds of spec:
+
+  - BatchSpec (in _transforms) serves Loader and shardfeed.write. A task is a step, which lists the sample numbers of
+    one batch.
+  - ReaderSpec (in _dataloader) serves DataLoader. A task lists the indices of one batch, or asks an IterableDataset for
+    its next batch.
+  - TransformSpec (in _transforms) serves Stream. A worker has one endless task, in which it transforms the rows that it
+    receives from the Go process that reads the files.
 
 
 The life of a task
 
 Pool.start creates processes (group.py) that run process.main, with a socket to each. The spec seeds the random
-number generators. prepare_worker then makes the process look like a PyTorch worker, and calls worker_init_fn.
+number generators. Each process is then made to look like a PyTorch worker, and calls worker_init_fn.
 
 Pool.submit sends a pickled task to a chosen worker, and returns a ticket, which is the task's sequence number. With
 num_workers="auto", the task goes to a queue that all workers share (queues.py). In that mode, Pool.grow adds workers
@@ -43,7 +47,7 @@ Invariants
 
   - A Loader's batch doesn't depend on which worker builds it. Its seeds are derived from its position in the run
     (_random/seeds.py), and resumed runs rely on them. User code that has its own random number generator breaks this
-    rule, so generators.py warns about it. _transforms describes two similar checks.
+    rule, so generators.py warns about it.
   - Shared memory is reused only when neither process refers to it.
   - No process or shared memory outlives its Pool and its batches.
 """

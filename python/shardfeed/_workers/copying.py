@@ -105,6 +105,8 @@ def _copy_image(image: Any) -> Any:
     if original is not None:
         return original.image()  # a new image from the same encoded bytes
     is_unloaded = getattr(image, "tile", None)  # Pillow empties this list when it loads the pixels
+    # Copying an unloaded image would decode it, so share it instead. An animated image must be copied nonetheless,
+    # because the code that produced it may seek to another frame.
     if is_unloaded and not getattr(image, "is_animated", False):
         return image
     lazy_content = lazy_images.content_of(image)  # None unless this is an unmodified lazy image
@@ -112,8 +114,8 @@ def _copy_image(image: Any) -> Any:
     edited_info, link_attributes = originals.memory_of(image)
     other = image.copy() if lazy_content is None else lazy_images.lazy(lazy_content)
     originals.with_memory(other, edited_info, link_attributes)  # gives both to the copy
-    other.copy_of = getattr(image, "copy_of", type(image))  # write() needs the original class, which copy() loses
-    if not getattr(image, "is_animated", False):
+    other.copy_of = getattr(image, "copy_of", type(image))  # write() needs the image's class, which copy() loses
+    if not getattr(image, "is_animated", False):  # the copy of an animation is one frame, so it doesn't match the file
         other.format = image.format
         other.filename = getattr(image, "filename", "")
     return other
