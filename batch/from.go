@@ -18,7 +18,7 @@ func From(step Step, columns ...Column) (*Batch, error) {
 		dst := layout.At(b.Slab, i)
 		copy(dst.Data, c.Data)
 		if c.Ragged() {
-			dst.Offsets[0] = 0 // a column without rows may have no offsets
+			dst.Offsets[0] = 0 // in case the copy is empty: a column without rows need not have Offsets
 			copy(dst.Offsets, c.Offsets)
 		}
 	}
@@ -47,7 +47,7 @@ func layoutOf(columns []Column, rows int) (Layout, error) {
 		return Layout{}, err
 	}
 	for i, c := range columns {
-		span := &layout.spans[i] // the column's position in the slab
+		span := &layout.spans[i] // the column's position in the slab, the batch's single buffer
 		if err := c.checkData(*span); err != nil {
 			return Layout{}, err
 		}

@@ -22,7 +22,7 @@ import (
 //     float32. An integer with a tag such as `parquet:"price,decimal(2:18)"` receives the unscaled value
 //     of a decimal, up to 15 digits.
 //   - a string or a []byte, for text. If a CSV column contains only numbers or null markers such as NA,
-//     set its type to "string" in Options.Types.
+//     set its type to "string" in shards.Options.Types.
 //   - a time.Time or a time.Duration. Times without a zone are in UTC. A Duration reads plain integers in
 //     JSON, Parquet and CSV files as nanoseconds.
 //   - a slice or an array, for a list or a tensor. An image can be read into [][]uint8, [28][28]uint8 or
@@ -51,16 +51,7 @@ import (
 // the column is text and the type is an integer, Scan uses the order for an unknown format. UnmarshalJSON
 // is also called on T itself, but only for JSON. If a method fails or cannot be called, the error names the field.
 //
-// A batch no longer contains the file's original text. A method therefore receives a number in its shortest
-// exact form, and an object rebuilt from its columns. This loses three things:
-//
-//   - Spelling. 2.50 arrives as 2.5, and TRUE as true. In a numeric CSV column, NA arrives as an empty cell.
-//     To keep a CSV column as text, set its type to "string" in Options.Types.
-//   - The order of keys.
-//   - The difference between null and absent. A rebuilt object omits its null keys. For a null field that
-//     cannot be nil and has no omitempty, Scan calls UnmarshalJSON("null").
-//
-// Other data is assigned a format as follows:
+// Data that does not come directly from a file in one of these formats is treated as follows:
 //
 //   - Shards record the format of the files they were converted from. Arrow files that are named like
 //     shards, such as part-00000.arrow, count as shards.
@@ -70,6 +61,15 @@ import (
 //     Python code, and shards written by v0.6.0 or earlier.
 //   - If a dataset mixes formats, Scan decodes each row once per format. At least one must succeed,
 //     and all that succeed must produce the same result.
+//
+// A batch no longer contains the file's original text. A method therefore receives a number in its shortest
+// exact form, and an object rebuilt from its columns. This loses three things:
+//
+//   - Spelling. 2.50 arrives as 2.5, and TRUE as true. In a numeric CSV column, NA arrives as an empty cell.
+//     To keep a CSV column as text, set its type to "string" in Options.Types.
+//   - The order of keys.
+//   - The difference between null and absent. A rebuilt object omits its null keys. If the whole value is null
+//     or absent, Scan calls UnmarshalJSON("null"), unless the field can be nil or has omitempty.
 //
 // # Nulls
 //

@@ -33,7 +33,7 @@ type columnScanner struct {
 // leafScanner returns a scanner that reads field m from the named column.
 func (f *finder) leafScanner(m member, column string) (*scanner, error) {
 	b := f.batch
-	// Shards store a column's file format as an extra entry of its encodings. WithFormat(Unknown) removes it.
+	// Shards store a column's file format as an extra entry of its encodings. Remove that entry, by setting it to Unknown.
 	encodings := b.Traits.Encodings[column].WithFormat(traits.Unknown)
 	s := &scanner{member: m, finder: f, format: f.formatOf(column)}
 	s.columnScanner = columnScanner{
@@ -90,7 +90,7 @@ func (s *scanner) applyOriginalFormat() {
 // applyCurrentFormat follows the conventions of the Go library for the files that are being read now.
 // formatTag is their struct tag: "json", "parquet" or "csv", or "" if they have none, as with shards.
 func (s *scanner) applyCurrentFormat(formatTag string) {
-	// CSV cannot distinguish an empty string from null.
+	// CSV cannot distinguish an empty string from null, so a string field accepts nulls, as if it had omitempty.
 	if formatTag == "csv" && s.typ.Kind() == reflect.String {
 		s.omitsEmpty = true
 	}
@@ -114,7 +114,8 @@ func (s *scanner) wouldLoseText(t *traits.Traits) bool {
 	if field.Kind() != reflect.String || isSQLScanner(field) {
 		return false
 	}
-	return t.HasText != nil && t.HasText(s.values.Name)
+	isCSV := t.HasText != nil
+	return isCSV && t.HasText(s.values.Name) // looks for text in the column's first rows
 }
 
 // bind points the scanner at its column in b. A column of an incompatible type is an error only if it
@@ -122,7 +123,8 @@ func (s *scanner) wouldLoseText(t *traits.Traits) bool {
 func (s *scanner) bind(b *Batch) error {
 	s.values = b.Layout.At(b.Slab, s.position)
 	s.nulls = b.Nulls[s.values.Name]
-	if s.set != nil || isSQLScanner(indirect(s.typ)) {
+	isCompatible := s.set != nil || isSQLScanner(indirect(s.typ))
+	if isCompatible {
 		return nil
 	}
 	for row := range s.values.Rows {
@@ -139,17 +141,19 @@ func (s *scanner) mismatch() error {
 		"change the field's type, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
 }
 
-// scanColumn decodes one row into dst. If there is no setter or the setter fails, it falls back on
-// dst's sql.Scanner method.
+// scanColumn decodes one row into dst, normally with the setter. If there is none or it fails, and dst is a
+// sql.Scanner, it calls dst's Scan method instead.
 func (s *scanner) scanColumn(dst reflect.Value, row int) error {
 	if s.set == nil {
 		if isSQLScanner(dst.Type()) {
 			return s.setThroughSQLScanner(dst, row)
 		}
-		return s.setThroughJSON(dst, row) // bind has checked that the row has only nulls and empty lists
+		// The types are incompatible, but bind has checked that the row has only nulls and empty lists.
+		// JSON can express those for any type.
+		return s.setThroughJSON(dst, row)
 	}
 	err := s.set(dst, row)
-	// For a JSON column, the parser has its own fallback for sql.Scanner.
+	// The setter of a JSON column has already tried the Scan method.
 	if err != nil && isSQLScanner(dst.Type()) && s.columnKind != "json" {
 		return s.setThroughSQLScanner(dst, row)
 	}

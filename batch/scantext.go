@@ -11,7 +11,7 @@ import (
 
 // This file converts text and nulls to Go values for Scan.
 
-// acceptsText reports whether t implements UnmarshalText or is a plain string type.
+// acceptsText reports whether t implements UnmarshalText, or is a string type without UnmarshalJSON.
 func acceptsText(t reflect.Type) bool {
 	return hasUnmarshalText(t) || (t.Kind() == reflect.String && !hasOwnEncoding(t))
 }
@@ -36,7 +36,7 @@ func setText(dst reflect.Value, text string) error {
 		return nil
 	}
 	// Let encoding/json handle the rest, such as interfaces and types with UnmarshalJSON.
-	quoted, _ := json.Marshal(text)
+	quoted, _ := json.Marshal(text) // cannot fail for a string
 	return json.Unmarshal(quoted, dst.Addr().Interface())
 }
 
@@ -64,7 +64,7 @@ func setDuration(dst *time.Duration, text string) (err error) {
 
 // setKey converts the key of a JSON object to the map key dst.
 func setKey(dst reflect.Value, key string) error {
-	if t := dst.Type(); t != stringType && hasUnmarshalText(t) { // the first test spares strings the lookup
+	if t := dst.Type(); t != stringType && hasUnmarshalText(t) { // plain strings skip the slower method lookup
 		return setText(dst, key)
 	}
 	if dst.CanInt() || dst.CanUint() {
@@ -102,11 +102,11 @@ func setSQLScanner(dst reflect.Value, value any) error {
 
 var errNull = errors.New("cannot store null in a non-nullable type; use a pointer type")
 
-// setNull stores a null in dst, or fails if dst's type cannot represent one. A sql.Scanner qualifies only
-// if it is a struct, like sql.NullString. Others, such as a UUID array, have nowhere to record the null.
+// setNull stores a null in dst, which must be zero. That requires a type that can be nil, or a struct that implements
+// sql.Scanner, like sql.NullString. Other sql.Scanners, such as a UUID array, have nowhere to record the null.
 func setNull(dst reflect.Value) error {
 	switch {
-	case canBeNil(dst.Type()):
+	case canBeNil(dst.Type()): // dst is already nil
 		return nil
 	case dst.Kind() == reflect.Struct && isSQLScanner(dst.Type()):
 		return setSQLScanner(dst, nil)

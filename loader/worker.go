@@ -12,6 +12,9 @@ import (
 
 // This file implements the worker goroutines of one range loop. Each worker receives tasks (planned steps),
 // fetches their batches, and sends each result to the task's done channel, where the loop picks it up.
+// The pacer tunes the number of workers and the prefetch depth.
+//
+// [Map] uses the same workers. Its tasks carry an input item, and their fetch calls the user's function on that item.
 
 // work fetches steps until the plan or the loop ends, a fetch fails, or there are too many workers.
 // Exiting after a failure is safe: the loop only needs the steps before the failed one, and other
@@ -52,11 +55,11 @@ func (r *run[T]) complete(ctx context.Context, t *task[T], idle time.Duration, b
 	defer trace.StartRegion(ctx, "shardfeed.fetch").End()
 
 	step := t.step
-	if t.stepAt != nil { // t.step is only a placeholder
+	if t.stepAt != nil { // the planner has sent only the step's index, so that workers compute the samples in parallel
 		step = t.stepAt(step.Index)
 	}
 	res.rows = step.Rows()
-	// For Map, t.item is the input item. Measure it first, because the fetch may release it.
+	// Measure Map's input item now, because the fetch may release it.
 	itemSize := r.loader.cfg.sizeOf(t.item)
 	res.value, res.err = t.fetch(ctx, step)
 	if res.err != nil {

@@ -15,11 +15,12 @@ import (
 // A stream has "changed" if its transform, files, packed length or number of lanes differ from earlier in the run.
 // An unchanged stream needs no bookmarks, because it can be replayed from the beginning. A changed one does.
 //
-// Each rank saves only the bookmarks of its own lanes, and notices only the changes in those. A cursor may be from one
-// rank, or joined from several. Besides the bookmarks, it has two lists of source IDs:
+// Each rank saves only the bookmarks of its own lanes, and notices only the changes in those. A cursor (a saved state)
+// may be from one rank, or joined from several. Besides the bookmarks, it has two lists of source IDs:
 //
 //   - Changed has the streams that are known to have changed.
-//   - Allowed has the streams that may have changed unnoticed, in the lanes of other ranks.
+//   - Allowed has the streams that may have changed unnoticed, in the lanes of other ranks. Older releases listed a
+//     stream there when a resume allowed changes.
 
 // restoreStarts sets s.starts from a saved cursor, and keeps the cursor's bookmarks and lists in s.loaded. at is the
 // step at which the run continues. Without Config.AllowChanges, it fails if a changed stream lacks bookmarks.
@@ -48,7 +49,7 @@ func (s *streamPlan) restoreStarts(saved streamCursor, at sampler.Cursor, cfg Co
 		if err := start.Validate(slices.Max(s.Sources[id].AllLanes())); err != nil {
 			return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
-		start = start.RewindToBookmarks() // if the program has raised the cursor's step, go back to the saved rows
+		start = start.RewindToBookmarks() // if the program skips steps by editing the cursor, go back to the saved rows
 		start = s.markChanges(id, start)
 		s.starts[id] = start
 		if err := s.checkBookmarks(id, start); err != nil {
@@ -65,8 +66,8 @@ func (s *streamPlan) changedEarlier(id int) bool { return slices.Contains(s.load
 func (s *streamPlan) markChanges(id int, start bookmark.Start) bookmark.Start {
 	start.Changed = s.changedEarlier(id) || s.Sources[id].HasChanged()
 	if s.changedEarlier(id) {
-		// A change can leave row numbers that are never requested, and so never bookmarked. Let a lane's
-		// bookmarks lag behind its position by up to Tolerance rows.
+		// A change can leave row numbers that are never requested, and so never bookmarked. So let a lane's bookmarks
+		// lag behind its position by as many rows as may be delivered out of order, which slotDrift estimates.
 		start.Coverage.Tolerance = s.slotDrift(id, start)
 	}
 	return start
@@ -116,7 +117,7 @@ func (c streamCursor) coverage(id int) bookmark.Coverage {
 // lacksRank reports whether the cursor is known to lack the bookmarks of some rank.
 func (c streamCursor) lacksRank() bool { return c.hasCounts() && c.counts.MissingRanks() != nil }
 
-// isStale reports whether some rank's bookmarks are older than the cursor's position.
+// isStale reports whether some rank's bookmarks are older than the cursor's position. Only such a rank has Since set.
 func (c streamCursor) isStale() bool {
 	return slices.ContainsFunc(c.counts, func(rank tally.RankCounts) bool { return rank.Since != nil })
 }

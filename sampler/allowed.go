@@ -53,7 +53,7 @@ func (a *Allowed) setFor(epoch int) sampleSet {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.epochs[epoch] == nil {
-		// Keep the adjacent epochs, because a loader prefetches across epoch boundaries.
+		// Evict all but the adjacent epochs, which a loader needs when it prefetches across an epoch boundary.
 		maps.DeleteFunc(a.epochs, func(other int, _ sampleSet) bool {
 			adjacent := other == epoch-1 || other == epoch+1
 			return !adjacent
@@ -75,7 +75,7 @@ func allowedBy(order Order, seed uint64, epoch int) sampleSet {
 		return o.nextAllowed
 	case *exclusion:
 		return o.nextAllowed
-	case *groups:
+	case *groups: // Bucketed or Packed
 		return setOf(slices.Clone(o.samples))
 	case *subset:
 		var samples []int

@@ -45,15 +45,15 @@ func (k *sharedKeys) tweak(id int) uint64 {
 	return high ^ low
 }
 
-// pairsFor returns the number of pairs of rounds for numbers of width bits. It is about 2 + 20/width, so small
-// datasets get more rounds: a million samples (20 bits) get 3 pairs, and a hundred samples (7 bits) get 6.
+// pairsFor returns the number of pairs of rounds for numbers of width bits. Small datasets get more
+// rounds: a million samples (20 bits) get 3 pairs, and a hundred samples (7 bits) get 6.
 //
 // Too few rounds leave a bias: the distance between two outputs equals the distance between their inputs more
 // often than in a truly random order. With 2 pairs, a chi-square test detects that after a few epochs. Each extra pair
 // divides the bias by about 2^width, so 20/width extra pairs keep it undetectable for about 2^20 epochs.
 func pairsFor(width int) int {
 	halfWidth := max(1, width/2)
-	extraPairs := intmath.CeilDiv(10, halfWidth) // about 20/width
+	extraPairs := intmath.CeilDiv(10, halfWidth) // about 20/width, with both divisions rounded toward more pairs
 	return 2 + extraPairs
 }
 

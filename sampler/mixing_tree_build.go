@@ -10,7 +10,7 @@ import (
 // This file builds a mixingTree, the binary tree that decides which dataset each slot (row of the global batch)
 // reads next. Each inner node alternates between its children by weight, and shifts that pattern by a different
 // amount for each slot: the slot's phase. The node's stride is the distance between the phases of adjacent slots,
-// as a fraction of all possible phases.
+// as a fraction of all possible phases. Nodes get different strides, so that their choices are uncorrelated.
 
 // strides holds the fractional parts of the golden ratio and of the square roots of 2, 3, 7, 11, 13 and 19.
 // The multiples of each, modulo 1, are evenly spread and uncorrelated with those of the others.
@@ -22,8 +22,8 @@ type strideRule int
 const (
 	// strideByJoinOrder gives the root entry 0, the node that was created before it entry 1, and so on.
 	strideByJoinOrder strideRule = iota
-	// strideByHeight uses the height of the node's taller child. A node and its parent then tend to round
-	// at unrelated slots, which is more accurate if there are many datasets.
+	// strideByHeight uses the height of the node's taller child. A node and its parent then usually get different
+	// strides, so their rounding errors tend not to add up. That is more accurate if there are many datasets.
 	strideByHeight
 )
 
@@ -43,7 +43,7 @@ func newMixingTree(weights []int, slots int, rule strideRule, random rand.PCG) m
 	for len(subtrees) > 1 {
 		slices.SortStableFunc(subtrees, func(a, b *treeNode) int { return a.weight - b.weight })
 		left, right, others := subtrees[0], subtrees[1], subtrees[2:]
-		strideIndex := len(others)
+		strideIndex := len(others) // for strideByJoinOrder: the number of joins still to come, 0 for the root
 		if rule == strideByHeight {
 			strideIndex = max(left.height, right.height)
 		}

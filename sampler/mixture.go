@@ -56,9 +56,9 @@ func MixtureN(n int, datasets ...Dataset) (Order, error) {
 type mixture struct {
 	components  []*component
 	totalWeight int
-	length      int // number of samples in an epoch
-	roundLen    int // number of samples in a full round: a multiple of totalWeight
-	name        string
+	length      int    // number of samples in an epoch
+	roundLen    int    // number of samples in a full round: a multiple of totalWeight
+	name        string // the result of String
 }
 
 // component is a dataset of a mixture whose weight is above 0.
@@ -77,7 +77,7 @@ func newMixture(length int, sources []Source) (*mixture, error) {
 	offset := 0
 	for i, s := range sources {
 		d := s.Dataset
-		if d.Order == nil && d.Rows >= 0 {
+		if d.Order == nil && d.Rows >= 0 { // validate reports a negative count
 			d.Order = Shuffled(d.Rows)
 		}
 		if err := d.validate(i); err != nil {
@@ -104,7 +104,7 @@ func newMixture(length int, sources []Source) (*mixture, error) {
 
 // validate returns an error if d cannot be the i-th dataset of a mixture.
 func (d Dataset) validate(i int) error {
-	if err := checkUngrouped(d.Order); err != nil {
+	if err := checkUngrouped(d.Order); err != nil { // rejects Bucketed and Packed orders
 		return err
 	}
 	if d.Rows < 0 || d.Weight < 0 {

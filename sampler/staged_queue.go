@@ -28,7 +28,7 @@ func (q sourceQueue) epochAt(index int) unreadEpoch {
 
 // wholeEpoch returns all samples of the order's epoch with the given number.
 func (q sourceQueue) wholeEpoch(epoch int) unreadEpoch {
-	const noOffset = 0
+	const noOffset = 0 // keep the source's own sample indices
 	return wholeEpoch(q.order, q.seed, epoch, q.slots, noOffset)
 }
 
@@ -66,8 +66,8 @@ func (q sourceQueue) epochsBefore(index int) (partial, whole int) {
 	return partial, index - partial
 }
 
-// afterDirectReads returns what remains of an untouched queue after the first samples of the source were read
-// directly, outside a mixture. Such a source used the seed of the run instead of its own.
+// afterDirectReads returns what remains of q after the given number of samples were read from the source alone,
+// before it joined a mixture. Those reads were shuffled with runSeed rather than q.seed. q must start at epoch 0.
 func (q sourceQueue) afterDirectReads(runSeed uint64, samples int) sourceQueue {
 	n := q.order.Len()
 	if epoch, pos := samples/n, samples%n; pos > 0 {
@@ -77,8 +77,8 @@ func (q sourceQueue) afterDirectReads(runSeed uint64, samples int) sourceQueue {
 	return q
 }
 
-// afterIndependentSlots returns what remains of an untouched queue after each slot has read the first read[slot]
-// of its own samples. The slots may then be in different epochs, so several epochs can be partly read.
+// afterIndependentSlots returns what remains of q after each slot has read the first read[slot] of its own samples.
+// The slots may then be in different epochs, so several epochs can be partly read. q must start at epoch 0.
 //
 // For example, if two slots have 10 samples per epoch each and read is [7, 12], the queue starts with
 // slot 0's last 3 samples of epoch 0, followed by epoch 1 without slot 1's first 2 samples.

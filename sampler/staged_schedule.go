@@ -28,7 +28,7 @@ type draw struct {
 type drawCounts func(component int) (bySlot []int)
 
 // newSchedule returns the schedule of a mixture. slots is the global batch size of its streaming orders,
-// or 0 if there are none. evenly says whether any of them is StreamingEvenly.
+// or 0 if there are none. evenly says whether any of those orders was made by [StreamingEvenly].
 func newSchedule(m *mixture, slots int, evenly bool, seed uint64) schedule {
 	if slots == 0 {
 		return roundSchedule{m, seed}
@@ -40,8 +40,8 @@ func newSchedule(m *mixture, slots int, evenly bool, seed uint64) schedule {
 	return slotSchedule{mixture: m, slots: slots, tree: slotMixture{m, slots}.mixingTree(seed, rule)}
 }
 
-// roundSchedule is the schedule of a mixture without streaming orders. Each epoch repeats a fixed
-// pattern of picks, called a round.
+// roundSchedule is the schedule of a mixture without streaming orders. Each epoch consists of rounds,
+// in which every component is picked in exact proportion to its weight.
 type roundSchedule struct {
 	*mixture
 	seed uint64
@@ -95,7 +95,7 @@ func (s slotSchedule) at(time int) draw {
 }
 
 func (s slotSchedule) drawsBefore(time int) drawCounts {
-	if time == 0 { // fast path for the common case of a single stage
+	if time == 0 { // fast path: nothing has been drawn yet
 		return func(int) []int { return make([]int, s.slots) }
 	}
 	epoch, pos := time/s.length, time%s.length

@@ -17,9 +17,8 @@ type Visit struct {
 	Row  int `json:"row"`
 }
 
-// SampleAt returns the sample in a row of this rank's batch in a step. If
-// Global is 0, a step has one sample for each rank. It fails if the step or the
-// row does not exist.
+// SampleAt returns the sample in a row of this rank's batch in a step. It fails if the step or the row does not exist.
+// If d.Global, the global batch size, is 0, a step has one sample for each rank.
 func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 	d.check()
 	var samples []int
@@ -43,7 +42,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 // If the order is not Invertible, Visits searches all of it.
 func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	d.check()
-	if d.grouped() {
+	if d.grouped() { // a Bucketed or Packed order, whose positions hold groups of samples
 		return d.searchAllSteps(epoch, sample)
 	}
 	for _, pos := range d.positionsOf(epoch, sample) {
@@ -56,7 +55,7 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	return visits
 }
 
-// positionsOf returns the positions at which the order has a sample in an epoch.
+// positionsOf returns the positions of a sample: its indexes in the epoch's order, before that is divided among ranks.
 func (d Distributed) positionsOf(epoch, sample int) (positions []int) {
 	n := d.Order.Len()
 	if o, ok := d.Order.(Invertible); ok {

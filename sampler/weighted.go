@@ -13,8 +13,8 @@ import (
 // sample with weight 0 is never drawn.
 //
 // The samples are those of PyTorch's WeightedRandomSampler(weights, n), bit for
-// bit, with a generator that is seeded with seed+epoch. Only the low 32 bits of
-// that sum matter, as for Torch. The exception is n = 1, for which PyTorch 2 uses a different algorithm.
+// bit, except for n = 1, for which PyTorch 2 uses a different algorithm. The generator
+// is seeded with seed+epoch. As in PyTorch, only the low 32 bits of that sum matter.
 //
 // Weighted uses 8 bytes per weight, plus 8 bytes per drawn sample during an epoch.
 // It fails if a weight is negative or not finite, or if all weights are 0.
@@ -22,7 +22,7 @@ func Weighted(weights []float64, n int) (Order, error) {
 	o := &weighted{cumulative: make([]float64, len(weights)), n: checkLength(n)}
 	sum := 0.0
 	for sample, w := range weights {
-		if !(w >= 0) || math.IsInf(w, 1) {
+		if !(w >= 0) || math.IsInf(w, 1) { // !(w >= 0) also catches NaN
 			return nil, fmt.Errorf("sampler: sample %d has invalid weight %v: must be finite and non-negative", sample, w)
 		}
 		sum += w
@@ -39,7 +39,7 @@ func Weighted(weights []float64, n int) (Order, error) {
 }
 
 type weighted struct {
-	cumulative []float64 // sum of the weights up to each sample; the last is 1
+	cumulative []float64 // running total of the weights, scaled so that the last is 1
 	n          int
 	digest     uint64
 }
@@ -63,7 +63,7 @@ func (o *weighted) Epoch(seed uint64, epoch int) func(pos int) int {
 }
 
 // sample returns the first sample whose cumulative weight is at least draw. A draw of exactly 0 is
-// treated as slightly positive. Otherwise it would select sample 0 even with weight 0, as it does in PyTorch.
+// treated as slightly positive, so that it cannot select a sample with weight 0. PyTorch lacks this correction.
 func (o *weighted) sample(draw float64) int {
 	return sort.SearchFloat64s(o.cumulative, max(draw, math.SmallestNonzeroFloat64))
 }

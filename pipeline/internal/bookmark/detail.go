@@ -4,8 +4,9 @@ import "slices"
 
 // This file makes smaller versions of a Record, so that a saved state can stay within its size limit.
 //
-// A Record lists the input rows whose output training has not received yet. If the run resumes with a change, such
-// as a new transform, only the listed rows are read again. So a less detailed Record loses more documents.
+// A transform turns each input row of a stream into documents. A Record lists, for each shuffle window, the input rows
+// whose documents have not all been delivered yet. If the run resumes with a change, such as a new transform, only the
+// listed rows are read again. So a less detailed Record loses more documents, which it counts in Omitted.LeftOut.
 
 // numDetailLevels is the number of versions that [Record.DetailLevels] returns.
 const numDetailLevels = 4
@@ -19,13 +20,14 @@ func Only(b Bookmark) Forms { return Forms{&b, &b, &b, &b} }
 
 // DetailLevels returns four versions of the record, from the smallest to the largest. They list:
 //
-//  1. none of the section's input rows,
+//  1. no input rows at all,
 //  2. only the input rows of which nothing was delivered,
 //  3. also the partly delivered rows, with truncated fingerprints (hashes) of their documents,
 //  4. everything, as r itself does.
 func (r *Record) DetailLevels() []*Record {
 	wholeRowsOnly := r.withoutPartialRows()
 	minimal := wholeRowsOnly.withoutWholeRows()
+	// Removing partly delivered rows raises the count of omitted documents.
 	hasPartialRows := wholeRowsOnly.Omitted != r.Omitted
 	if !hasPartialRows { // the last three versions are the same
 		return []*Record{minimal.Encoded(), r, r, r}

@@ -4,17 +4,18 @@ import "slices"
 
 // This file accounts for skipped training steps when a stream resumes with a change, such as a new transform.
 //
+// A bookmark is a lane's saved read position in the files, and a lane is one of the stream's parallel readers.
+//
 // A program skips steps by raising the step number of a saved state. Start.Passed and Start.Reached are computed from
-// that number. For each lane (one of the stream's parallel readers), they say that all rows below Passed were used,
-// and none from Reached on. So they include the rows of the skipped steps, which the lane never produced.
+// that number. For each lane, they say that all rows below Passed were used, and none from Reached on.
+// So they include the rows of the skipped steps, which the lane never produced.
 //
 // For example, a lane was saved at row 15, and the raised step puts it at row 50. No bookmark says where row 50 is in
 // the files. So the changed lane must restart at row 15, and the skipped steps then drop its new rows 15 to 49.
-//
-// A bookmark is a lane's saved read position. It stores the value that Passed had at that time, 15 in the example.
+// To make that possible, a bookmark stores the value that Passed had when it was saved, here 15.
 
 // RewindToBookmarks handles steps that were skipped after the state was saved. It returns a copy with Passed and
-// Reached as they were when the bookmarks were saved, and sets its SkippedSteps if they were lower then.
+// Reached as they were when the bookmarks were saved. The copy's SkippedSteps says whether any steps were skipped.
 func (st Start) RewindToBookmarks() Start {
 	if st.Coverage.Stale { // the bookmarks are out of date, so the steps since then were delivered, not skipped
 		return st
@@ -34,7 +35,9 @@ func (st Start) RewindToBookmarks() Start {
 			continue
 		}
 		st.SkippedSteps = true
-		if !last.HasWindowEnd() { // the lane has just restarted, so its bookmark has no rows yet, and isn't rewound
+		// A lane that has delivered nothing since its last restart repeats that restart, and needs no rewinding.
+		hasJustRestarted := !last.HasWindowEnd()
+		if hasJustRestarted {
 			continue
 		}
 		st.Passed[lane] = last.Passed
@@ -48,9 +51,9 @@ func (st Start) RewindToBookmarks() Start {
 // together with WindowEnd, since v0.3.0 added both.
 func (b Bookmark) storesPassed() bool { return b.IsRecent || b.HasWindowEnd() }
 
-// Delivered handles steps that were skipped before the state was saved. It returns a lane's Passed and Reached
-// without the rows of those steps. That requires exact coverage; otherwise it returns the two numbers unchanged. marks
-// are the lane's bookmarks.
+// Delivered handles steps that were skipped before the state was saved. Given a lane and its bookmarks, it returns
+// the lane's Passed and Reached without the rows of those steps. That is possible only if the bookmarks are known to
+// cover every delivered row (Coverage.Exact). Otherwise it returns the two numbers unchanged.
 func (st Start) Delivered(lane int, marks List) (passed, reached int) {
 	if !st.Coverage.Exact || len(marks) == 0 {
 		return st.Passed[lane], st.Reached[lane]

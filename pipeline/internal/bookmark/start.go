@@ -12,8 +12,10 @@ import (
 // bookmark says where in the files a section comes from. Several ranks may read the same lane.
 //
 // A run may resume with a change, such as a new transform or a different number of lanes. A lane then restarts, and
-// first reads its Backlog of leftover input rows. Bookmark.Deal counts the changes of the number of lanes: if a run went
-// from 8 lanes to 4, it is 0 in the bookmarks of the 8 lanes, and 1 in those of the 4.
+// first reads its Backlog of leftover input rows.
+//
+// A "deal" is a redistribution of the files to a new number of lanes. Bookmark.Deal counts the deals so far: if a run
+// went from 8 lanes to 4, it is 0 in the bookmarks of the 8 lanes, and 1 in those of the 4.
 
 // Start holds everything from a saved state that one rank needs to resume one stream. The zero Start is the
 // beginning of a run.
@@ -58,7 +60,7 @@ func fewestLaneChanges(marks []Bookmark) int {
 }
 
 // ByLane merges the bookmarks of all ranks into one list for each lane. If some are from before a change of the
-// number of lanes and some from after it, it uses only the earlier ones.
+// number of lanes and some from after it, it uses only the earlier ones, to which the resume applies that change again.
 func (st Start) ByLane(numLanes int) []List {
 	oldest := fewestLaneChanges(st.Marks)
 	unmerged := make([][]Bookmark, numLanes)
@@ -88,7 +90,7 @@ func merge(marks []Bookmark) (merged List) {
 		}
 	}
 	if backlog := longestBacklog(marks); backlog != nil {
-		merged[0].Backlog = backlog
+		merged[0].Backlog = backlog // a List keeps the lane's backlog in its first bookmark
 	}
 	return merged
 }
@@ -100,7 +102,7 @@ func (b Bookmark) supersedes(other Bookmark) bool {
 }
 
 // longestBacklog returns the longest Backlog of a lane's bookmarks, or nil if they have none. Each rank saves only
-// the part of the backlog that it has not finished.
+// the part of the backlog that it has not finished, so the longest one includes the others.
 func longestBacklog(marks []Bookmark) (longest *Backlog) {
 	for _, mark := range marks {
 		if mark.Backlog == nil {

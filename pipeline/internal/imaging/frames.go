@@ -12,7 +12,7 @@ import (
 // Frames describes how the images of one row share a random crop. The crop is chosen for the largest image, and then
 // scaled to the others. The size of that largest image is called the frame. The zero Frames shares nothing.
 type Frames struct {
-	aligner   *aligner
+	aligner   *aligner // has the crop settings of all columns; nil in the zero Frames
 	rowImages []rowImage
 }
 
@@ -30,10 +30,11 @@ func (f Frames) Of(column string, file []byte) image.Point {
 	size := f.sizeOf(column, file)
 	var best rowImage
 	for _, candidate := range f.rowImages {
-		if f.aligner.cropKeys[candidate.column] != cropKey || candidate.pixels() == 0 {
+		isUnreadable := candidate.pixels() == 0
+		if f.aligner.cropKeys[candidate.column] != cropKey || isUnreadable {
 			continue
 		}
-		// An unknown (zero) size matches every aspect ratio.
+		// If the requested image is itself unreadable, size is zero, which matches every aspect ratio.
 		if sameAspect(candidate.size, size) && f.aligner.isBetterFrame(candidate, best) {
 			best = candidate
 		}
@@ -51,8 +52,9 @@ func (f Frames) sizeOf(column string, file []byte) image.Point {
 	return uprightSize(file)
 }
 
-// isBetterFrame reports whether img should replace other as the frame of a crop. The larger image wins, except
-// that with Options.Whole, a JPEG file always wins over other formats. Saved states depend on that exception.
+// isBetterFrame reports whether img should replace other as the frame of a crop. Normally the larger image wins.
+// If the program decodes the images itself (a.whole), a JPEG file wins over other formats regardless of size.
+// That rule must stay, so that runs resumed from existing checkpoints get the same crops.
 func (a *aligner) isBetterFrame(img, other rowImage) bool {
 	if a.whole && img.isJPEG() != other.isJPEG() {
 		return img.isJPEG()

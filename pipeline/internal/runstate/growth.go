@@ -12,12 +12,15 @@ import (
 // This file examines a source whose facts (statements such as "60000 rows") have changed since the state was saved.
 // The run can continue only if rows were appended, and the old rows keep their numbers.
 //
+// A source has one fact of the kind table for each set of files that it reads, whose count is the number of rows.
+// A derived source has further facts, for example about a selection of rows or about packing.
+//
 // In each function, saved describes the source as it was saved, and now as it is now.
 
 const newSourceAdvice = "restrict the dataset to its original files, and add the new files to a mixture as a separate source"
 
 // checkSourceGrowth is checkGrowth for a source of a mixture, which has stricter rules: the source must read files
-// directly, and still begin with its original files. It returns the original row count.
+// directly, and still begin with its original files. It returns the original row count. set is the source's current data.
 func (c *comparison) checkSourceGrowth(id int, saved, now Source, set *view.Set) (savedRows int, err error) {
 	label := saved.label(id)
 	if hasMoved(saved, now) || saved.Files.differsFromFirstFiles(set) {
@@ -57,7 +60,7 @@ func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool)
 	switch {
 	case diff.addedRows == 0:
 		return errChanged
-	case diff.usesIndices || c.data.Selected:
+	case diff.usesIndices || c.data.Selected: // a selection within the source, or one that applies to the whole run
 		return fmt.Errorf("%s has grown by %d rows since the state was saved, so its split, selection or weights "+
 			"would apply to different rows; %s", label, diff.addedRows, newSourceAdvice)
 	case diff.hasOtherChanges:
@@ -85,7 +88,7 @@ func compareFacts(saved, now Source) (diff factsDifference) {
 		if isSameTable && fact.count > before.count {
 			diff.addedRows += fact.count - before.count
 			diff.usesIndices = diff.usesIndices || now.usesRowIndices(fact)
-		} else if fact.stableText != before.stableText {
+		} else if fact.stableText != before.stableText { // stableText omits the numbers that grow with the rows
 			diff.hasOtherChanges = true
 		}
 	}
@@ -93,11 +96,11 @@ func compareFacts(saved, now Source) (diff factsDifference) {
 }
 
 // usesRowIndices reports whether a selection or weights refer to the rows of a table by their indices.
-func (s Source) usesRowIndices(table Fact) bool {
+func (s Source) usesRowIndices(tableFact Fact) bool {
 	return slices.ContainsFunc(s.Facts, func(f Fact) bool {
 		refersToRows := f.kind == selection || f.kind == mixtureWeights
 		// Fact.source is a path through nested sources, such as "source 1: source 0: ".
-		enclosesTable := strings.HasPrefix(table.source, f.source)
+		enclosesTable := strings.HasPrefix(tableFact.source, f.source)
 		return refersToRows && enclosesTable
 	})
 }

@@ -12,7 +12,7 @@ import (
 // resumeOutcome describes what was found when the lanes were compared with the saved state.
 type resumeOutcome struct {
 	rowsDiffer    bool // some lane produces different rows than when it was saved
-	lacksRecords  bool // such a lane was saved by an older release, which did not record the undelivered rows
+	lacksRecords  bool // a lane that restarts was saved by an older release, which did not record the undelivered rows
 	isApproximate bool // the positions of some rank or step are missing, so lanes resume only approximately
 }
 
@@ -22,7 +22,8 @@ const reportInputsAdvice = "make the transform report the input row of each outp
 // warnOfChange tells the user how a changed stream continues, and whether its restarts lose or repeat
 // documents.
 func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome resumeOutcome) {
-	const differs = "stream %s produces different rows than when the state was saved, because its transform, " +
+	// The second %s explains how reading continues.
+	const rowsDifferFormat = "stream %s produces different rows than when the state was saved, because its transform, " +
 		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
 	switch {
 	case outcome.isApproximate:
@@ -30,11 +31,11 @@ func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome
 			"transform or settings, so documents may be repeated or skipped. "+
 			"To resume exactly, load the saved states of all ranks", s.name))
 	case outcome.lacksRecords:
-		s.Options.Warn(fmt.Sprintf(differs, s.name, "The state was saved by an older version of shardfeed, "+
+		s.Options.Warn(fmt.Sprintf(rowsDifferFormat, s.name, "The state was saved by an older version of shardfeed, "+
 			"so each affected lane (parallel reader) skips the rest of its current shuffle window (in a mixture, "+
 			"also some rows after it). A lane that reaches the end of its files starts its next pass"))
 	case outcome.rowsDiffer:
-		s.Options.Warn(fmt.Sprintf(differs, s.name, "Reading resumes with the input rows that have not been delivered "+
+		s.Options.Warn(fmt.Sprintf(rowsDifferFormat, s.name, "Reading resumes with the input rows that have not been delivered "+
 			"yet. The rest of a partially delivered row may be skipped; "+
 			"the consumption statistics report how many documents are affected"))
 	}
@@ -42,7 +43,7 @@ func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome
 }
 
 // warnOfLosses warns about the documents that the restarts omit, and about training steps that the program skips.
-// restarts is nil for each lane that does not restart.
+// restarts has one entry per lane, which is nil if the lane does not restart.
 func (s *Stream) warnOfLosses(start bookmark.Start, restarts []*restart, outcome resumeOutcome) {
 	var omitted bookmark.Losses
 	skipsSteps := start.SkippedSteps
@@ -51,6 +52,7 @@ func (s *Stream) warnOfLosses(start bookmark.Start, restarts []*restart, outcome
 			continue
 		}
 		omitted = omitted.Plus(r.omitted)
+		// r.skippedSteps is inferred from gaps in the saved positions, so it is reliable only if none are missing.
 		if r.skippedSteps && !outcome.isApproximate {
 			skipsSteps = true
 		}
@@ -60,7 +62,7 @@ func (s *Stream) warnOfLosses(start bookmark.Start, restarts []*restart, outcome
 		s.Options.Warn(fmt.Sprintf("%s: resuming skips the remaining rows of some shuffle windows because the "+
 			"saved state does not record which rows were already used", s.name))
 	}
-	if omitted.LeftOut > 0 {
+	if omitted.LeftOut > 0 { // documents that did not fit into the saved state
 		s.Options.Warn(fmt.Sprintf("%s: this rank skips %d documents because the saved state reached its size limit and "+
 			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}

@@ -14,7 +14,7 @@ import (
 // This file reads the input for one call of the user's transform from a window, which is a table of rows that were
 // loaded and shuffled together. It also tracks the file and row that each input row came from.
 
-// origin identifies an input row, and has the row's seed in the current pass.
+// origin identifies an input row, and has the row's random seed for the current pass over the files.
 type origin struct {
 	file     string
 	row      int
@@ -26,7 +26,7 @@ type origin struct {
 // so it is almost surely unique, and fits into a float64.
 func (o origin) sample() int { return int(o.seed >> 11) }
 
-// readInput returns some rows of a window, on the heap. It may leave out bad ones.
+// readInput returns the given rows of a window as a batch for the transform. It omits incomplete rows: see readComplete.
 func (s *Stream) readInput(ctx context.Context, w *window, rows []int) (*TransformBatch, error) {
 	b, err := s.readComplete(ctx, w, rows)
 	if err == nil {
@@ -35,12 +35,12 @@ func (s *Stream) readInput(ctx context.Context, w *window, rows []int) (*Transfo
 	if err != nil {
 		return nil, err
 	}
-	c := &TransformBatch{Batch: b, stream: s, origins: make([]origin, len(b.Samples))}
+	input := &TransformBatch{Batch: b, stream: s, origins: make([]origin, len(b.Samples))}
 	for i, row := range b.Samples {
-		c.origins[i] = w.originOf(row)
-		b.Samples[i] = c.origins[i].sample()
+		input.origins[i] = w.originOf(row)
+		b.Samples[i] = input.origins[i].sample()
 	}
-	return c, nil
+	return input, nil
 }
 
 // readComplete returns a batch with some rows of a window. It omits incomplete rows, such as a
@@ -50,7 +50,7 @@ func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batc
 	for {
 		b, err := w.Read(ctx, batch.Step{Epoch: w.start.Pass, Samples: rows})
 		bad, ok := errors.AsType[*batch.SampleError](err)
-		if !ok {
+		if !ok { // success, or an error that is not about one row
 			return b, err
 		}
 		from := w.originOf(bad.Sample) // report the file and row, since bad.Sample is only a row of the table
@@ -70,11 +70,12 @@ func (s *Stream) rowName(o origin) string {
 	return fmt.Sprintf("row %d of %s", row, file)
 }
 
-// locateRow returns the file that has a row, without secrets, and the number of the row there.
+// locateRow returns the path of the file that has a row, without credentials, and the number of the row there.
 func (s *Stream) locateRow(o origin) (file string, row int) {
 	listedFile := s.files.Path(o.file)
 	actualFile, actualRow := s.files.Locate(o.file, o.row)
-	// In a directory of images, o.file is only the first of several files that are read together.
+	// Usually these are the same file. But in a directory of images, o.file stands for several files that are read
+	// together, and the row may come from any of them.
 	if redact.Path(actualFile) != listedFile {
 		return redact.Path(actualFile), actualRow
 	}

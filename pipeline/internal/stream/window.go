@@ -25,19 +25,19 @@ type window struct {
 	shuffledRows []int   // the table row at each position
 	positions    []int32 // the position of each table row
 
-	// selected has the positions of the rows to transform. That is all of them, except after a resume with a change.
-	// partial then lists further rows, of whose output only a part remains to be delivered. See reselect.go.
-	selected bookmark.IntSet
-	partial  []bookmark.PartialInput
+	// Normally all rows are selected for the transform. If a run resumes with a change, such as a new transform,
+	// only the undelivered rows are (see reselect.go).
+	selected bookmark.IntSet         // the positions of the rows whose entire output is needed
+	partial  []bookmark.PartialInput // the rows whose output was partly delivered before the resume
 
 	// These have an element for each span.
 	spanFiles []string // the name of the span's file
-	spanSeeds []uint64 // the file's seed in this pass, which gives the seeds of its rows
+	spanSeeds []uint64 // the file's seed in this pass over the files; the seeds of its rows derive from it
 	spanEnds  []int    // the table row after the span
 }
 
-// newWindow shuffles the rows of loaded, whose spans refer to files. It uses only loaded.Spans, so it can also
-// recompute the order of a window that is no longer in memory.
+// newWindow shuffles the rows of loaded. Each span's File is an index in files. It uses only loaded.Spans, so it
+// can also recompute the order of a window that is no longer in memory.
 //
 // If several readers divide a file, each passes its share of the rows. The other rows get no position.
 func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, share bookmark.Share) *window {
@@ -78,8 +78,8 @@ func (w *window) rowsAt(positions bookmark.IntSet) []int {
 	return rows
 }
 
-// shuffle returns a permutation of 0 to n-1 that depends on the seed, the pass, the file and row at
-// which the window begins, and a purpose.
+// shuffle returns a permutation of 0 to n-1 that depends on the seed, the pass, and the file and row at
+// which the window begins. Each purpose, such as "window", gives an independent permutation.
 func (w *window) shuffle(n int, purpose string) []int {
 	return w.set.shuffle(n, purpose, w.spanSeeds[0], w.start.Row)
 }

@@ -22,7 +22,7 @@ type Source struct {
 	Path  string `json:"path"`  // the abbreviated path, used to match a source that has no name
 	Facts string `json:"facts"` // the settings as text; only the packing settings may change
 
-	Lanes   int      `json:"lanes,omitempty"`   // the number of lanes of a stream; 0 for a counted dataset
+	Lanes   int      `json:"lanes,omitempty"`   // the number of lanes of a stream; a counted dataset uses AutoLanes instead
 	Listing *listing `json:"listing,omitempty"` // a fingerprint of a stream's files; nil for a counted dataset
 
 	// These fields of a stream were added in format stream/2.
@@ -35,7 +35,9 @@ type Source struct {
 	EarlierLanes []int `json:"earlier_lanes,omitempty"` // the previous numbers of lanes, oldest first
 	Repacked     bool  `json:"repacked,omitempty"`      // whether Packing.TooLong has changed
 
-	AutoLanes []int `json:"auto,omitempty"` // the lanes of a counted dataset: see runstate.Data.OrderWith
+	// AutoLanes is set only for a counted dataset with the order "streaming:auto", which also reads in lanes. It has
+	// the number of lanes that was chosen for each dataset nested in the source.
+	AutoLanes []int `json:"auto,omitempty"`
 }
 
 // fileSizes has two sizes of a replaced file: the original one, and the one at the last resume. Files are still
@@ -55,8 +57,8 @@ func (s Source) HasChanged() bool {
 	return packingChanged || len(s.Resized) > 0 || len(s.EarlierLanes) > 0
 }
 
-// needsFormat2 reports whether the source needs the format stream/2. A release that ignores the new
-// fields would produce different rows.
+// needsFormat2 reports whether the source needs at least the format stream/2. An older release would ignore
+// the fields that were added since, and produce different rows.
 func (s Source) needsFormat2() bool { return s.FullRows || s.HasChanged() }
 
 // AllLanes returns each number of lanes that a stream has had.
@@ -71,12 +73,12 @@ func (s Source) firstLength() int { return cmp.Or(s.FirstLength, s.PackedLength(
 // Rows returns the rows of a dataset, or 0 for a stream.
 func (s Source) Rows() int { return runstate.SplitFacts(s.Facts).Rows() }
 
-// isValid reports whether a decoded source is either a well-formed stream or a well-formed non-stream dataset.
+// isValid reports whether a decoded source is either a well-formed stream or a well-formed counted dataset.
 func (s Source) isValid() bool {
-	if s.Listing == nil { // not a stream
+	if s.Listing == nil { // a counted dataset
 		return s.Lanes == 0 && !slices.ContainsFunc(s.AutoLanes, func(n int) bool { return n < 0 })
 	}
-	hasFiles := s.Listing.Files > 0 && len(s.Listing.Cells) > 0
+	hasFiles := s.Listing.Files > 0 && len(s.Listing.Cells) > 0 // Cells holds the fingerprint itself
 	lanesInRange := slices.Min(s.AllLanes()) > 0 && slices.Max(s.AllLanes()) <= bookmark.MaxLanes
 	return hasFiles && lanesInRange
 }
@@ -84,7 +86,8 @@ func (s Source) isValid() bool {
 // pathOf returns the value for Source.Path.
 func pathOf(source view.Source) string { return source.Paths()[0] }
 
-// facts returns the text for Source.Facts: a stream's settings, or a counted dataset's row count and a checksum.
+// facts returns the text for Source.Facts: a stream's settings, or a counted dataset's row count and a checksum
+// of its settings and order. slots is the global batch size.
 func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, error) {
 	facts := strings.Join(source.Facts(), ", ")
 	if source.Stream() == nil {

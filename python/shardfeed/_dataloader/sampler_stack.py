@@ -107,13 +107,14 @@ class SamplerStack:
         return list(by_id.values())
 
     def own_states(self) -> list[tuple[str, _GeneratorState]]:
-        """Return the kind and state of each generator."""
+        """Return the type name and state of each own generator."""
         return [(_kind(generator), generator_state(generator)) for generator in self.generators()]
 
     def set_own_states(self, states: list[tuple[str, _GeneratorState]]) -> None:
-        """Restore the own generators that exist and have the saved type.
+        """Restore the own generators from a result of own_states.
 
-        Some samplers create theirs only in __iter__.
+        The two lists may not match, because some samplers create their generator only in __iter__. A state is ignored
+        unless a generator of the saved type exists at its index.
         """
         for generator, (kind, state) in zip(self.generators(), states):
             if _kind(generator) == kind:
@@ -155,7 +156,7 @@ def _find_epoch_sampler(members: list[Any]) -> Any:
 
 
 def _wrapped_samplers(member: object) -> list[object]:
-    """Return the attributes of an object that are samplers, by their names or their classes."""
+    """Return an object's attributes that are samplers, judging by name or class. The list may include None."""
     attributes = _attributes(member)
     inner = [
         value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)

@@ -80,7 +80,10 @@ class Original:
     def __init__(
         self, file: bytes | Callable[[], bytes], where: str, rgb: bool, turning: Turning = Turning.AS_ROWS
     ) -> None:
-        """file is the bytes, or a function that fetches them on first use. rgb enables conversion to RGB."""
+        """file is the bytes, or a function that fetches them on first use.
+
+        rgb enables conversion to RGB. turning is the rule for rotating the image upright according to its metadata.
+        """
         self._file = file
         self._where = where
         self._rgb = rgb
@@ -116,17 +119,18 @@ class Original:
         """Return a new ordinary image, which is undecoded if possible."""
         header = self.header()
         image: Any
-        if header.is_as_opened:
+        if header.is_as_opened:  # the result of Image.open needs no rotation or conversion
             image = opened_with_metadata(self.file, self._where)
             # Clear Pillow's EXIF cache, so that it is rebuilt from the info that is set below. TIFF files keep the
             # cache, because their tags are not in the info.
             if header.format != "TIFF":
                 image._exif = None
         elif lazy_pixels.knows_version() and header.mode not in ("P", "PA"):
-            # Create a lazy image. _new reads only mode and size from self, and the first use of the pixels calls get.
+            # Create a lazy image, which calls self.get when its pixels are first used. Pillow's _new expects a pixel
+            # buffer. self can stand in for one, because _new reads only its mode and size (except for palette modes).
             image = pillow().Image.Image()._new(self)
             lazy_pixels.make_lazy(image, self)
-        else:
+        else:  # a palette image, or a Pillow version that lazy_pixels does not support
             image = self.decoded().copy()
         image.info = dict(header.info)
         return linked(image, self)
@@ -333,7 +337,11 @@ def inherited_by(image: Image) -> Info:
 
 
 def _removed(image: Image, link: _Link) -> frozenset[str]:
-    """Return the metadata keys that user code removed from a bare image or saw to be absent: see BareInfo."""
+    """Return the metadata keys that write must strip from the file of a bare image.
+
+    These are the keys that user code tried to remove. "exif" also counts if the code only looked for it, because the
+    empty info made the image seem free of EXIF data.
+    """
     if not link.is_bare:
         return frozenset()
     # If user code replaced the whole info dict, all metadata counts as removed.
@@ -364,7 +372,9 @@ def is_image(value: object) -> bool:
 
 def is_image_type(kind: type) -> bool:
     """Report whether a type is a Pillow image. Unlike is_image, this reads no attribute of an unopened image."""
-    return kind is not dict and issubclass(kind, getattr(sys.modules.get("PIL.Image"), "Image", ()))
+    if kind is dict:  # a shortcut for the most common type
+        return False
+    return issubclass(kind, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
 def _linked_original(image: Image) -> Original | None:

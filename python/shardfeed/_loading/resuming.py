@@ -49,9 +49,10 @@ def resume_point(state: State, reader: Reader, group_may_start: bool = False) ->
 def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
     """Ask the reader process for the epoch and batch at which a saved state resumes."""
     files = reader.source.files
-    was_copied = files and files.was_copied
-    if was_copied and not reader.parse_order(saved["order"]).data:
-        # An older release read a copy of the selected rows, so its state does not describe the selection. Add that.
+    # The "order" string ends with a description of the data, including any selection of rows. Older releases
+    # copied the rows selected from a Hugging Face dataset, and saved no description. Append the current one for them.
+    older_releases_copied = files and files.was_copied
+    if older_releases_copied and not reader.parse_order(saved["order"]).data:
         saved["order"] = f"{saved['order']}{reader.parse_order(reader.table['order']).data}"
     cursor = {  # Go's form of a state
         "global": saved["global_batch"],
@@ -66,7 +67,7 @@ def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
 def _resume_custom_sampler(saved: State, current: State, group_may_start: bool) -> ResumePoint:
     """Implement resume_point for a custom sampler, whose order Go does not know."""
     note = parse_note(saved["order"])
-    if note is not None:  # any note is compatible, so compare only its first word
+    if note is not None:  # saved with a custom sampler too, so the orders count as equal whatever the note says
         saved = {**saved, "order": OWN_SAMPLER}
     for name in "order", "seed":
         if saved[name] != current[name]:
@@ -74,7 +75,8 @@ def _resume_custom_sampler(saved: State, current: State, group_may_start: bool) 
                 f"The state was saved with {name}={saved[name]!r}, but this Loader has {name}={current[name]!r}. "
                 "To resume, create the Loader with the same seed and sampler as in the saved run."
             )
-    # A state with an empty note is from an older release, whose world_size counted the whole device mesh.
+    # Older releases saved a note without fields. Their world_size counted all processes in the device mesh, not only
+    # the data-parallel ranks, so it may differ from ours although nothing has changed.
     counts_whole_mesh = note == SamplerNote() and saved["world_size"] == group_size()
     world_size_changed = saved["world_size"] != current["world_size"] and not counts_whole_mesh
     is_mid_epoch = saved["batch"] > 0
@@ -128,9 +130,9 @@ def apply_data_change(state: State, reader: Reader) -> State:
     if is_endless(reader):
         return {**state, **run_settings(reader), "epoch": epoch, "batch": batch}
     if epoch != state["epoch"]:
-        # The saved epoch is finished. Move past its last optimizer step, even if drop_last omits that step.
-        # For example, 100 rows with a global batch size of 32 make 4 steps. With 2 batches per step, the last step
-        # starts at batch 6, so the position must be at least 7.
+        # The saved epoch is finished, so choose a batch number at its end. The number must lie past the start of the
+        # last optimizer step, even if drop_last omits that step. For example, 100 rows with a global batch size of 32
+        # make 4 steps. With 2 batches per step, the last step starts at batch 6, so the number must be at least 7.
         optimizer_steps = -(-reader.table["rows"] // reader.global_batch())  # rounded up
         first_batch_of_last_step = (optimizer_steps - 1) * reader.accumulation()
         batch = max(reader.table["batches"], first_batch_of_last_step + 1)

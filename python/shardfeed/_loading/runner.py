@@ -55,13 +55,13 @@ _STATEFUL_WARNING = (
 class Runner:
     """Owns a Loader's workers, which start with the first iteration. A copy of a Runner starts its own workers."""
 
-    # Only shardfeed.write sets these three, through Stepper.
-    drops = False  # whether this Runner works for shardfeed.write, whose collator gets None for a dropped row
+    # Only shardfeed.write sets these three (in stepper.py).
+    drops = False  # true for shardfeed.write; named after its dropped rows, for which the collator gets None
     seed_warning = ""  # the warning to issue if the first row uses random numbers
     has_one_worker = False  # whether to start at most one worker, which then receives all steps
 
     grows = False  # whether the prefetch depth may grow, because prefetch_factor was not set
-    overlaps = False  # the overlap_epochs option
+    overlaps = False  # the overlap_epochs option: prefetch the next epoch before this one ends
     finding = Finding()  # the strongest evidence so far that the transform is stateful
     _epochs: epochs.EpochWatch | None = None  # detects changes to epoch attributes that persistent workers cannot see
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest iteration
@@ -241,7 +241,8 @@ class Runner:
         if table["streams"] or is_for_write:  # Streams buffer rows for a fixed depth, and write limits its own memory
             return Settings(workers, self._ahead)
         auto = request.get("AutoWorkers", False)  # num_workers="auto", which lets the Pacer add workers
-        # A custom sampler is read a fixed distance ahead, which leaves the depth room to grow only with "auto" workers.
+        # The depth cannot exceed how far ahead a custom sampler is read: prefetch_factor times the maximum number of
+        # workers. Without "auto", the depth already starts at that limit.
         grows = self.grows and (auto or not request["OwnSampler"])
         settings = Settings(
             FIRST_WORKERS if auto else workers, self._ahead, auto, grows, table["cores"], request["LocalRanks"]
@@ -307,9 +308,10 @@ class Runner:
 
 def _prepare_native_for_fork(spec: BatchSpec) -> None:
     """If image transforms run natively (in Go), fill a cache that each worker would otherwise fill itself."""
-    has_tried_native = bool(spec.native.verdicts)
-    if has_tried_native and not spec.native.obstacle:
-        stock.changed()  # checks whether the image libraries were patched, and caches the answer
+    has_tried_native = bool(spec.native.verdicts)  # a verdict records whether Go's output matched Python's
+    may_run_natively = not spec.native.obstacle
+    if has_tried_native and may_run_natively:
+        stock.changed()  # searches the image libraries for monkey patches, and remembers the modules it has searched
 
 
 def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:

@@ -11,6 +11,9 @@ Python's steps come as Sums, which have these times in seconds:
   - shortfall: how long training would have waited even with the maximum prefetch depth.
 
 sums.share(seconds) is a time as a fraction of wait + work. A Report contains mostly such fractions.
+
+A "gap" is the first step of each iteration after the first, in which training waits between two epochs.
+times.runs_code is true if Python builds the batches by running user code, and false if Go builds them.
 """
 
 from __future__ import annotations
@@ -58,7 +61,8 @@ class Diagnosis:
         if not times.runs_code:  # Go builds the batches
             report = replace(report, **{name: go_stats[name] for name in _MEASURED_IN_GO})
         go_seconds = sum(go_stats[name] for name in STAGES)
-        if self._setup.streams and go_seconds > times.user + times.collated:
+        python_seconds = times.user + times.collated
+        if self._setup.streams and go_seconds > python_seconds:
             # Reading the Stream dominates, so the main process is idle while it waits, and Go's CPU use is what counts.
             report = replace(report, blocked=report.wait, computing=go_stats["computing"])
         return report
@@ -110,7 +114,8 @@ class Diagnosis:
         reason = native["reason"]  # why images are processed in Python
         if reason:
             return f"let more of the image processing run natively ({reason})"
-        return "store the images as plain JPEG files, which can be decoded natively" if native["refused"] else ""
+        has_unsupported_file = bool(native["refused"])  # Go has left some file to Python
+        return "store the images as plain JPEG files, which can be decoded natively" if has_unsupported_file else ""
 
 
 def _python_report(times: Times, stall: Sums) -> Report:
@@ -163,10 +168,11 @@ def _recent_steps_and_gaps(times: Times, stall: Sums) -> tuple[Sums, float]:
     if recent.wait:
         return recent, gaps_share
 
-    # Every iteration had only one batch. Diagnose those first steps, unless their time was mostly worker startup.
+    # `recent` is empty, so every iteration had only one batch. Diagnose the iterations' first steps instead.
     first_steps = meter.gaps if meter.gaps.steps else (meter.start or Sums())
     building_seconds = first_steps.need * max(1, pacer.workers)
-    if times.runs_code and building_seconds <= first_steps.wait / 2:
+    was_mostly_worker_startup = times.runs_code and building_seconds <= first_steps.wait / 2
+    if was_mostly_worker_startup:  # such steps say nothing about the speed of loading
         return recent, gaps_share
     recent += first_steps
     recent.shortfall = recent.blocked = recent.wait  # more prefetching cannot speed up a first batch
@@ -185,6 +191,7 @@ def _stages_of_dataloader(times: Times) -> dict[str, float]:
     """Split a DataLoader's loading time into native transforms, gathering from a TensorDataset, and user code."""
     native = times.native.total
     decode = native.seconds if native else 0.0
-    # Fast-path samples that took no time in Go come from a TensorDataset.
-    gather = times.user if native and native.samples and not decode else 0.0
+    # native.samples counts images transformed in Go, and rows of a TensorDataset. Only the images take time in Go.
+    is_tensor_dataset = native and native.samples and not decode
+    gather = times.user if is_tensor_dataset else 0.0
     return {"user_code": max(0.0, times.user - decode - gather), "download": 0.0, "decode": decode, "gather": gather}

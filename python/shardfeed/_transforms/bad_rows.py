@@ -1,7 +1,8 @@
 """Handle the bad rows of one batch. A row is "bad" if reading or transforming it raises an error.
 
 Without skip_bad, that error is raised as a Failure, which adds the row's number. With skip_bad, the row is either
-replaced by a different row or, with drop_bad, omitted from the batch.
+replaced by a different row or, with drop_bad, omitted from the batch. The value of skip_bad limits the number of bad
+rows. The training process checks that limit for all workers together, using BadRows.skipped.
 
 `row` is a row's number in the dataset, and k is its index in the batch.
 """
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class BadRows:
-    """Skips, drops or replaces bad rows. Each of these methods raises a Failure if skip_bad doesn't cover the error."""
+    """Records the bad rows of a batch. skip, drop and replace raise a Failure if skip_bad doesn't cover the error."""
 
     def __init__(self, spec: BatchSpec, reader: RowReader, status: Status) -> None:
         self._source = spec.source
@@ -73,7 +74,7 @@ class BadRows:
         raise Failure(first_failure.error, f"row {row} (no readable row was found to replace it)")
 
     def _count_against_limit(self, row: int, failure: Failure) -> None:
-        """Record a bad row, or raise a Failure if that would exceed skip_bad."""
+        """Record a bad row, or raise a Failure if that would exceed skip_bad. This bounds the search in replace."""
         stream_origin = self._reader.stream_origin(row)  # "" unless the data is a Stream
         key = stream_origin or row
         if not may_skip(key, self.skipped, self._source.skip_bad):
@@ -82,7 +83,7 @@ class BadRows:
 
     def _load_replacement(self, step: Step, candidate: int) -> tuple[int, Sample]:
         """Read and transform a candidate. Return the number of the row that was read, and its sample."""
-        rows_read = [candidate]  # the reader overwrites this number if the candidate's shard is unreadable
+        rows_read = [candidate]  # if its shard is unreadable, read() substitutes another row and updates this list
         samples = self._reader.read(step, rows_read)
         if self._source.transform is not None:
             return rows_read[0], transform_row(self._source.transform, samples[0])
@@ -92,6 +93,7 @@ class BadRows:
 
     def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
         """Return the Failure of a row, or raise it if skip_bad doesn't cover it."""
+        # Pass on a finished Failure, and AllowedRowsMissing, which asks for a retry of the batch and is no error.
         if isinstance(raised, (AllowedRowsMissing, Failure)):
             raise raised
         error = as_exception(raised)

@@ -6,6 +6,9 @@ alone, so that it produces the same numbers as under PyTorch. There are two exce
   - With num_workers="auto", timing decides which worker builds a batch, so we reseed the generators for each batch.
   - After a resume, new workers would start from their initial seeds and repeat earlier random numbers, so we derive
     new seeds from the resume position. The results differ from an uninterrupted run, and the user is warned.
+
+A Snapshot pairs a generator with an earlier copy of it. Its is_unchanged() compares their next outputs, and its
+has_advanced() tells a generator that was used from one that was reseeded.
 """
 
 from __future__ import annotations
@@ -61,7 +64,7 @@ class InitGenerators:
     def finding(self, worker_seed: int) -> Iterator[None]:
         """Wrap the call of worker_init_fn, and record which generators it creates or seeds.
 
-        Each existing generator first gets a mark, which is a harmless change to its state that any seeding erases.
+        Each existing generator first gets a mark in its state. The mark does not affect the output; seeding erases it.
         """
         snapshots = [Snapshot.of(each) for each in self._reachable_generators()]
         marked = [_MarkedGenerator(snapshot) for snapshot in snapshots]
@@ -88,7 +91,7 @@ class InitGenerators:
     def end_batch(self) -> bool:
         """Report whether WARNING applies, because a generator that was reseeded for a resume has been used.
 
-        Only batches 1, 2, 4, 8 and so on are checked.
+        To save time, only batches 1, 2, 4, 8 and so on are checked.
         """
         self._batches += 1
         is_power_of_two = self._batches & (self._batches - 1) == 0
@@ -113,7 +116,7 @@ class InitGenerators:
             elif _is_legacy_with_another_algorithm(generator):  # RandomState.seed supports only MT19937
                 seeded = numpy.random.RandomState(type(generator._bit_generator)(seed))
                 generator.set_state(seeded.get_state(legacy=False))
-            else:  # torch calls the method manual_seed
+            else:  # the method is named manual_seed in torch, and seed elsewhere
                 getattr(generator, "manual_seed", generator.seed)(seed)
 
 
@@ -127,8 +130,10 @@ class _MarkedGenerator:
     """Detects whether a generator gets used or seeded, even with the seed that it already had.
 
     For example, a Dataset creates Random(42), and worker_init_fn calls seed(42 + worker_id). In worker 0, the output
-    stays the same, so only the erased mark reveals the seeding. A torch.Generator can't be marked. In this example, it
-    would get the warning about unseeded generators (generators.py).
+    stays the same, so only the erased mark reveals the seeding.
+
+    Only random.Random and numpy's RandomState can be marked. For other types, such as torch.Generator, seeding is
+    detected only if it changes the output.
     """
 
     def __init__(self, unmarked: Snapshot) -> None:

@@ -36,12 +36,11 @@ def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) 
 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
-        """Replace a dense tensor with a NumPy array, plus what is needed to restore the tensor."""
-        if not is_dense(value):
-            # Images that shardfeed created have cheaper representations.
+        """Pickle ordinary ("dense") CPU tensors as NumPy arrays, and shardfeed's own images without decoding them."""
+        if not is_dense(value):  # an image, or any other value
             is_from_pillow = type(value).__module__.startswith("PIL.")
             original = originals.untouched(value) if is_from_pillow else None
-            if original is not None:  # send the encoded file; unpickling calls original.image()
+            if original is not None:  # neither decoded nor edited, so send its file; unpickling calls original.image()
                 return type(original).image, (original,)
             # This handles lazily decoded images. For other values, it tells pickle to proceed as usual.
             return lazy_images.reduced(value)
