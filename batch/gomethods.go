@@ -25,7 +25,8 @@ var knownMethods sync.Map
 
 // methodsOf reports which decoding methods a pointer to t has.
 func methodsOf(t reflect.Type) methods {
-	if t.Kind() != reflect.Struct && t.PkgPath() == "" { // only named types, and structs that embed one, have methods
+	mayHaveMethods := t.Kind() == reflect.Struct || t.PkgPath() != "" // a struct may embed them; a named type may declare them
+	if !mayHaveMethods {
 		return methods{}
 	}
 	if known, ok := knownMethods.Load(t); ok {

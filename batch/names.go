@@ -37,7 +37,7 @@ func (m *member) readTagOptions() {
 	parquetTags := m.tag.Get("parquet") + m.tag.Get("parquet-element") + m.tag.Get("parquet-value")
 	_, rest, _ := strings.Cut(parquetTags, ",decimal(")
 	scale, _, _ := strings.Cut(rest, ":")
-	m.scale, _ = strconv.Atoi(scale)
+	m.scale, _ = strconv.Atoi(scale) // without a decimal option, this fails and gives 0
 }
 
 // A candidateName is a name that a field's column may have.
@@ -49,8 +49,8 @@ type candidateName struct {
 // candidateNames returns the possible names of the member's column, best first. formatTag is the struct tag of
 // the file's format, whose name takes precedence.
 //
-// For example, in a Parquet file, the field UserID `json:"user"` has the candidates "user", in any case,
-// and then exactly "UserID".
+// For example, in a Parquet file, the field UserID `json:"user"` has two candidates: first "user", ignoring
+// case, and then exactly "UserID".
 func (m *member) candidateNames(formatTag string) (candidates []candidateName) {
 	formatName := tagName(m.tag, formatTag)
 	if formatName != "" {

@@ -46,7 +46,8 @@ type pendingCopy struct {
 	fence  Fence        // signals the end of the copy
 }
 
-// run copies the batches of the source and delivers them to the loop body.
+// run copies the batches of the source and delivers them to the loop body. It covers epochs first to end-1, and
+// skips the first skip batches of epoch first.
 func (it *iteration) run(first, skip, end int) {
 	// Compute from the previous loop may still read the buffers, so new copies must wait for it.
 	// That loop normally arranged this already, but its call to DelayCopies may have failed.
@@ -71,7 +72,7 @@ func (it *iteration) run(first, skip, end int) {
 func (it *iteration) copyAndDeliver(first, skip, end int) (err error) {
 	defer func() {
 		if bodyPanicked := it.body.running; bodyPanicked { // running stays true if the body does not return
-			return // only recover panics of the source
+			return // let the body's panic continue
 		}
 		if v := recover(); v != nil {
 			err = fmt.Errorf("pinned: epoch %d: the batch source panicked: %v\n%s", first, v, debug.Stack())
@@ -143,7 +144,7 @@ func (it *iteration) deliverOldest() {
 		it.fail(stepError(b.Step, "failed to make the compute stream wait for the copy", err))
 		return
 	}
-	// If the host can read device memory, the body may access the batch's bytes directly, through Slab.
+	// Slab is set only if the host can read device memory. The body may then read it, so the data must have arrived.
 	if b.Slab != nil {
 		if err := it.makeReadable(oldest); err != nil {
 			it.fail(err)
@@ -174,7 +175,7 @@ func (it *iteration) makeReadable(oldest pendingCopy) error {
 	case it.ctx.Err() != nil:
 		return stepError(b.Step, "failed to deliver the batch", context.Cause(it.ctx))
 	case timeoutCtx.Err() != nil && errors.Is(err, context.DeadlineExceeded):
-		it.copyTimeout = 0
+		it.copyTimeout = 0 // later batches don't wait
 		b.Slab, err = batch.Heap.Get(len(oldest.host.Slab))
 		copy(b.Slab, oldest.host.Slab)
 		return err

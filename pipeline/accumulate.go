@@ -32,19 +32,19 @@ type stepSplitter struct {
 // splitSteps converts a plan whose steps are optimizer steps into one whose steps are batches. In the example above,
 // p.steps changes from 3 to 8, and p.batches.Size from 12 samples to 4.
 func (p *plan) splitSteps(c Config) {
-	optimizerSteps := p.steps // on this rank
-	fullSteps := p.sampler.Order.Len() / p.sampler.Global
+	optimizerSteps := p.steps                             // on this rank
+	fullSteps := p.sampler.Order.Len() / p.sampler.Global // Global is the samples per step, on all ranks together
 	batchSize := intmath.CeilDiv(p.batches.Size, c.Accumulation)
 	s := stepSplitter{fullSteps: fullSteps, batchSize: batchSize, sampler: p.sampler}
 
-	// Even with DropLast, a short step remains if padding has filled it. optimizerSteps then includes it.
-	dropsShortStep := c.DropLast && optimizerSteps <= fullSteps
-	if !dropsShortStep {
+	// The short step is normally kept. DropLast keeps it only if padding has filled it, which optimizerSteps reflects.
+	keepsShortStep := !c.DropLast || optimizerSteps > fullSteps
+	if keepsShortStep {
 		s.shortStepBatches = p.batchesInShortStep(c.Accumulation)
 	}
+	// Tail says what happens to samples that don't divide evenly among the ranks. With Uneven, this rank may get no
+	// row of the short step. It then pads instead, so that it has as many batches as the other ranks.
 	if p.sampler.Tail == sampler.Uneven && optimizerSteps == fullSteps {
-		// The tail Uneven leaves this rank without a row in the short step. Pad, so that it gets as many batches as
-		// the other ranks.
 		s.sampler.Tail = sampler.Pad
 	}
 	batchesPerEpoch := fullSteps*c.Accumulation + s.shortStepBatches

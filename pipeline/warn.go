@@ -16,7 +16,7 @@ func (d *openData) warnOfOrder(p *plan) {
 	d.warnOfUnevenBuckets(p)
 	order := d.cfg.orderName()
 	readsShardByShard := order == "streaming" || order == "interleaved"
-	// cause names an operation, such as "calling weighted", after which neighboring samples lie in different shards.
+	// Some operations scatter neighboring samples over different shards. cause names one, such as "calling weighted".
 	if cause := d.set.Scattered(); cause != "" && readsShardByShard {
 		d.warnOfLostLocality(cause, order)
 		return // the advice of warnOfSharedDownloads would not help
@@ -46,7 +46,8 @@ func (d *openData) warnOfLostLocality(cause, order string) {
 // warnOfSharedDownloads warns if several machines download the same remote data. The "streaming" order avoids that,
 // unless the files are too large to divide among the machines.
 func (d *openData) warnOfSharedDownloads(order string) {
-	machines := 1 + (d.cfg.World-1)/d.cfg.localRanks() // an upper bound, since the number of local ranks may be unknown
+	// Divide the ranks by the ranks per machine, rounding up. If the latter is unknown, each rank counts as a machine.
+	machines := 1 + (d.cfg.World-1)/d.cfg.localRanks()
 	userChoseExactOrder := d.cfg.Sampler != nil || order == "sequential"
 	if machines < 2 || userChoseExactOrder {
 		return
@@ -80,7 +81,7 @@ func (d *openData) belongsToStream(t *shards.Table) bool {
 // warnOfLanes warns if "streaming:auto" has chosen too few lanes to shuffle sorted data well. The number of lanes is
 // the number of shards that are read at a time.
 func (d *openData) warnOfLanes(p *plan) {
-	if d.set.HasStreams() {
+	if d.set.HasStreams() { // see streamwarn.go
 		return
 	}
 	totalLanes := p.runState.Lanes() // 0 unless the order is "streaming:auto"

@@ -14,6 +14,8 @@ import (
 // SHA-256, so orders with similar seeds or epochs are unrelated.
 func Shuffled(n int) Order { return shuffled(checkLength(n)) }
 
+// shuffled is the Order that Shuffled returns. Its value is the number of samples. "keyed/1" names version 1 of
+// the algorithm.
 type shuffled int
 
 func (n shuffled) Len() int       { return int(n) }
@@ -47,6 +49,7 @@ func sampleConverter(o Order, seed uint64, epoch int) func(positions []int) {
 }
 
 // A permutation is a random order of the numbers below n: a Feistel network (see feistel.go) with its own keys.
+// It needs only one permutation from those keys, so it always passes 0 as the network's tweak.
 type permutation struct {
 	network
 	keys roundKeys

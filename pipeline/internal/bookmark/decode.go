@@ -9,8 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file reads and validates a serialized Record or Backlog, the two variable-length parts of a bookmark.
-// encode.go writes them, and has examples of the format.
+// This file reads and validates the two variable-length parts of a bookmark, a stream's saved position. A Record lists
+// the input rows whose output training has not received. A Backlog lists the rows left over after a configuration
+// change. Both are stored as base64 of a sequence of bits and its CRC. encode.go writes them, and has examples.
 
 const (
 	maxNumberBits = 44      // limits the numbers, so that no sum of them overflows
@@ -73,6 +74,7 @@ func (in *bitReader) fileRange() (r FileRange) {
 	return r
 }
 
+// selection reads the spans of files that make up a shuffle window, and then which of their rows are selected.
 func (in *bitReader) selection() (s Selection) {
 	file, totalRows := 0, 0
 	s.Spans = readList(in, func() (span shards.Span) {
@@ -89,6 +91,8 @@ func (in *bitReader) selection() (s Selection) {
 	return s
 }
 
+// partialInput reads input rows of whose output only a part remains. Each of their documents has a fingerprint
+// of p.Bits bits.
 func (in *bitReader) partialInput() (p PartialInput) {
 	p.Positions = in.intSet()
 	p.Bits = in.number()
@@ -106,8 +110,8 @@ func (in *bitReader) partialInput() (p PartialInput) {
 	return p
 }
 
-// intSet reads a list of ranges. Each is written as its distance from its earliest possible start, and its length
-// minus one.
+// intSet reads ascending ranges of integers. Each is written as two numbers: its distance from its earliest possible
+// start, and its length minus one. So [2, 5) and [7, 8) are written as 2, 2, 1, 0.
 func (in *bitReader) intSet() IntSet {
 	earliest := 0
 	return readList(in, func() Range {

@@ -6,8 +6,9 @@ import (
 	"io"
 )
 
-// This file encodes the groups (packed rows or buckets) of one window, so that each group can be read on its own.
-// A group is a list of pieces of documents. The file has a header for each group, and then all pieces:
+// This file encodes the groups of one window, which is a range of documents that are packed together. A group is a
+// packed row or a bucket, and consists of pieces of documents. So that each group can be read on its own, a window's
+// file has a header for each group, and then all pieces:
 //
 //	header: position of the group's pieces in the file (uint64), number of pieces (uint32), their CRC-32C (uint32)
 //	piece:  document (uint32), offset of its first token (uint32)
@@ -24,9 +25,10 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // encode returns the contents of a window's file.
 func (g grouping) encode() []byte {
 	le := binary.LittleEndian
-	allHeaderBytes := headerBytes * len(g.ends)
+	numGroups := len(g.ends)
+	allHeaderBytes := headerBytes * numGroups
 	data := make([]byte, allHeaderBytes, allHeaderBytes+pieceBytes*len(g.pieces))
-	for group := range g.ends {
+	for group := range numGroups {
 		pieces := g.piecesOf(group)
 		position := len(data)
 		for _, p := range pieces {
@@ -41,7 +43,7 @@ func (g grouping) encode() []byte {
 	return data
 }
 
-// decodeGroup reads one group from the output of encode. It returns nil if the data is corrupt.
+// decodeGroup reads one group from the output of encode. It returns nil if the data is unreadable or corrupt.
 func decodeGroup(r io.ReaderAt, group int) []piece {
 	le := binary.LittleEndian
 	header := make([]byte, headerBytes)

@@ -16,19 +16,19 @@ import (
 // When images of different sizes share a crop, the crop is chosen for the largest image, and then scaled to the
 // others. The size of that largest image is called the frame.
 //
-// The primary image of a row is the one that its masks and coordinates refer to. The aligner warns if they are not
-// cropped and flipped like that image.
+// A row may also have segmentation masks (columns in mode "labels") and coordinates. They refer to its primary image.
+// The aligner warns if they are not cropped and flipped like that image.
 type aligner struct {
 	columns   []shards.Column // the columns that are checked in each row
 	decoders  map[string]images.Decoder
 	primary   string            // the column of the primary image, or "" if there is none
-	whole     bool              // whether the caller decodes the images (Options.Whole); columns then contain serialized, nested values
+	whole     bool              // whether each column contains serialized values, which may be nested (Options.Whole)
 	cropKeys  map[string]string // by column; columns with equal keys share a random crop
 	warnings  *columnWarnings
 	inspected atomic.Int64 // counts rows, to limit how many are searched for masks and coordinates
 }
 
-// newAligner returns nil if no image is cropped or flipped.
+// newAligner returns nil if no decoder moves pixels, as cropping, resizing and flipping do.
 func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) *aligner {
 	if !anyDecoder(decoders, moves) {
 		return nil
@@ -41,7 +41,8 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 	}
 	a.cropKeys = a.sharedCropKeys(cfg.Images, columns)
 	for _, c := range columns {
-		if c.Kind != "number" || len(c.Shape) > 1 { // scalars and flat lists of numbers need no per-row check
+		needsRowCheck := c.Kind != "number" || len(c.Shape) > 1 // anything but a number or a flat list of numbers
+		if needsRowCheck {
 			a.columns = append(a.columns, c)
 		}
 	}
@@ -49,8 +50,7 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 }
 
 // sharedCropKeys maps each randomly cropped column to a key made from its Scale and Ratio. Columns with equal keys
-// share a crop. A column is omitted if there is no other image to share its crop with. A column in mode "labels"
-// is a segmentation mask.
+// share a crop. A column is omitted if there is no other image to share its crop with.
 func (a *aligner) sharedCropKeys(all Options, columns []shards.Column) map[string]string {
 	keys := map[string]string{}
 	imagesPerKey := map[string]int{}

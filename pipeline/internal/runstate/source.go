@@ -25,7 +25,8 @@ func (c *comparison) continueSource(i, id int) (err error) {
 	if err := c.checkPaths(id, saved, now); err != nil {
 		return err
 	}
-	hasGrown := !slices.Equal(saved.Facts, now.Facts) // checkSourceGrowth rejects any other difference
+	// Growth is the only valid reason for different facts. checkSourceGrowth fails if there is another.
+	hasGrown := !slices.Equal(saved.Facts, now.Facts)
 	savedRows := set.Rows()
 	if hasGrown {
 		savedRows, err = c.checkSourceGrowth(id, saved, now, set)
@@ -44,6 +45,7 @@ func (c *comparison) continueSource(i, id int) (err error) {
 	updated.Facts, updated.Paths = now.Facts, now.Paths
 	updated.Files = cmp.Or(now.Files, saved.Files)
 	if hasGrown {
+		// The new rows join in the next stage. A stage is a period of the run with fixed sources and weights.
 		nextStage := len(c.result.Stages)
 		updated.Grown = append(slices.Clip(saved.Grown), Growth{Stage: nextStage, Rows: savedRows})
 	}
@@ -96,7 +98,7 @@ func (s State) firstPaths() string {
 // checkFiles compares the files of a source whose facts are unchanged. Different files under the same paths only
 // cause a warning, since they may have been rewritten with the same rows.
 func (c *comparison) checkFiles(id int, saved, now Source, set *view.Set) error {
-	if !saved.Files.differsFromFirstFiles(set) {
+	if !saved.Files.differsFromFirstFiles(set) { // the set still begins with the saved files, as far as is known
 		return nil
 	}
 	if hasMoved(saved, now) {
@@ -109,7 +111,8 @@ func (c *comparison) checkFiles(id int, saved, now Source, set *view.Set) error 
 	return nil
 }
 
-// warnIfMoved warns if a path has changed in a run that has several. This is not an error, since data may be moved.
+// warnIfMoved warns if a path has changed. Moving data is allowed, so it warns only in a run with several paths,
+// which could have been mixed up.
 func (c *comparison) warnIfMoved(label string, saved, now Source) {
 	moved := len(saved.Paths) > 0 && !slices.Equal(saved.Paths, now.Paths)
 	hasSeveralPaths := len(c.now.Sources) > 1 || len(now.Paths) > 1
@@ -141,7 +144,7 @@ func (c *comparison) checkOrder(label string, saved, now Order) error {
 		return nil
 	case differsBeyondBatch || batchIsUnchanged: // a new global batch size does not explain the difference
 		return orderChangedError(label, saved, now)
-	case c.at.Position > 0:
+	case c.at.Position > 0: // the run resumes in the middle of an epoch
 		return fault.OtherBatchf("cannot change the global batch size in the middle of an epoch because the sampling " +
 			"order depends on it; keep the original size until the epoch ends")
 	}

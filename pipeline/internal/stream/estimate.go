@@ -20,9 +20,9 @@ import (
 // 40 % of pass 2 as well.
 
 // restartEstimator returns a function that estimates where a lane without bookmarks restarts. firstRow is the number
-// for the lane's next output row. The function returns nil if no lane shows progress.
+// for the lane's next output row. If no lane has made progress, there is no reference, and the function returns nil, nil.
 //
-// marks has the bookmarks of each lane. An estimate reads a whole file, so it is made once, on the first call.
+// marks has the bookmarks of each lane. Measuring the reference lane reads a whole file, so only the first call does it.
 func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []bookmark.List) func(lane, firstRow int) (*restart, error) {
 	estimateOnce := sync.OnceValues(func() (*estimate, error) { return s.newEstimate(ctx, set, marks) })
 	return func(lane, firstRow int) (*restart, error) {
@@ -51,9 +51,10 @@ func (s *Stream) newEstimate(ctx context.Context, set *laneSet, marks []bookmark
 	if lane < 0 {
 		return nil, nil
 	}
-	mark := marks[lane][len(marks[lane])-1]
+	mark := marks[lane][len(marks[lane])-1] // the lane's latest bookmark
 
-	// Find the files that the lane was reading. After a change of the number of lanes, they may be those of an old lane.
+	// Find the files that the lane was reading. They are usually its own. But after the number of lanes has changed,
+	// it first finishes the files of former lanes (its backlog), so current.Lane may differ from lane.
 	current := set.rangeAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
 	files := set.passFiles(current.Lanes, current.Lane, current.Pass)
 	offsets := set.fileOffsets(current.Lanes, current.Lane, current.Pass) // 0, 10, 40 for files of 10 and 30 bytes
@@ -74,10 +75,11 @@ func (s *Stream) newEstimate(ctx context.Context, set *laneSet, marks []bookmark
 	}, nil
 }
 
-// approximateInputRow returns the start of a bookmark's shuffle window. It returns the end instead if the bookmark
-// covers the whole window, and over half of its output rows were delivered.
+// approximateInputRow returns roughly how far a bookmark's lane has consumed its files. Rows are shuffled within a
+// window, so the answer is one of the window's edges, usually its start. The end is closer if the bookmark covers the
+// whole window, and over half of its output rows were delivered.
 func (s *Stream) approximateInputRow(mark bookmark.Bookmark) bookmark.FileRow {
-	deliveredRows := mark.Passed - mark.FirstRow
+	deliveredRows := mark.Passed - mark.FirstRow // training has moved past the output rows below Passed
 	pastHalf := 2*deliveredRows > mark.Rows
 	if pastHalf && s.packsWholeWindows() && mark.HasWindowEnd() {
 		return mark.WindowEnd

@@ -9,10 +9,11 @@ import (
 
 // This file keeps states that were saved by v0.5.0 valid when the file reader reorders columns.
 //
-// v0.5.0 delivered columns in the order in which the file stores them, and the hashes in saved states depend
-// on that order. The reader may now deliver a different order, which traits.Moves describes. So the stored
-// order is restored in two places: before a Go transform or packing, whose output may depend on it, and before
-// hashing untransformed rows.
+// The reader delivers JSON columns in the order of their keys. v0.5.0 used the "stored order", in which each column
+// appears at its first non-null value. If the two differ, traits.Moves maps one to the other.
+//
+// Saved states contain hashes that depend on the stored order. So that order is restored in two places: before a Go
+// transform or packing, whose output may depend on it, and before hashing untransformed rows.
 
 // inStoredOrder returns the columns of the files in their stored order.
 func (s *Stream) inStoredOrder(columns []batch.Column) []batch.Column {
@@ -20,10 +21,11 @@ func (s *Stream) inStoredOrder(columns []batch.Column) []batch.Column {
 	return slices.SortedStableFunc(slices.Values(columns), func(a, b batch.Column) int { return places[a.Name] - places[b.Name] })
 }
 
-// asInput returns b with its columns in the order that the transform or packing expects. It takes ownership of b.
+// asInput returns b in the stored order if a Go transform or packing receives it next, and otherwise b itself.
+// It takes ownership of b.
 func (s *Stream) asInput(b *batch.Batch) (*batch.Batch, error) {
 	isProcessed := s.Transform != nil || s.packing != nil
-	isProcessedInGo := isProcessed && !s.Foreign // Foreign means in another process
+	isProcessedInGo := isProcessed && !s.Foreign // a foreign transform runs in another process
 	isReordered := s.Traits().Moves != nil
 	if !isReordered || !isProcessedInGo {
 		return b, nil
@@ -41,7 +43,8 @@ func (s *Stream) asInput(b *batch.Batch) (*batch.Batch, error) {
 // the matrix.
 func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
 	moves := s.Traits().Moves
-	// A row of the matrix ends with its values. With Options.Whole, they are followed by an encoded shape.
+	// The values of a matrix row are its last bytes, except that Options.Whole appends an encoded shape to them.
+	// shapeSuffix is built only to measure the size of that shape.
 	var shapeSuffix value.Buffer
 	if s.Options.Whole {
 		shapeSuffix.Int(0)
@@ -55,7 +58,8 @@ func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
 		for row := range c.Rows {
 			delivered, stored := c.Row(row).Data, columns[i].Row(row).Data
 			begin := len(delivered) - len(shapeSuffix) - len(moves.Bytes) // the offset of the row's values
-			if begin < 0 {                                                // a bad row, which is too short to contain the values
+			// A bad row may be too short to contain the values.
+			if begin < 0 {
 				continue
 			}
 			// moves.Bytes is a permutation: byte k in the stored order is byte moves.Bytes[k] as delivered.

@@ -25,10 +25,11 @@ func (s *Stream) windowLimit(packedLength int) shards.WindowLimit {
 	return shards.WindowLimit{Rows: 1 << 13, Bytes: 8 << 20}
 }
 
-// transformBatchRows returns how many rows of a window are transformed together: a power of two, and about
-// 256 KiB at most. A transform without packing, or with Packing.Keep, gets fewer rows, because its output
-// may be far larger than its input, as decoded images are.
+// transformBatchRows returns how many rows of a window are transformed together. The number is a power of two, and
+// the rows take about 256 KiB at most.
 func (s *Stream) transformBatchRows(w *window) int {
+	// Use fewer rows where the output may be far larger than the input, as decoded images are. That is the case if a
+	// transform's output is not packed, or if packed rows keep columns such as images (Packing.Keep).
 	maxRows := 256
 	if s.Transform != nil && s.packing == nil {
 		maxRows = 32
@@ -37,8 +38,8 @@ func (s *Stream) transformBatchRows(w *window) int {
 		maxRows = 4
 	}
 	const maxBytes = 256 << 10
-	tableRows := int64(len(w.positions))
-	rowsThatFit := max(1, maxBytes*tableRows/max(1, w.Size))
+	windowRows, windowBytes := int64(len(w.positions)), max(1, w.Size)
+	rowsThatFit := max(1, maxBytes*windowRows/windowBytes)
 	powerOfTwo := 1 << (bits.Len64(uint64(rowsThatFit)) - 1) // rounds down: 100 becomes 64
 	return min(maxRows, powerOfTwo)
 }
@@ -46,7 +47,7 @@ func (s *Stream) transformBatchRows(w *window) int {
 // sectionRows returns how many input rows of a window go into one section. A packed section
 // may later be merged with the following ones: see fullrows.go.
 func (s *Stream) sectionRows(w *window) int {
-	if s.packsWholeWindows() {
+	if s.packsWholeWindows() { // true for packing without Packing.Keep; the window is then one section
 		return max(1, len(w.shuffledRows))
 	}
 	return s.transformBatchRows(w)

@@ -37,8 +37,8 @@ func (c *TransformBatch) Origin(i int) (file string, row int) {
 	return c.stream.locateRow(c.origins[i])
 }
 
-// LeaveOut notes that the transform has made an array, but doesn't return it because it wouldn't be
-// packed. The stream passes its name to Packing.LeftOut.
+// LeaveOut records an array column that the transform has computed, but omits because packing would drop it.
+// The stream reports the column's name to Packing.LeftOut.
 func (c *TransformBatch) LeaveOut(column string) { c.leftOut = append(c.leftOut, column) }
 
 // Skip counts row i as bad. It returns an error if Options.SkipBad doesn't allow that.
@@ -98,13 +98,14 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 			return nil, err
 		}
 		if s.Transform == nil || len(input.origins) == 0 {
+			// The result takes over the input's memory, which is on the heap and needs no Release.
 			return &result{columns: columnsOf(input.Batch), nulls: input.Nulls, origins: input.origins}, nil
 		}
 		r, err := s.callSafely(ctx, input)
 		bad, isBad := errors.AsType[*batch.SampleError](err)
-		canSkip := isBad && !fault.IsPassing(err) // a transient error is not the row's fault
+		canSkip := isBad && !fault.IsPassing(err) // a "passing" error is transient, and so not the row's fault
 		if !canSkip || ctx.Err() != nil {
-			return r, err
+			return r, err // this includes the usual case, success
 		}
 		i := slices.IndexFunc(input.origins, func(o origin) bool { return o.sample() == bad.Sample })
 		if i < 0 {
@@ -116,7 +117,7 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		}
 		rows = slices.DeleteFunc(slices.Clone(rows), func(row int) bool { return w.originOf(row) == input.origins[i] })
 	}
-	return new(result), nil
+	return new(result), nil // no rows are left
 }
 
 // columnsOf returns views of all columns of a batch.
@@ -163,7 +164,8 @@ func (s *Stream) callAndCheck(ctx context.Context, c *TransformBatch) (*result, 
 	if err := c.checkInputs(columns); err != nil {
 		return nil, err
 	}
-	if !s.Foreign {
+	mayReuseMemory := !s.Foreign // a foreign transform must return new memory from each call
+	if mayReuseMemory {
 		columns = cloneColumns(columns)
 	}
 	return &result{columns: columns, origins: c.origins, inputs: c.inputs, leftOut: c.leftOut}, nil

@@ -7,15 +7,18 @@ import (
 	"strings"
 )
 
-// This file writes and parses the counts that a rank saves in its cursor. They are one word, with one group of
-// numbers in base 36 for each source:
+// This file writes and parses the counts of delivered rows that a rank saves in its state. They are one of the
+// space-separated words in Cursor.Bookmarks, with one group of numbers in base 36 for each source:
 //
 //	#RANK/WORLD:ALL.ROWS.TOKENS.PADDING,...[@EPOCH.STEP]
 //
-// A source without tokens has only ALL.ROWS. If the rank's counts are incomplete (Count.Lost), only ALL is stored.
-// EPOCH.STEP is RankCounts.Since.
+// ALL is the number of rows delivered to all ranks together. ROWS, TOKENS and PADDING are this rank's share.
+// A source without tokens has only ALL.ROWS. If the share is incomplete (Count.Lost), only ALL is stored.
+//
+// The optional suffix (RankCounts.Since) is the position at which the counts were taken. Python adds it if they are
+// older than the rest of the state.
 
-// String returns the stored form, without Since, which only Python adds.
+// String returns the stored form, without the optional suffix.
 func (saved RankCounts) String() string {
 	sources := make([]string, len(saved.Counts))
 	for id, c := range saved.Counts {
@@ -50,7 +53,7 @@ func Parse(bookmarks string, sources int) (run RunCounts, err error) {
 			return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid row and token counts %.80q; "+
 				"load the state without modifying it", text)
 		}
-		saved.Counts = saved.grown(sources)
+		saved.Counts = saved.grown(sources) // adds zeros for the sources that were added later
 		run = append(run, saved)
 	}
 	return run, nil

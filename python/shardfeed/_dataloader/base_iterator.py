@@ -77,8 +77,8 @@ class BaseIterator(_BaseDataLoaderIter):
         self._carries_state = is_iterable and resume_checks.carries_state(loader.dataset)
         position.leave(samplers, self)  # completes the previous iteration's record
         if self._began_from is not None:
-            # torchdata continues an unfinished iteration even if it has no batches left.
-            may_be_empty = torchdata_state is not None and not torchdata_state.left  # `left` means finished
+            # torchdata continues an iteration that the loop had not left yet, even if no batches remain.
+            may_be_empty = torchdata_state is not None and not torchdata_state.left
             self._begin_from_saved(loader, samplers, self._began_from, may_be_empty)
         elif self._has_workers():  # persistent workers are still running from the previous iteration
             self._begin_epoch(loader, samplers, passes=self._iteration.record.passes + 1)
@@ -113,7 +113,10 @@ class BaseIterator(_BaseDataLoaderIter):
             iteration.begin(fetcher, self, is_resumed=False)
 
     def _patched_indices(self) -> abc.Iterator[object] | None:
-        """Return PyTorch's placeholder indices for an IterableDataset if _next_index is patched, or else None."""
+        """Return the indices from PyTorch's _next_index if another library has patched that method, or else None.
+
+        For an IterableDataset, the indices are only placeholders.
+        """
         return indices_of(self) if is_patched(_BaseDataLoaderIter._next_index) else None
 
     def _draw_as_torch(
@@ -137,10 +140,11 @@ class BaseIterator(_BaseDataLoaderIter):
         if has_new_workers:
             super().__init__(loader)  # steps 1 and 2
             snapshot, states = samplers.snapshot(), history.states(samplers)
-        shared_seed = self._shared_seed
-        super()._reset(loader, has_new_workers)  # step 3; PyTorch also passes first_iter by position
-        if has_new_workers:  # for a DataPipe, __init__ and _reset both draw a shared seed; new workers get the first
-            self._shared_seed = shared_seed
+        # For a DataPipe, __init__ and _reset both draw a shared seed. New workers get the one from __init__.
+        seed_before_reset = self._shared_seed
+        super()._reset(loader, has_new_workers)  # step 3; the flag is first_iter, passed by position as PyTorch does
+        if has_new_workers:
+            self._shared_seed = seed_before_reset
         return snapshot, states
 
     def _begin_from_saved(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, may_be_empty: bool) -> None:
@@ -160,7 +164,7 @@ class BaseIterator(_BaseDataLoaderIter):
             if has_resumed:
                 return
         else:
-            # Other ranks may run their sampler through the saved epoch, so match their calls to iter(sampler).
+            # This rank needs no replay, but others may. Call iter(sampler) as often as they do, to stay in step.
             pad_whole_replay(samplers, self._position, saved, record)
         self._begin_epoch_after(loader, samplers, saved, record)
 
@@ -168,7 +172,8 @@ class BaseIterator(_BaseDataLoaderIter):
         """Start the epoch after a saved iteration that does not continue. `record` describes this run's settings."""
         has_generators = self._position.seeds.has_generators_of(saved, samplers)
         resume_warnings.warn_of_next_epoch(saved, record, samplers, has_generators)
-        # Persistent workers keep their base seed between epochs, so the new workers stand in for the saved ones.
+        # Persistent workers keep their base seed between epochs. To reproduce that, treat the new workers as the saved
+        # ones, by continuing their count of passes.
         continues_workers = saved.persistent and record.persistent
         if continues_workers and saved.iterable:
             continues_workers = can_restore_workers(saved, record)
@@ -202,7 +207,7 @@ class BaseIterator(_BaseDataLoaderIter):
         return True
 
     def _resume_iterable(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> bool:
-        if resume_checks.check_epoch_is_later(saved, samplers.epoch()):
+        if resume_checks.check_epoch_is_later(saved, samplers.epoch()):  # set_epoch has moved past the saved epoch
             return False
         resume_checks.check_iterable(saved, record, loader.dataset)
         samplers.set_epoch(saved.epoch)
@@ -282,7 +287,7 @@ class BaseIterator(_BaseDataLoaderIter):
             native=reader_settings.native_settings(loader, position.times.native),
             sampled=reader_settings.sampled_rows(loader),
             torch_seeds=self._torch_seeds,
-            # Whether the reader fills in result.first, which the main process compares between iterations.
+            # Whether the reader reports its first batch that used random numbers, to compare between iterations.
             compares=has_our_seeds and self._began_from is None and not position.comparer.has_warned,
         )
 

@@ -34,13 +34,16 @@ def collation_for(collate_fn: Collator, batched: bool, context: WorkerContext, r
     if not batched or not _is_default_collate(collate_fn):
         return Collation(recorder.collator(collate_fn), is_default=False, may_bypass=False)
     substitute = torch_collator(stacking(context) if context.workers else _stack_in_main_process)
-    # A handler that the program has registered for any other type might apply to tuples or images.
+    # The substitute respects the program's handlers, but a fast path would skip them, such as one for tuples or images.
     has_only_stock_handlers = all(map(_is_stock_handler, collate.default_collate_fn_map.values()))
     return Collation(recorder.collator(substitute), is_default=True, may_bypass=has_only_stock_handlers)
 
 
 def _is_default_collate(collate_fn: object) -> bool:
-    """Report whether collate_fn is default_collate with its standard handlers, so torch_collator can replace it."""
+    """Report whether collate_fn is default_collate, with stock handlers for tensors, arrays and ints.
+
+    The default device must also be the CPU. torch_collator can then replace collate_fn.
+    """
     default_device = torch.empty(()).device  # the program may have called torch.set_default_device
     if default_device.type != "cpu" or collate_fn is not default_collate:
         return False

@@ -56,7 +56,8 @@ class DatasetState:
 
     def __init__(self, dataset: UserDataset) -> None:
         self._dataset = dataset
-        self.huggingface = LoadedDatasets(dataset)  # these would reuse a loaded state unless they are reset
+        # A Hugging Face dataset starts every iteration at its loaded state until it is reset. This object resets them.
+        self.huggingface = LoadedDatasets(dataset)
         self._iterator: Any = None  # the current iterator, if it has its own state_dict
         # The state_dict of a Dataset that is also an nn.Module contains weights, not a position.
         has_weights = isinstance(dataset, torch.nn.Module) and isinstance(dataset, torch.utils.data.Dataset)
@@ -118,10 +119,10 @@ class DatasetState:
                 may_be_own_iterator = hasattr(type(self._dataset), "__next__")
                 if not may_be_own_iterator:
                     raise
-                self._load_error = error
+                self._load_error = error  # begin retries the load, or raises this error
 
     def begin(self, iterator: Any, state: str | None, reloads_dataset: bool) -> None:
-        """Remember the result of iter(dataset), and finish restoring `state`, which was passed to load, if any.
+        """Remember the result of iter(dataset), and finish restoring the state that load received (None if no load).
 
         With `reloads_dataset`, the state is loaded into the Dataset a second time. This is for a Dataset that is its
         own iterator, and resets its position in __iter__.
@@ -144,8 +145,8 @@ class DatasetState:
     def _was_changed_by_iter(self, loaded: WithIterator) -> bool:
         """Report whether __iter__ has changed the restored Dataset, for example by incrementing an epoch counter.
 
-        This is checked only if the iterator has a state too. That state determines the next batch, so verifying the
-        batch would not reveal the change.
+        The caller normally notices such a change when it verifies the next batch. But if the iterator has a state too,
+        that state determines the batch and hides the change. So only that case is checked here.
         """
         if not loaded.iterator or not loaded.dataset:
             return False

@@ -54,7 +54,7 @@ class InLoopFetcher:
     may start for image transforms (its engine). Between iterations, that process is left idle so that it can be reused.
     """
 
-    processes = ()
+    processes = ()  # the worker processes, of which there are none
 
     def __init__(
         self, spec: ReaderSpec, pin_memory: bool, warning: ThreadWarning | None, lifetime: Lifetime, pacer: Pacer
@@ -64,7 +64,8 @@ class InLoopFetcher:
         self._stopwatch = Stopwatch()
         self.close = weakref.finalize(self, _leave_idle, self._reader.runner.engine, self._reader.read_ahead, lifetime)
         self.close.atexit = False
-        lifetime.own(lifetime, end_idle)  # closing the loader calls end_idle(lifetime), which stops the idle Go process
+        # Make closing the loader call end_idle(lifetime), which stops the idle Go process.
+        lifetime.own(lifetime, end_idle)
         # The context in which batches are read. It watches other threads only if the reader may use random numbers.
         self._watching = warning.watching if warning is not None and spec.may_use_random_numbers() else nullcontext
         self._pin_memory = pin_memory
@@ -94,7 +95,7 @@ class InLoopFetcher:
         self._pacer.add_cost(self._stopwatch.stop())
         self._task = None
         should_deliver = self._iteration.note(task, 0, result)
-        return result if should_deliver else None
+        return result if should_deliver else None  # nothing to deliver means that the data has ended
 
     def batch(self, result: Result) -> Collated:
         """Return the batch of a result, or raise its error."""

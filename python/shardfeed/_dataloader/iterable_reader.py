@@ -52,11 +52,12 @@ class IterableReader:
         if isinstance(task, BeginTask):
             return self._begin_from_any_thread(task)
         has_begun = self._cursor.bookmark is not None or self._failure is not None
-        if not has_begun:  # a new worker is sent no BeginTask
+        if not has_begun:  # a new worker that starts at the first row may get no BeginTask
             self._begin(BeginTask(task, shared_seed=None))
             self._sent_bookmark = None  # that result was discarded, so the bookmark must still be sent
         if self._failure is not None:
             return Result(failure=self._failure)
+        # Without workers, reading advances the program's own Dataset. A later resume must know that, to rewind it.
         if not self._context.workers and not self._has_noted_read:
             self._has_noted_read = True
             self._cursor.state.note_read()
@@ -82,6 +83,7 @@ class IterableReader:
 
     def _begin_from_any_thread(self, task: BeginTask) -> Result:
         """Call _begin. Normally only the main thread may set the global RNGs, so another thread must borrow them."""
+        # task.mark is where to resume, and task.previous is where the previous iteration ended.
         dataset_uses_rng = any(mark is not None and mark.drew for mark in (task.previous, task.mark))
         must_borrow = dataset_uses_rng and not owns_generators()
         with borrowing_generators("IterableDataset") if must_borrow else nullcontext():
@@ -96,10 +98,10 @@ class IterableReader:
             if task.mark is None:  # start at the first row
                 self._resumer.prepare_dataset(task)
                 self._cursor.start_at_first_row()
-            elif task.now is None:  # resume in a worker; `now` has the saved RNG states of the main process
+            elif task.now is None:  # resume in a worker
                 problem = self._resumer.resume(task, initial_state)
                 return Result(batch=problem, mark=self._mark_to_send())
-            else:  # resume in the main process
+            else:  # resume in the main process, whose saved RNG states are in task.now
                 return self._resume_without_workers(task, initial_state)
         except Exception as error:
             self._failure = Failure(error, task.describe())
@@ -107,7 +109,10 @@ class IterableReader:
         return Result(mark=self._mark_to_send())
 
     def _known_initial_state(self, task: BeginTask) -> str | None:
-        """Return the state_dict that the Dataset had at its first use, if the task's iteration started from it."""
+        """Return the state_dict that the Dataset had at its first use, if the task's iteration started from it.
+
+        That is assumed for a first iteration without workers, unless set_epoch may have changed the Dataset since.
+        """
         if self._context.workers:
             return None
         initial_state = self._cursor.state.initial_state()  # the first call stores the state, so always make it
@@ -127,7 +132,7 @@ class IterableReader:
         try:
             problem = self._resumer.resume(task, initial_state)
             result = Result(batch=problem, mark=self._mark_to_send())
-            if problem is ResumeProblem.WRONG:  # the main process will send another BeginTask
+            if problem is ResumeProblem.WRONG:  # the replay missed the mark, so another BeginTask will retry it
                 return result
             self._pending.extend(self._run_task(task.read) for _ in range(task.ahead))
             program_states = _states_after_replay(program_states, get_states(), task.now, states_before_iter)

@@ -47,7 +47,8 @@ class MapReader:
         self._builder = builder_for(spec, context, self._seeder, collation, self.runner)
         self._seeds_whole_batch = needs_seeds and not self._builder.seeds_samples
 
-        is_plain_tensor_dataset = collation.may_bypass and not needs_seeds  # any other Dataset needs seeds
+        # Only a TensorDataset with default_collate needs no seeds, because it runs no user code.
+        is_plain_tensor_dataset = collation.may_bypass and not needs_seeds
         are_fast_paths_disabled = bool(spec.native.obstacle)
         self._may_gather = is_plain_tensor_dataset and not are_fast_paths_disabled
 
@@ -61,8 +62,8 @@ class MapReader:
         if self._may_gather:
             began = perf_counter()
             batch = gather(self._spec.dataset, task.indices, self._context)
-            if batch is not None:
-                # There is no failure, unseeded generator or mark. Positional arguments are faster than keywords.
+            if batch is not None:  # None means that the rows must be read one by one after all
+                # The fields `failure`, `unseeded` and `mark` are empty. Positional arguments are faster than keywords.
                 return Result(batch, None, perf_counter() - began, "", None, Report(len(task.indices)))
         if self._restoring_seeds is None:
             return self._run_task(task)
@@ -73,7 +74,8 @@ class MapReader:
         """Seed the generators and build a batch. An error is returned in the Result."""
         began = perf_counter()
         context, generators = self._context, self._generator_watch
-        epoch_key = task.key.rpartition(" ")[0]  # the key without its last word, which is the batch's number
+        # task.key is the text from which seeds are derived. Without its last word (the batch), it identifies the epoch.
+        epoch_key = task.key.rpartition(" ")[0]
         is_new_iteration = self.runner.note_batch(epoch_key, task.number)
         if is_new_iteration:
             self._builder.begin_iteration()

@@ -32,7 +32,7 @@ class Bookmarks:
     """A cache of the bookmarks from the last loaded state and from recent batches."""
 
     _reached = (0, 0)  # the position of the next batch that the training loop is expected to receive
-    _is_unchecked = False  # whether bookmarks were just loaded, and must be requested again after the next batch
+    _is_unchecked = False  # whether bookmarks were just loaded, and no batch has been delivered since
 
     def __init__(self) -> None:
         self._loaded = ""  # the bookmarks of the last loaded state
@@ -48,7 +48,7 @@ class Bookmarks:
         return other
 
     def load(self, text: str, epoch: int, batch: int) -> None:
-        """Store the bookmarks of a loaded state that resumes at (epoch, batch)."""
+        """Store the bookmarks of a loaded state that resumes at (epoch, batch). If it has none, keep the cache."""
         self._reached = epoch, batch
         self._due = 0.0
         self._is_unchecked = bool(text)
@@ -63,7 +63,7 @@ class Bookmarks:
             self._jump(feed, epoch, batch)
         self._reached = epoch, batch + 1
         if self._is_unchecked:
-            # Go applies configuration changes before the first batch, so the loaded bookmarks may be out of date.
+            # Before this first batch, Go has applied any configuration change, which makes the loaded bookmarks stale.
             self._is_unchecked = False
             self.fetch(feed, epoch, batch + 1)
 
@@ -72,7 +72,7 @@ class Bookmarks:
         _report_jump(feed, self._reached, (epoch, batch))
         earlier = [(position, text) for position, text in self._seen if position < (epoch, batch)]
         self._seen = deque(earlier, maxlen=_CACHE_SIZE)
-        self._reached = epoch, batch  # set before fetch, which never looks beyond _reached
+        self._reached = epoch, batch  # set this first, because fetch clamps its position to _reached
         self.fetch(feed, epoch, batch)
 
     def refresh_if_due(self, feed: Feed, epoch: int, batch: int) -> None:
@@ -90,7 +90,8 @@ class Bookmarks:
         if feed is None or feed.forked or feed.broken:  # there is no reader process that this process can use
             return self.cached(epoch, batch)
         with suppress(RuntimeError, OSError):
-            calls = feed.connect()  # a signal handler may have interrupted a call on the usual socket
+            # Open a new socket, since we may be in a signal handler that has interrupted a call on the usual one.
+            calls = feed.connect()
             calls.limit(_TIMEOUT, lambda _: TimeoutError())
             with calls.socket:
                 text = str(calls.call({"Bookmarks": {"Epoch": epoch, "Index": batch}}))
@@ -107,16 +108,19 @@ class Bookmarks:
         if not usable:
             return self._loaded
         nearest = max(usable)
-        return usable[nearest] if nearest == wanted else _with_count_position(usable[nearest], nearest)
+        if nearest == wanted:
+            return usable[nearest]
+        return _with_count_position(usable[nearest], nearest)
 
     def clamp(self, epoch: int, batch: int) -> tuple[int, int]:
         """Clamp a position to what the training loop has received, so that skipped batches are not counted."""
         return min((epoch, batch), self._reached)
 
     def for_new_process(self, epoch: int, batch: int) -> str:
-        """Return the bookmarks to send to a new reader process. Mark them as "own" unless they were loaded."""
+        """Return the bookmarks to send to a new reader process. Those that this run produced are marked as "own"."""
         cached = self.cached(epoch, batch)
-        return cached if cached == self._loaded else as_own(cached)
+        is_from_this_run = cached != self._loaded
+        return as_own(cached) if is_from_this_run else cached
 
 
 def as_own(bookmarks: str) -> str:

@@ -113,6 +113,7 @@ class Position:
         self._go_to(epoch)
         self._named = True
         tracks_sampler_epoch = self._told is not None
+        # Reset the count of repeats only at the start of an epoch, so that a resumed epoch keeps its seeds.
         if tracks_sampler_epoch and self._next_start()["batch"] == 0:
             self._told = epoch
 
@@ -136,11 +137,12 @@ class Position:
             return
         if sampler_epoch == self.sampler_epoch:
             return
-        if self._loaded and sampler_epoch < self.sampler_epoch:  # after a restart, the program has yet to set the epoch
+        # After a restart, a sampler that is behind the loaded state has just not been given its epoch yet.
+        if self._loaded and sampler_epoch < self.sampler_epoch:
             return
         start = self._next_start()
         is_mid_epoch = start["batch"] and not note_of(start).last
-        if is_mid_epoch:  # OwnSampler.resume verifies the sampler instead
+        if is_mid_epoch:  # keep the loaded position; resuming will verify the sampler's indices against the digest
             return
         if self._loaded:
             self._loaded = {**self._loaded, "epoch": sampler_epoch, "batch": 0}
@@ -192,7 +194,7 @@ class Position:
         sampler_epoch: int | None,
     ) -> Claim:
         """Make a new iteration the owner, consume the loaded state, and return the iteration's claim."""
-        is_epoch_finished = note_of(self._loaded).last and first_batch > 0
+        resumes_at_epoch_end = note_of(self._loaded).last and first_batch > 0
         tracks_sampler_epoch = self.sampler_epoch is not None
         if tracks_sampler_epoch:
             self.sampler_epoch = sampler_epoch
@@ -202,7 +204,7 @@ class Position:
         self._loaded = {}
         self.skipper = None
         self._settings = run_settings(reader)
-        note = SamplerNote(self.sampler_epoch, last=is_epoch_finished, repeat=_count_repeats(epoch, self._told))
+        note = SamplerNote(self.sampler_epoch, last=resumes_at_epoch_end, repeat=_count_repeats(epoch, self._told))
         self._state = build_state(epoch, first_batch, self._settings, digest, note)
         self._claim = Claim(owner, self._settings, self._loads, outer=self._running_claim())
         return self._claim
@@ -241,7 +243,7 @@ class Position:
         step = claim.step
         if claim.loads == self._loads:  # nothing was loaded since the iteration began
             return
-        if step is None or step.last:  # the iteration has delivered either no batch or all of them
+        if step is None or step.last:  # only an iteration in the middle of its epoch is checked
             return
         loaded = {**claim.settings, **self._next_start()}
         has_custom_sampler = claim.settings["order"] == OWN_SAMPLER  # its saved "order" changes with every batch
@@ -299,7 +301,7 @@ class Position:
         if repeat == 0:
             return epoch
         last_set_epoch = epoch - repeat
-        return (last_set_epoch + repeat * _REPEAT_STRIDE) % 2**62
+        return (last_set_epoch + repeat * _REPEAT_STRIDE) % 2**62  # the result fits in an int64
 
     # Saving the position.
 
@@ -362,13 +364,14 @@ class Position:
             other._go_to(self.epoch)
             return other
         state = self.state(reader)
-        if not self.step:  # do not add the current batch size or rank, which may differ for the copy
+        if self.step is None:
+            # No batch was delivered. Omit the current batch size and rank, which may differ for the copy.
             state = with_bookmarks({"order": state["order"], **self._state}, reader)
         other._loaded = with_own_bookmarks(state)
         other._told = self._told
         other.has_skipped = self.has_skipped
         is_loaded_by_user = bool(self._loaded) and not self._copied
-        other._copied = not is_loaded_by_user
+        other._copied = not is_loaded_by_user  # a state from load_state_dict counts as such in the copy too
         other._named = self._named and bool(self._loaded)
         other._go_to(other._loaded["epoch"])
         return other
@@ -422,7 +425,7 @@ class Position:
     def left_behind(self, reader: Reader) -> int | None:
         """Return the loaded state's epoch if set_epoch has probably moved away from it by mistake, or None otherwise.
 
-        A mistake is likely after a configuration change or a skip, because step // len(loader) is then the wrong epoch.
+        Programs often compute the epoch as steps // len(loader), which is wrong after a configuration change or a skip.
         """
         loaded = self._loaded
         if not loaded or self._copied:
@@ -434,7 +437,7 @@ class Position:
         if not may_miscount:
             return None
         is_finished = resume_point(loaded, reader).batch >= reader.table["batches"]
-        if is_finished and self.epoch == loaded["epoch"] + 1:
+        if is_finished and self.epoch == loaded["epoch"] + 1:  # the normal move to the next epoch
             return None
         return int(loaded["epoch"])
 
@@ -481,7 +484,8 @@ class Position:
         epoch_was_set = self._named or self.sampler_epoch  # a sampler's epoch of 0 may be just its default
         is_epoch_finished = start_batch == length
         if is_epoch_finished and batch < start_batch and not epoch_was_set:
-            # The loaded epoch is finished, so a program that skips steps % length batches means the next epoch.
+            # The program has probably computed `batch` as steps % length. Since the loaded epoch is finished, it means
+            # a batch of the next epoch.
             epoch, start_batch = epoch + 1, 0
             self._go_to(epoch)
         if batch > start_batch:

@@ -2,9 +2,10 @@
 
 A state has a position ("epoch" and "batch"), and the settings that identify the run. Two kinds of data add to it:
 
-- A Stream adds bookmarks, which are its positions in the files (see bookmarks.py).
+- A Stream adds bookmarks, which are its positions in the files (see bookmarks.py). In memory they may be marked "own",
+  which means that this rank merely continues its own run.
 - A custom sampler adds a digest of the indices that it has yielded so far (see sampler.py). It also uses the "order"
-  entry to store a SamplerNote, which has the sampler's epoch.
+  entry to store a SamplerNote, which has the sampler's epoch, and whether its last batch was delivered (`last`).
 
 `reader` manages the Go process that samples the rows. reader.request has the Loader's options, reader.table describes
 the data, and reader.place has the rank and world size.
@@ -34,20 +35,21 @@ def build_state(epoch: int, batch: int, settings: State, digest: str | None, not
     state = {"epoch": epoch, "batch": batch, **settings}
     if settings["order"] != OWN_SAMPLER:
         return state
-    if digest and batch:
+    if digest and batch:  # before the first batch, there are no indices to verify
         state["indices"] = digest
         # Copy the digest into the note, with this rank's number. If a checkpoint keeps only this rank's state, the
         # other ranks can then see that the digest is not theirs.
-        # The exception is the end of an epoch with several ranks. There, OwnSampler.resume reacts to a mismatch by
-        # starting the next epoch, which one rank must not do alone.
-        if not note.last or settings["world_size"] == 1:
+        is_mid_epoch = not note.last
+        # After the last batch, a digest that doesn't match makes OwnSampler.resume start the next epoch. One rank of
+        # several must not do that alone, so the digest is then copied only if the world size is 1.
+        if is_mid_epoch or settings["world_size"] == 1:
             note = note._replace(rank=settings["rank"], batch=batch, indices=digest)
     state["order"] = note.text()
     return state
 
 
 def with_bookmarks(state: State, reader: Reader) -> State:
-    """Add this rank's bookmarks to the state of a Stream, unless the state already has bookmarks."""
+    """Add this rank's bookmarks to a Stream's state. If it already has bookmarks, only remove their "own" mark."""
     if not has_streams(reader):
         return state
     if BOOKMARKS in state:

@@ -5,7 +5,7 @@ seed is derived, and in a mixture each row's source. A bucket is a group of rows
 a unit.
 
 `reader` manages the Go process that reads the files. reader.request has the Loader's options, and reader.table
-describes the data.
+describes the data. The option "OwnSampler" is true if the user has passed a custom sampler.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 
 def checked_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
     """Validate a custom sampler's indices if Go is going to read those rows."""
-    if not (reader.source.files and reader.request["OwnSampler"]):
-        return steps
-    return (step._replace(samples=row_numbers(step.samples, reader.table["rows"])) for step in steps)
+    if reader.source.files and reader.request["OwnSampler"]:
+        return (step._replace(samples=row_numbers(step.samples, reader.table["rows"])) for step in steps)
+    return steps
 
 
 def resolved_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
@@ -41,6 +41,7 @@ def resolved_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
 
 def with_replacements(reader: Reader, step: Step, samples: list[Any]) -> Step:
     """Return the step with its bad samples replaced. A replacement may come from a different source."""
+    # Look up the sources again. With buckets that is impossible, since resolve would take the rows for bucket numbers.
     if step.sources is not None and not reader.table["buckets"]:
         sources = reader.calls().resolve(samples)[1] if samples else []  # resolve returns (rows, sources)
         step = step._replace(sources=sources)
@@ -70,8 +71,8 @@ def positions_in_epoch(reader: Reader, step: Step, place: Place) -> range:
     # global batch, and how many of them earlier micro-batches have used.
     offsets = slots(rows, rank, world) if reader.table["slots"] else range(rank, rows, world)
     used = micro_batch * reader.request["BatchSize"]
-    has_repeated_rows = step.padded > 0  # such rows fill up a batch, so that all ranks have the same batch size
-    if micro_batch > 0 and not has_repeated_rows:
+    is_unpadded = step.padded == 0  # padding repeats rows, which would distort the count below
+    if micro_batch > 0 and is_unpadded:
         # In an epoch's last step, earlier micro-batches may not have been full. If the rank has 4 rows in the step
         # and this micro-batch has 1, the earlier ones used at most 3, even with batch_size=4.
         used = min(used, len(offsets) - len(step.samples))

@@ -45,7 +45,7 @@ class InWorkers:
     """Runs the jobs in worker processes. The Feed is responsible for closing them."""
 
     def __init__(self, pool: Pool, names: Sequence[str]) -> None:
-        # pool.close is a finalizer. Don't run it at exit: the workers block on Go, which must therefore stop first.
+        # pool.close is a weakref.finalize. Don't run it at exit, since the workers can stop only after Go has stopped.
         pool.close.atexit = False
         self._pool = pool
         self._task = _Serve(f"the transform {' or '.join(dict.fromkeys(names))}")
@@ -56,7 +56,7 @@ class InWorkers:
     def start(spec: TransformSpec, workers: Workers, feed: Feed) -> InWorkers | None:
         """Start workers, which replace any that registered earlier. Return None if workers cannot be started."""
         connect = partial(_register_worker, feed)
-        new_pool = partial(Pool, timeout=0)
+        new_pool = partial(Pool, timeout=0)  # 0 means no timeout
         pool = workers.start(spec, feed.table["workers"], connect, new_pool)
         return None if pool is None else InWorkers(pool, [transform.name for transform in spec.transforms])
 
@@ -68,10 +68,12 @@ class InWorkers:
         """Stop all workers after one has disconnected, and return the error. doing describes its job, if it had one."""
         self._task.doing = doing or self._task.doing
         try:
-            while self._tickets:  # this ends, because Go has told the remaining workers to stop
+            # Collect the workers' results until one explains the error. All will arrive, since Go has told the
+            # remaining workers to stop.
+            while self._tickets:
                 self._pool.wait(self._tickets)
                 for ticket in list(self._tickets):
-                    result = self._pool.take(ticket)
+                    result = self._pool.take(ticket)  # None if the result has not arrived yet
                     if isinstance(result, Failure):
                         return result.explained()
                     if result is not None:  # this worker has stopped normally
@@ -91,7 +93,7 @@ class InWorkers:
 
     def close(self) -> None:
         """Let the workers finish their rows and stop. Go must already have exited or told them to stop."""
-        with suppress(RuntimeError):
+        with suppress(RuntimeError):  # a dead worker no longer matters
             self._pool.wait([])  # process pending messages, so that the pool can notify the workers
         self._pool.close()
 
@@ -128,7 +130,7 @@ class InLoop:
                     self._do_job(calls)
 
     def is_needed(self) -> bool:
-        """Report whether the reader process is still running. An old one lives on while an iteration uses it."""
+        """Report whether this object's reader process is still running, and so may still send jobs."""
         return not self._feed.broken
 
     def original(self, failure: Failure) -> Failure:

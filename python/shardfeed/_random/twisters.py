@@ -21,7 +21,8 @@ import numpy.random
 
 from .threads import owns_generators
 
-# A Mersenne Twister's state is 624 words and an index into them. numpy stores the index last, and random first.
+# A Mersenne Twister's state is 624 words and an index into them.
+# The index comes last in numpy, and first in `random`.
 _WORDS = 624
 WORDS_AND_INDEX = struct.Struct(f"<{_WORDS + 1}I")
 RANDOM = vars(random)["_inst"]  # the instance behind the functions of the random module
@@ -56,10 +57,11 @@ def get_numpy() -> Any:
     if memory is None:
         return without_arrays(NUMPY.get_state(legacy=False))
     data = memory.raw
-    if not owns_generators():  # the fast path below temporarily changes the generator, which this thread must not do
+    # The fast path below temporarily changes the generator. A thread that doesn't own it must use get_state instead.
+    if not owns_generators():
         *_, has_normal, cached = NUMPY.get_state()
         return data, cached if has_normal else None
-    # Reading the cached normal changes the state, so restore the state afterwards.
+    # The fast way to read the cached normal is to draw a number. Then undo that draw.
     normal = pop_cached_normal(memory)
     if normal is None:
         memory.raw = data
@@ -75,7 +77,7 @@ def set_numpy(data: bytes, normal: float | None) -> None:
         *words, index = WORDS_AND_INDEX.unpack(data)
         NUMPY.set_state(("MT19937", words, index, normal is not None, normal or 0.0))  # type: ignore[arg-type]
         return
-    pop_cached_normal(memory)
+    pop_cached_normal(memory)  # empties the cache, since the new state has no cached normal
     memory.raw = data
 
 

@@ -23,7 +23,7 @@ def of_accelerate() -> tuple[int, int] | None:
     """Return the data-parallel rank and world size if Accelerate has a device mesh."""
     state_class = getattr(sys.modules.get("accelerate.state"), "AcceleratorState", None)
     state = getattr(state_class, "_shared_state", {})
-    mesh = state.get("ds_device_mesh", state.get("device_mesh"))
+    mesh = state.get("ds_device_mesh", state.get("device_mesh"))  # "ds" is DeepSpeed
     if mesh is None:
         return None
     sizes = dict(zip(mesh.mesh_dim_names or (), mesh.shape))
@@ -47,16 +47,18 @@ def of_fabric() -> tuple[int, int] | None:
 
 
 def of_jax() -> tuple[int, int] | None:
-    # Avoid jax.process_count until JAX's backends have started. It would start them, which claims the GPUs and makes a
-    # later jax.distributed.initialize fail.
+    """Return JAX's process index and count. Until its backends have started, prefer to read JAX's private state.
+
+    jax.process_count would start them, which claims the GPUs and makes a later jax.distributed.initialize fail.
+    """
     state: Any = getattr(sys.modules.get("jax._src.distributed"), "global_state", None)
     backends_have_started = getattr(sys.modules.get("jax._src.xla_bridge"), "backends_are_initialized", lambda: False)
     if not backends_have_started():
         if getattr(state, "client", None) is None:  # jax.distributed.initialize has not been called
             return None
-        # Only the TPU backend assigns its own process numbers. The others use the numbers in this state.
-        may_be_tpu = getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True)
-        if not may_be_tpu:
+        # The state has the right process numbers for all backends but the TPU's, which assigns its own.
+        is_state_reliable = not getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True)
+        if is_state_reliable:
             return (state.process_id, state.num_processes) if state.num_processes > 1 else None
     # The backends are running, or this may be a TPU, where there is no way to avoid starting them.
     jax = sys.modules["jax"]
@@ -78,7 +80,8 @@ def of_torchrun() -> tuple[int, int] | None:
 def gpu_count() -> int:
     """Return the number of GPUs, or 0 if counting them would initialize CUDA and so break it in forked children."""
     torch = sys.modules["torch"]
-    # device_count asks the driver's management library first, and CUDA only if that fails.
+    # device_count asks the driver's management library first, and initializes CUDA only if that fails.
+    # So try the library here. It returns a negative count if it fails.
     counter = "_device_count_amdsmi" if torch.version.hip else "_device_count_nvml"
     count_without_cuda = getattr(torch.cuda, counter, lambda: -1)
     is_safe = torch.cuda.is_initialized() or count_without_cuda() >= 0

@@ -93,6 +93,7 @@ class BatchBuilder:
         # Decoding and transforming images natively, which means in a Go process that belongs to this builder.
         self._runner = NativeRunner(spec.native, context.memory, context.workers)
         self._recorder = Recorder(self._runner)  # defers the image operations of user code, so that Go can run them
+        # A worker just pickles its images, so they can stay lazy: Pillow gets their pixels only on first use.
         self._decoder = ImageDecoder(self._runner, stays_lazy=context.workers > 0 and not spec.for_write)
         self._native = NativeColumns(source, self._runner, context.stacker) if source.native_columns else None
 
@@ -231,8 +232,9 @@ class BatchBuilder:
             return True
         if not self._reader.holds_rows:
             return False
-        # Held rows need the loop only if some are bad or lost. They arrive as a plain list only if none is bad.
-        return type(preloaded) is list and not self._reader.has_lost_rows
+        # Held rows can skip the loop if none is bad or lost.
+        has_no_bad_rows = type(preloaded) is list  # with bad rows, the reader returns a different type
+        return has_no_bad_rows and not self._reader.has_lost_rows
 
     def _preload(self, step: Step, rows: list[Index], seed_key: tuple[object, ...]) -> Any:
         """Read all rows of a step at once. Return None if they must be read one by one with __getitem__."""
@@ -267,6 +269,7 @@ class BatchBuilder:
             self._remove_bad_rows(step, rows, seed)
             if not self._bad_rows.skipped:  # no single row is to blame
                 raise
+        # The first call failed, and its bad rows are now replaced or dropped. Try again.
         seed()
         if self._bad_rows.dropped:
             return self._read_undropped(step, rows)
@@ -308,7 +311,7 @@ class BatchBuilder:
         dropped = self._bad_rows.dropped
         data = self._source.data
         runs_user_code = transform is not None or _is_custom_dataset(data)
-        needs_seed = runs_user_code or not spec.for_write
+        needs_seed = runs_user_code or not spec.for_write  # only a write() without user code can skip seeding
         # User code may reuse one dict or array for every row, so write() needs a copy of each result.
         needs_copy = spec.for_write and runs_user_code and not self._call_clones_rows
         stacks_early = self._can_stack_early()
@@ -316,7 +319,7 @@ class BatchBuilder:
         for k, (row, position) in enumerate(zip(rows, step.positions)):
             if status[MUST_EXIT]:
                 raise SystemExit
-            # If the row was lost, `rows` already has the number of its replacement.
+            # Preloading has already replaced each lost row in `rows`, so a changed number reveals the loss.
             is_lost = reader.has_lost_rows and row != step.samples[k]
             if is_lost and spec.for_write:  # writing the replacement would duplicate a row
                 samples.append(None)
@@ -329,6 +332,7 @@ class BatchBuilder:
             status[CURRENT_ROW] = row_in_status(row)
             if needs_seed:
                 seed(position)
+            # For Result.used_random, compare the global generators before and after the epoch's first sample.
             states_before = get_states() if spec.checks_random_use and position == 0 else None
             try:
                 sample = data[row] if preloaded is None else reader.item(step, row, preloaded, k)

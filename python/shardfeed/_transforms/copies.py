@@ -15,7 +15,7 @@ How we recognize an unchanged value depends on its type:
     and after the call (snapshots.py). If in doubt, we treat the value as new.
   - Booleans and small integers are interned, so a new value can have the same identity as a source value. Under the
     original key that is harmless, since the column just keeps its type. Under a new key, we require evidence of a
-    rename: the same row had the value under a key that was removed, and that column's type is compatible with int64.
+    rename: the same row had the value under a key that was removed.
   - Class labels are never matched by identity, because a false match would attach the wrong class names. The transform
     receives each label as a Code, which is an int subclass that remembers its column.
 
@@ -125,7 +125,7 @@ class Tracking:
         """Transform a row, and return the marked result. touched lists the keys that may change, or is None for all."""
         inputs = _CallInputs(self, touched)
         result = function(inputs.add(row))
-        if inputs.watched:
+        if inputs.watched:  # the row has mutable values
             inputs.compare_snapshots()
         return inputs.mark(result, row)
 
@@ -230,13 +230,13 @@ class _CallInputs:
         return row
 
     def _needs_no_snapshot(self, name: str) -> bool:
-        """Report whether a column is known to stay unchanged."""
+        """Report whether a column is known to match the source: neither the transform nor reading can change it."""
         is_untouched = self._touched is not None and name not in self._touched
-        # If reading alters images, even a column that the transform never sees may differ from what the source stores.
         return is_untouched and not self._tracking.changes_images
 
     def _snapshotter(self) -> Snapshots:
         if self._snapshots is None:
+            # An array may be an image that reading has converted. Without a snapshot, it counts as new.
             self._snapshots = Snapshots(takes_arrays=not self._tracking.changes_images)
         return self._snapshots
 
@@ -245,7 +245,7 @@ class _CallInputs:
         for name, rows, values, old_snapshots in self.watched:
             unchanged = self._unchanged[name]
             for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().of_each(values)):
-                if old is not None and old == new:
+                if old is not None and old == new:  # None means that no snapshot could be taken
                     unchanged[id(value)] = row
 
     def input_rows_of(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
@@ -277,13 +277,15 @@ class _CallInputs:
         columns = columns_of(results, dict)
         if columns is None:
             return None
-        if len(self._rows) < 2:  # a failed call is retried one row at a time, and those results are joined as lists
+        # A call with one input row may be the retry of a failed batch. The caller joins such results as lists of rows.
+        if len(self._rows) < 2:
             return None
         marked = {}
         for name, values in columns:
             row_numbers = list(map(self._unchanged[name].get, map(id, values)))
             has_unmatched = None in row_numbers
-            if has_unmatched and set(map(type, values)) != {str}:  # new strings need no further work
+            # Examine the unmatched values one by one. For a column of strings, that would change nothing.
+            if has_unmatched and set(map(type, values)) != {str}:
                 output_keys = results[0].keys()  # the same in every row
                 values = [
                     self._mark_unmatched(name, value, output_keys, input_row) if row_number is None else value
@@ -303,7 +305,8 @@ class _CallInputs:
         kind = type(value)
         if kind is str or kind is Code or value is None:  # Python encodes these, and they need no clone
             return value
-        # A class label or a time may have been converted or copied, so compare it by value.
+        # A class label or a time may have been converted or copied, so compare it by value. That requires a call with
+        # one input row, since only then is it certain which value to compare with.
         has_one_input = len(self._rows) == 1
         is_label = kind is not bool and name in self._tracking.classes
         if is_label and has_one_input:
@@ -332,9 +335,10 @@ class _CallInputs:
     def _find_renamed(self, name: object, value: int, output_keys: Collection[object], input_row: Any) -> Copy | None:
         """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value."""
         input_keys = self._rows[0]  # a whole row, of which only the keys are used
-        if name in input_keys:
+        if name in input_keys:  # the key is not new
             return None
-        if input_row is None and type(value) is not bool:  # an integer must be confirmed by its own input row
+        # If the input row is unknown, a boolean may still be copied from any row, but an integer counts as new.
+        if input_row is None and type(value) is not bool:
             return None
         removed = [column for column in input_keys if column in self._tracking.small and column not in output_keys]
         # Try the key at the same position first. If {"a": 1, "b": 1} became {"x": 1, "y": 1}, "y" came from "b".
@@ -373,7 +377,7 @@ class _CallInputs:
         if self._by_snapshot is None:
             self._by_snapshot = _index_by_snapshot(self.watched)
         equal = self._by_snapshot.get(snapshot, ())
-        # Lists and dicts must keep their key, because they may be equal to a different column by chance.
+        # A value under a new key may come from any column, unless it is a list or dict: those may be equal by chance.
         may_be_renamed = name not in self._rows[0] and type(value) not in (list, dict)
         return next((copy for copy in equal if copy.column == name or may_be_renamed), None)
 

@@ -16,14 +16,14 @@ import numpy
 from .._base.hints import Array, Sample
 from .._feed.jobs import Column
 
-_POSITIONS = "position_ids"
+_POSITIONS = "position_ids"  # its shape is [tokens], or [axes, tokens] if a token has several coordinates
 
 
 class Kept:
     """One kept column. Its rows have any number of items, all of one type and shape."""
 
     def __init__(self, name: str) -> None:
-        self.is_in_some_row = False
+        self.is_in_some_row = False  # whether any row has had this column, even with an empty value
         self._name = name
         self._item_type: tuple[str, tuple[int, ...]] | None = None  # the dtype and shape of an item, once known
         self._offsets = [0]
@@ -48,7 +48,7 @@ class Kept:
         """Add the items of an array, and return their number."""
         if not array.size:
             return 0
-        if self._name == _POSITIONS:  # this column has one item per token, so its token axis must come first
+        if self._name == _POSITIONS:  # a special case: its items are tokens, but models put the token axis last
             dtype, array = "int64", _with_tokens_first(dtype, array)
         if self._item_type is None:
             self._item_type = dtype, array.shape[1:]
@@ -73,7 +73,10 @@ class Kept:
         return len(array)
 
     def _as_array(self, value: Sample) -> tuple[str, Array]:
-        """Convert a value to an array with at least one axis. Also return its dtype, as bfloat16 is stored as int16."""
+        """Return the name of a value's dtype, and the value as an array with at least one axis.
+
+        NumPy has no bfloat16 of its own, so such values become an int16 array with the same bits.
+        """
         torch = sys.modules.get("torch")
         try:
             if torch is not None and isinstance(value, (list, tuple)) and isinstance(value[0], torch.Tensor):
@@ -110,7 +113,7 @@ def _with_tokens_first(dtype: str, positions: Array) -> Array:
             f"Expected column {_POSITIONS!r} to contain integers with shape [tokens] or [axes, tokens], but got dtype "
             f"{dtype} and shape {list(positions.shape)}."
         )
-    if positions.ndim == 2 and len(positions) == 1:
+    if positions.ndim == 2 and len(positions) == 1:  # treat [1, tokens] like [tokens]
         positions = positions[0]
     return positions.T.astype("int64")
 

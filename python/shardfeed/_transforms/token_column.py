@@ -61,6 +61,7 @@ class TokenColumn:
         for dtype, parts in self._runs:
             lengths.append(numpy.fromiter(map(len, parts), "int64", len(parts)) // dtype.itemsize)
             runs.append(numpy.frombuffer(b"".join(parts), dtype))
+        # Empty runs must not affect the common dtype.
         runs = [run for run in runs if run.size] or [numpy.empty(0, _INT32)]
         common = _common_type(runs)
         values = (
@@ -71,7 +72,7 @@ class TokenColumn:
         return Column(self.name, common, numpy.concatenate(lengths).cumsum().astype("int32"), values)
 
     def _encode_other(self, value: Sample) -> tuple[numpy.dtype[Any], bytes]:
-        """Return the dtype and bytes of an array, a tensor, or a list with items other than 64-bit integers."""
+        """Return the dtype and bytes of a value that _encode_integers doesn't handle, such as an array or a tensor."""
         if not self.is_required and not numeric_length(value):
             return _INT32, b""
         numbers = _as_array(value)
@@ -80,11 +81,12 @@ class TokenColumn:
         if not numbers.size:
             return _INT32, b""
         kind = numbers.dtype.kind
-        if kind not in ("iu" if self._is_tokens else "biuf"):
+        allowed_kinds = "iu" if self._is_tokens else "biuf"
+        if kind not in allowed_kinds:
             self._raise_invalid(value, numbers)
         if kind == "f" and _has_huge_integer(value):  # NumPy has silently converted the integers to floats
             self._raise_invalid(value, numbers)
-        if kind == "u" and numbers.dtype.itemsize >= 8:
+        if kind == "u" and numbers.dtype.itemsize >= 8:  # uint64 is stored as int64
             if numbers.max() >= 2**63:
                 self._raise_invalid(value, numbers)
             return _INT64, numbers.astype(_INT64).tobytes()
