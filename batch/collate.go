@@ -10,9 +10,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 )
 
-// Collate returns a function that reads a step, to be used by a loader. It
-// calls get for each sample and passes the results to join, in the order of the
-// step.
+// Collate returns a function with which a loader reads a step (the samples of one
+// batch). That function calls get for each sample, and passes the results to join
+// in the order of step.Samples.
 //
 // get is called from several goroutines: up to limit samples of a step are read at
 // once, or 64 if limit is 0. The limit applies per step, so a loader with 4
@@ -27,7 +27,8 @@ func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, erro
 	return func(ctx context.Context, step Step) (T, error) {
 		var zero T
 		samples := make([]S, len(step.Samples))
-		isRead := make([]bool, len(step.Samples)) // stays false if get calls runtime.Goexit
+		// If get calls runtime.Goexit, its goroutine ends without an error. isRead detects that.
+		isRead := make([]bool, len(step.Samples))
 		err := parallel.For(ctx, len(samples), limit, func(ctx context.Context, row int) (err error) {
 			samples[row], err = readSample(ctx, get, step.Epoch, step.Samples[row])
 			isRead[row] = err == nil
@@ -72,8 +73,8 @@ func (e *SampleError) Error() string { return fmt.Sprintf("sample %d: %v", e.Sam
 // Unwrap returns the cause.
 func (e *SampleError) Unwrap() error { return e.Err }
 
-// cancelled reports whether a read may have failed only because it was told to stop. Not every
-// reader wraps the error of its context.
+// cancelled reports whether a read may have failed only because it was told to stop. Once ctx has
+// ended, any error counts, because not every reader wraps the error of its context.
 func cancelled(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, context.Canceled)
 }

@@ -40,8 +40,8 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	for i := range rows {
 		values[i] = reflect.ValueOf(&rows[i]).Elem()
 	}
-	// Nulls must be non-nil even if it stays empty. A pipeline treats nil as "unknown", and would copy
-	// the nulls of the Transform's input to this batch.
+	// The Nulls map must be non-nil even if it stays empty. A pipeline treats a nil map as "unknown", and would
+	// copy the nulls of the Transform's input to this batch.
 	e := encoder{draft: Batch{Step: step, Nulls: map[string][]Null{}, Kinds: map[string]string{}}}
 	if err := e.add(tree.member, values); err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 
 // encoder collects the columns of a batch of structs.
 type encoder struct {
-	draft   Batch // collects the Nulls and Kinds of the result; apart from these, it only has the Step
+	draft   Batch // holds the Step, and collects the Nulls and Kinds (per-column metadata) of the result
 	columns []Column
 }
 
@@ -67,7 +67,7 @@ type encoder struct {
 // in each row, or the zero reflect.Value if an enclosing struct pointer is nil.
 func (e *encoder) add(m member, values []reflect.Value) error {
 	for i := range values {
-		values[i] = reflect.Indirect(values[i])
+		values[i] = reflect.Indirect(values[i]) // a nil pointer becomes the zero Value too
 	}
 	hasColumnPerField := len(m.members) > 0 && indirect(m.typ).Kind() == reflect.Struct
 	if !hasColumnPerField {
@@ -85,10 +85,10 @@ func (e *encoder) add(m member, values []reflect.Value) error {
 			return err
 		}
 	}
-	if m.typ.Kind() != reflect.Pointer {
-		return nil
+	if m.typ.Kind() == reflect.Pointer {
+		return e.checkStructPointers(m, values, e.columns[firstColumn:])
 	}
-	return e.checkStructPointers(m, values, e.columns[firstColumn:])
+	return nil
 }
 
 // checkStructPointers fails if a row has a non-nil pointer to struct m, but only nulls in m's columns.

@@ -9,8 +9,8 @@ import (
 
 // deviceBuffers holds the device memory of a Feeder: a few buffers, each for one batch.
 //
-// The device has two work queues, one for copies and one for compute. Queued compute may still be reading
-// a buffer, so it must finish before the buffer is freed.
+// The device has two streams (work queues), one for copies and one for compute. Queued compute may still be
+// reading a buffer, so awaitCompute must be called before the buffer is freed.
 type deviceBuffers struct {
 	dev Device
 	mem []Mem // each has Len 0 until its first use; free removes the entries
@@ -40,7 +40,7 @@ func (b *deviceBuffers) reallocate(i, size int) error {
 			return err
 		}
 		b.mem[i] = Mem{}
-		size += size / 8 // batches vary in size, so add headroom to make this wait rare
+		size += size / 8 // batches vary in size, so add headroom to make reallocations rare
 	}
 	m, err := b.dev.Alloc(size)
 	if err != nil {
@@ -52,6 +52,7 @@ func (b *deviceBuffers) reallocate(i, size int) error {
 
 // awaitCompute waits for the compute queued so far.
 func (b *deviceBuffers) awaitCompute() error {
+	// The wait uses an empty copy, which needs an allocated buffer as its destination. Any buffer will do.
 	allocated := slices.IndexFunc(b.mem, func(m Mem) bool { return m.Len > 0 })
 	if allocated < 0 {
 		return nil // nothing was copied yet
@@ -70,7 +71,7 @@ func (b *deviceBuffers) awaitCompute() error {
 	return nil
 }
 
-// free frees the buffers. It keeps those that the device fails to free.
+// free frees the buffers. It keeps those that the device fails to free, so that a later call can try again.
 func (b *deviceBuffers) free() error {
 	var errs []error
 	b.mem = slices.DeleteFunc(b.mem, func(m Mem) bool {

@@ -19,13 +19,13 @@ func (p *Pipeline) Prefetch() loader.Config {
 // newLoaderConfig returns the configuration for the pipeline's loader. userPrefetch is the depth that the user has
 // set, or 0. By now, p.cfg.Prefetch has the initial depth: userPrefetch, or else the result of defaultPrefetch.
 func (p *Pipeline) newLoaderConfig(userPrefetch int) loader.Config {
-	// A loader keeps its depth at Prefetch. If that is 0, it starts at MinPrefetch, and may increase the depth.
 	cfg := loader.Config{
 		Workers:       p.cfg.Workers,
 		AutoWorkers:   p.cfg.AutoWorkers,
 		Prefetch:      userPrefetch,
 		PrefetchBytes: p.cfg.PrefetchBytes,
 	}
+	// If cfg.Prefetch is 0, the loader starts at MinPrefetch and may increase the depth. Any other value fixes it.
 	if userPrefetch == 0 {
 		cfg.MinPrefetch = p.cfg.Prefetch
 	}
@@ -37,19 +37,22 @@ func (p *Pipeline) newLoaderConfig(userPrefetch int) loader.Config {
 
 // defaultPrefetch returns the number of batches to read ahead if Config.Prefetch is 0.
 func (p *Pipeline) defaultPrefetch() int {
-	if p.set.Keeps() { // with Packing.Keep, a batch may be hundreds of megabytes, but is cheap to build
+	// With Packing.Keep, packed token rows carry extra columns such as images. A batch may then be hundreds of
+	// megabytes, but is cheap to build, so a few are enough.
+	if p.set.Keeps() {
 		return 4
 	}
 	batchesIn := func(bytes int) int { return bytes / p.rowBytes() / p.plan().batches.Size }
-	// With many small batches ahead, the loop and the workers seldom wait for each other.
+	// Read ahead a fixed number of bytes. If batches are small, that is many of them, so the training loop and
+	// the workers seldom wait for each other.
 	targetBytes := 8 << 20
-	if p.set.Packed() { // its batches are large, but quickly made
+	if p.set.Packed() { // batches of packed tokens are larger
 		targetBytes = 32 << 20
 	}
-	const mostSmallBatches = 32
-	batches := min(mostSmallBatches, batchesIn(targetBytes))
+	const maxSmallBatches = 32
+	batches := min(maxSmallBatches, batchesIn(targetBytes))
 	batches = max(batches, 2*p.cfg.Workers) // keep all workers busy, even if batches are large
-	// The only possible processors are the image decoder and Config.Transform.
+	// A batch can have two kinds of processors, the image decoder and Config.Transform.
 	onlyDecodesImages := len(p.batches.processors) > 0 && p.cfg.Transform == nil
 	if onlyDecodesImages { // one batch of images already keeps all cores busy, so save memory
 		imageLimit := max(4, batchesIn(1<<30))
@@ -60,9 +63,9 @@ func (p *Pipeline) defaultPrefetch() int {
 
 // rowBytes estimates the size of a row in a batch.
 func (p *Pipeline) rowBytes() int {
-	const imageBytes = 1 << 19 // roughly one decoded image; also the estimate for rows of unknown size
+	const imageBytes = 1 << 19 // roughly one decoded image
 	table := p.firstTable()
-	if table == nil || p.hasBuckets() || p.columnsPending {
+	if table == nil || p.hasBuckets() || p.columnsPending { // the size is unknown, so assume a large row
 		return imageBytes
 	}
 	bytes, ragged := 8, false // the estimate starts above 0, because the caller divides by it

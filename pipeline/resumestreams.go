@@ -10,11 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file resumes a run whose dataset contains a stream. Cursors count optimizer steps here.
+// This file resumes a run whose dataset contains a stream. A cursor is the run's saved position. With gradient
+// accumulation, the cursors in this file count whole optimizer steps.
 //
 // A stream is read in lanes, which are parallel sequences of files. Each rank saves a bookmark (file position) for
-// each of its lanes, along with its counts of delivered rows. A cursor may combine those of several ranks: see
-// JoinCursors. streamstart.go decides where each lane continues.
+// each of its lanes, along with its counts of delivered rows. A cursor may combine the bookmarks and counts of several
+// ranks: see JoinCursors. streamstart.go decides where each lane continues.
 
 // streamCursor is the parsed form of a cursor.
 type streamCursor struct {
@@ -32,11 +33,12 @@ func parseStreamCursor(c sampler.Cursor) (saved streamCursor, err error) {
 	if saved.marks, err = saved.state.Bookmarks(c.Bookmarks); err != nil {
 		return saved, err
 	}
-	saved.counts, err = tally.Parse(c.Bookmarks, len(saved.state.Sources))
+	saved.counts, err = tally.Parse(c.Bookmarks, len(saved.state.Sources)) // the counts are stored in the same string
 	return saved, err
 }
 
-// resumeStreams returns the plan that continues a run from cursor c, and the position in that plan.
+// resumeStreams returns the plan (the samples of each step) that continues a run from cursor c, and the position in
+// that plan.
 func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	saved, err := parseStreamCursor(c)
 	if err != nil {
@@ -93,15 +95,17 @@ func (r resumer) laneChangeAdvice(saved streamCursor, id int) string {
 // requires. Older releases did not record them.
 func (c streamCursor) supportsLaneChange(id int) bool {
 	hasStarted := c.Epoch > 0 || c.Step > 0
-	if hasStarted && !c.marks.AreRecent() {
+	if hasStarted && !c.marks.AreRecent() { // no bookmark is in the current format
 		return false
 	}
-	// All ranks must reach the same decision, so inspect individual bookmarks only if the cursor has those of every rank.
 	hasAllRanks := c.hasCounts() && c.counts.MissingRanks() == nil
-	if !hasAllRanks {
-		return true
+	if hasAllRanks {
+		// Check that each bookmark records its undelivered rows.
+		maxLanes := slices.Max(c.state.Sources[id].AllLanes()) // the most lanes that the source has ever had
+		return bookmark.HasRecords(c.marks.Of(id), maxLanes)
 	}
-	return bookmark.HasRecords(c.marks.Of(id), slices.Max(c.state.Sources[id].AllLanes()))
+	// Each rank may have loaded different bookmarks. All ranks must reach the same decision, so skip that check.
+	return true
 }
 
 // hasCounts reports whether the cursor has the counts of at least one rank, and they are all from the same run.

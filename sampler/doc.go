@@ -1,6 +1,6 @@
 // Package sampler decides which samples each rank reads, and in which order. Most programs need
 // only [Distributed], which is PyTorch's DistributedSampler, and an [Order] for it, such as
-// [Shuffled]. [Distributed.Batches] gives a loader its plan, and [Distributed.Cursor] and
+// [Shuffled]. [Distributed.Batches] gives a loader its plan (the samples of each step), and [Distributed.Cursor] and
 // [Distributed.Resume] save and continue a run.
 //
 // # Orders and positions
@@ -22,16 +22,16 @@
 //	on 2 ranks   rank 0: 12 14 16   rank 1: 13 15 17
 //	on 3 ranks   rank 0: 12 15      rank 1: 13 16      rank 2: 14 17
 //
-// Distributed.Resume checks that the order, the seed and the [Tail] are unchanged, and returns the
-// step that begins at the saved position. With a global batch of 4, that is step 3. With 5, no step
-// begins at position 12, and Resume fails.
+// Distributed.Resume checks that the order, the seed and the [Tail] (the handling of an epoch's last,
+// incomplete step) are unchanged. It returns the step that begins at the saved position. If the new global
+// batch size is 4, that is step 3. If it is 5, no step begins at position 12, and Resume fails.
 //
 // # Slots
 //
-// Assigning positions round-robin gives each rank samples from all shards, so every machine would download
-// the whole dataset. [Streaming] avoids that with slots. A slot is a fixed row of the global batch: slot 0
-// is the first row of every step, slot 1 the second, and so on. Each slot has its own sequence of samples,
-// which come from the same few shards in every epoch, and each rank reads a contiguous range of slots.
+// Assigning positions round-robin gives each rank samples from all shards (data files), so every machine
+// would download the whole dataset. [Streaming] avoids that with slots. A slot is a fixed row of the global
+// batch: slot 0 is the first row of every step, slot 1 the second, and so on. Each slot has its own sequence
+// of samples, which come from the same few shards in every epoch. Each rank reads a contiguous range of slots.
 //
 // If the world size changes, the slots are reassigned to the ranks, but their samples stay the same.
 // The global batch size is the number of slots, so it can only change between epochs. The exception is

@@ -7,12 +7,12 @@ import (
 )
 
 // Drawn counts the samples that a [Staged] order has drawn up to the given epoch and position.
-// result[i][id] is the count for the source with that Source.ID in stage i. Programs should use
-// pipeline.Consumed instead.
+// A stage is a period with fixed sources and weights, and result[i][id] is the count for the source
+// with that Source.ID in stage i. Programs should use pipeline.Consumed instead.
 //
 // The sources only need an ID and a weight, and every stage must have a Length. If the sources use
-// streaming orders, slots is their global batch size, and evenly reports whether any of them is
-// [StreamingEvenly]. Otherwise slots is 0.
+// streaming orders, pass their global batch size as slots, and set evenly if any of the orders is
+// [StreamingEvenly]. Otherwise pass 0 as slots.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position int) ([]map[int]int, error) {
@@ -56,10 +56,11 @@ func startedStage(given Stage, i int) (stage, error) {
 // drawsBySource returns the number of samples that the stage draws from each source, by Source.ID.
 // The schedule decides which source each position draws from.
 func (s *stage) drawsBySource(schedule schedule) map[int]int {
+	// atStart(i) and atEnd(i) return the draws from the i-th source up to that moment, with one count for each
+	// row of the global batch.
 	atStart, atEnd := schedule.drawsBefore(s.startTime), schedule.drawsBefore(s.endTime)
 	draws := map[int]int{}
 	for i, c := range s.components {
-		// The schedule has one count for each row of the global batch, so add them up.
 		draws[int(c.sourceID)] = intmath.Sum(atEnd(i)) - intmath.Sum(atStart(i))
 	}
 	return draws

@@ -13,9 +13,11 @@ import (
 // later split every slot into parts, which take the old slot's remaining samples round-robin. If a slot
 // has read its samples 0 to 9 and is split in two, one part reads 10, 12, ... and the other 11, 13, ...
 // A split therefore never repeats or loses a sample.
+//
+// The caller counts the rows that are read, and adds them to priorRows when the sources' weights or the slots change.
 type numbering struct {
 	sample      slotLookup  // returns the k-th sample of a current slot
-	priorRows   []int       // rows that each current slot read before the current weights took effect
+	priorRows   []int       // rows that each current slot had read at the last such change
 	splits      []slotSplit // the splits since the source started or restarted, oldest first
 	retiredRows int         // total rows read before the last split or restart
 }
@@ -52,8 +54,8 @@ func (n *numbering) originalSlots() int {
 	return len(n.splits[0].counts)
 }
 
-// commonPrefix returns a number of samples that every original slot has read without gaps, given the number of
-// rows that each current slot has read. If beyond is not nil, it is called for every other sample that was read.
+// commonPrefix returns a length such that every original slot has read that many of its first samples. counts has
+// the rows that each current slot has read. If beyond is not nil, it is called for each sample read past that prefix.
 // For example, without splits, counts of 5 and 7 give 5, and beyond gets samples 5 and 6 of the second slot.
 func (n *numbering) commonPrefix(counts []int, beyond func(sample int)) int {
 	prefix := cutToShortest(counts, n.sample, beyond)

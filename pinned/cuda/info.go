@@ -22,8 +22,8 @@ const (
 	NoLibrary   = driver.NoLibrary // libcuda.so.1 is missing
 )
 
-// minDriverVersion is the oldest driver that can load PTX 7.8, identified by the version of CUDA
-// that it supports: 1000·major + 10·minor.
+// minDriverVersion is CUDA 11.8, encoded as 1000·major + 10·minor. A driver must support that
+// version to load kernels in the format PTX 7.8.
 const minDriverVersion = 11080
 
 // Count returns the number of GPUs that this process can use, as
@@ -43,7 +43,7 @@ func Count() (int, error) {
 type Info struct {
 	Ordinal      int    // device index in this process, starting at 0
 	Name         string // for example, "NVIDIA H200"
-	UUID         string // GPU-6f1c…, the same in every process; each MIG instance has its own
+	UUID         string // GPU-6f1c…, the same in every process; each MIG instance (GPU partition) has its own
 	Memory       int    // bytes
 	Major, Minor int    // compute capability
 	Driver       int    // the version of CUDA that the driver supports, 12040 for 12.4
@@ -58,7 +58,8 @@ func Describe(ordinal int) (Info, error) {
 		return Info{}, err
 	}
 	if ordinal < 0 || ordinal >= n {
-		return Info{}, fmt.Errorf("cuda: invalid GPU index %d: the number of visible GPUs is %d%s", ordinal, n, driver.Visible())
+		envNote := driver.Visible() // mentions CUDA_VISIBLE_DEVICES, if that is set
+		return Info{}, fmt.Errorf("cuda: invalid GPU index %d: the number of visible GPUs is %d%s", ordinal, n, envNote)
 	}
 	if v := cu.Version(); v < minDriverVersion {
 		return Info{}, fmt.Errorf("cuda: the driver is too old: it supports CUDA %s, but CUDA %s is required; "+

@@ -18,12 +18,12 @@ type Kernel struct {
 	f    cu.Function
 }
 
-// Dim is a number of threads or blocks in each dimension. 0 means 1 for Y and
-// Z. A grid has at most 65,535 blocks in Y and in Z.
+// Dim is the size of a block in threads, or of a grid in blocks. A Y or Z of 0
+// is treated as 1. A grid has at most 65,535 blocks in Y and in Z.
 type Dim struct{ X, Y, Z int }
 
-// Load compiles PTX. It fails if the driver is too old for it. The caller
-// unloads the Module.
+// Load compiles PTX (GPU assembly) into a Module, which the caller must unload.
+// It fails if the driver is too old for the version of the PTX.
 func (t *Thread) Load(ptx []byte) (*Module, error) {
 	m, err := cu.LoadData(string(ptx))
 	if err != nil {

@@ -15,8 +15,8 @@ type Options struct {
 	Rows int
 	// Size is the approximate size of a shard in bytes. 0 means 128 MB.
 	Size int64
-	// Split maps subdirectory names to random fractions of the rows, as in {"test": 0.1}. The remaining rows go
-	// to the subdirectory "train".
+	// Split maps subdirectory names to fractions of the rows, as in {"test": 0.1}. The rows are chosen at
+	// random, and the remaining ones go to the subdirectory "train".
 	Split map[string]float64
 	// Shuffle writes the rows in random order.
 	Shuffle bool
@@ -26,7 +26,8 @@ type Options struct {
 	// Parts-1. A Parts of 0 means 1. Apart from Part, all processes must use the same table, directory and
 	// options.
 	Part, Parts int
-	// Progress, if not nil, is called with the number of rows that this process has written, and its total.
+	// Progress, if not nil, is called with the number of rows that this process has written, and the number
+	// that it has to write.
 	Progress func(done, total int)
 	// Warn receives messages about outages of the destination object storage. If it is nil, they go to
 	// slog.Warn. It may be called from any goroutine.
@@ -48,11 +49,11 @@ func (o Options) Validate() error {
 	for _, name := range slices.Sorted(maps.Keys(o.Split)) {
 		share := o.Split[name]
 		total += share
-		validShare := share > 0 && total < 1 // false for NaN
 		if !isValidSplitName(name) {
 			return fault.Optionf("convert: invalid Options.Split %s=%v: "+
 				"the split name must be a plain directory name other than \"train\", without a leading dot", name, share)
 		}
+		validShare := share > 0 && total < 1 // "train" needs some rows too; false for NaN
 		if !validShare {
 			return fault.Optionf("convert: invalid Options.Split %s=%v: "+
 				"expected a positive fraction, such as test=0.1; the fractions must add up to less than 1", name, share)

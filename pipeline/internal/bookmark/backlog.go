@@ -5,9 +5,9 @@ import "slices"
 // Backlog lists the leftover input rows that a lane (one of a stream's parallel readers) must read first when a run
 // resumes with a change. The lane then returns to its regular passes over its files.
 //
-// If the transform has changed, the leftovers are the rows of the current shuffle window that training has not
-// received. If the number of lanes has changed, they are a part of the old lanes' unread files. A Backlog is
-// immutable.
+// If the transform has changed, the leftovers are the rows that training has not received from the current window
+// (a run of rows that are shuffled together). If the number of lanes has changed, they are a part of the old lanes'
+// unread files. A Backlog is immutable.
 type Backlog struct {
 	Ranges []FileRange // the leftover rows, in reading order
 	Next   Position    // the position at which the lane continues after the last range
@@ -22,8 +22,8 @@ type Backlog struct {
 
 // Start returns the position at which b.Ranges[i] begins. It returns b.Next if i is len(b.Ranges).
 //
-// A position does not store i, but the number of ranges that are left. That number stays valid when finished ranges
-// are removed. With 3 ranges, it is 3 in the first, 1 in the last, and 0 after the backlog.
+// A position identifies its range by RangesLeft, which counts from the end and so stays valid when finished ranges
+// are removed. With 3 ranges, RangesLeft is 3 in the first, 1 in the last, and 0 after the backlog.
 func (b Backlog) Start(i int) Position {
 	if i == len(b.Ranges) {
 		return b.Next
@@ -43,7 +43,7 @@ func (b Backlog) NextRange(at Position) Position {
 	return at.NextPass()
 }
 
-// After returns the part of the backlog from a position on. The result has no UsedNumbers.
+// After returns the rest of the backlog, starting with the window that contains at. The result has no UsedNumbers.
 func (b Backlog) After(at Position) Backlog {
 	if !at.InBacklog() {
 		return Backlog{Next: at}
@@ -51,6 +51,8 @@ func (b Backlog) After(at Position) Backlog {
 	ranges := slices.Clone(b.Ranges[b.IndexOf(at):])
 	current := &ranges[0]
 	current.From = at.WindowStart()
+	// A range may be restricted to selected rows of some windows. Drop the finished windows, and then the range
+	// itself if none is left.
 	if current.SelectsRows() {
 		isFinished := func(w Selection) bool { return w.End().Compare(current.From) <= 0 }
 		current.Windows = slices.DeleteFunc(slices.Clone(current.Windows), isFinished)
@@ -61,10 +63,10 @@ func (b Backlog) After(at Position) Backlog {
 	return Backlog{Ranges: ranges, Next: b.Next}
 }
 
-// ToSave returns the part of the backlog that must be saved with mark, the lane's first bookmark. It drops the
-// ranges and row numbers before mark, and returns nil if none are left.
+// ToSave returns the part of the backlog that must be saved with mark, the lane's first bookmark (saved
+// position). It drops the ranges and UsedNumbers before mark, and returns nil if none are left.
 func (b Backlog) ToSave(mark Bookmark) *Backlog {
-	numFinished := max(0, b.IndexOf(mark.Position))
+	numFinished := max(0, b.IndexOf(mark.Position)) // the index is negative if mark's range was already removed
 	rest := Backlog{Ranges: b.Ranges[numFinished:], Next: b.Next, UsedNumbers: b.UsedNumbers.Within(mark.FirstRow, NoLimit)}
 	if len(rest.Ranges) == 0 && len(rest.UsedNumbers) == 0 {
 		return nil

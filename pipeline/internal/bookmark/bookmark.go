@@ -21,9 +21,9 @@ type Bookmark struct {
 	Position
 	FirstRow int // the number of the section's first output row
 	Rows     int // the number of output rows in the section
-	Hash     int // a checksum of the section, for detecting a change; its lowest two bits are a row kind
+	Hash     int // a checksum of the section, for detecting a change; it includes a row kind: see RowKinds
 
-	// Bookmarks that were saved by v0.2.0 lack these fields.
+	// Bookmarks that were saved by v0.2.0 lack the next three fields.
 	WindowEnd    FileRow // the input row after the section's last window; zero in a bookmark without rows
 	PackedLength int     // the number of tokens in a packed row, or 0 without packing
 	Passed       int     // when the bookmark was saved, training had moved past all output rows below this number
@@ -52,8 +52,8 @@ func (b Bookmark) HasWindowEnd() bool { return b.WindowEnd != FileRow{} }
 // TotalLosses returns the documents that the lane has dropped up to the end of the section.
 func (b Bookmark) TotalLosses() Losses { return b.EarlierLosses.Plus(b.SectionLosses) }
 
-// AfterChange adjusts a bookmark that was loaded for a changed stream. The old formats did not count the
-// documents that a change skipped, so it marks that number as unknown.
+// AfterChange adjusts a bookmark that was loaded for a changed stream. A bookmark in an old format does not count
+// the documents that the change skips, so AfterChange records one skip of unknown size.
 func (b Bookmark) AfterChange() Bookmark {
 	if !b.IsRecent {
 		b.EarlierLosses.UncountedSkips = 1
@@ -68,13 +68,13 @@ func (b Bookmark) Agrees(other Bookmark) bool {
 	return sameStart && sameSize && hashesAgree(b.Hash, other.Hash)
 }
 
-// These are the kinds of rows that a section can have. The lowest two bits of Bookmark.Hash store the kind.
+// These are the kinds of rows that a section can have. A section's kind is Bookmark.Hash modulo RowKinds.
 const (
-	TransformedRows = iota
-	PackedRows
-	StoredRows      // the input rows, unmodified
-	StoredWholeRows // the same rows, read with shards.Options.Whole
-	RowKinds        // the number of kinds
+	TransformedRows = iota // the output of a transform
+	PackedRows             // tokens that are packed into rows of a fixed length
+	StoredRows             // the input rows, unmodified
+	StoredWholeRows        // the input rows, read with shards.Options.Whole
+	RowKinds               // the number of kinds
 )
 
 // hashesAgree reports whether two values of Bookmark.Hash may stand for the same rows.
@@ -83,7 +83,8 @@ func hashesAgree(a, b int) bool {
 	if kindA == kindB {
 		return a == b
 	}
-	// Adding or removing a collator in Python switches between these two kinds. That changes the hash, but not the rows.
+	// Hashes of different kinds cannot be compared. StoredRows and StoredWholeRows are accepted anyway, because adding
+	// or removing a collator in Python switches between them without changing the rows.
 	isUnmodified := func(kind int) bool { return kind == StoredRows || kind == StoredWholeRows }
 	return isUnmodified(kindA) && isUnmodified(kindB)
 }
@@ -117,7 +118,8 @@ func (r FileRow) Compare(other FileRow) int {
 // Contents describes a section that this process has produced. A Record depends on the step at which the
 // state is saved, so a running lane keeps this description, and builds the Record on demand.
 type Contents interface {
-	// Records returns the Record for the given undelivered output rows, at each level of detail.
+	// Records returns the Record for the given undelivered output rows. It returns several versions, from the least
+	// to the most detailed, so that a saved state can be kept small.
 	Records(pending IntSet) []*Record
 	// Pieces returns the number of documents, or parts of documents, in the section.
 	Pieces() int

@@ -15,20 +15,22 @@ import (
 func parseDescription(order, description string) (State, error) {
 	texts, paths := view.SplitDescription(description)
 	source := Source{Facts: parseFacts(texts), Paths: paths, Order: parseOrder(order)}
-	if inner, mixes := strings.CutPrefix(order, "mixture/1("); mixes {
+	if inner, isMixture := strings.CutPrefix(order, "mixture/1("); isMixture {
 		return parseMixture(splitArguments(strings.TrimSuffix(inner, ")")), source.Facts, paths)
 	}
-	// The epoch length is the number in the order's name (-1 if there is none), unless the last fact states it.
-	length := source.Order.Samples
+	// The run has a single dataset. Its epoch length is in the last fact, or else in the order's name.
+	// There is always a last fact, since even an empty description is split into one empty text.
+	length := source.Order.Samples // -1 if the name has no number
 	if last := source.Facts[len(source.Facts)-1]; last.is(epochLength) {
 		length = last.count
 	}
 	if length < 0 {
 		return State{}, ErrUnknown
 	}
-	if description == "" {
+	if description == "" { // only the length is known, so use it as the row count
 		source.Facts = []Fact{parseFact(strconv.Itoa(length) + " rows")}
 	}
+	// A stage is a period with fixed sources and weights. Alone means that the source is not in a mixture.
 	stage := Stage{Length: length, Alone: true, Components: []Component{{Weight: 1}}}
 	return State{[]Source{source}, []Stage{stage}}, nil
 }
@@ -105,8 +107,8 @@ func (s *State) distributeFacts(facts []Fact, paths []string) error {
 			paths = paths[1:]
 		}
 	}
-	// Paths are stored with commas between them, so a surplus means that one contained a comma and was split. The
-	// assignment above is then unreliable.
+	// The stored paths are separated by commas. If any are left over, a path contained a comma and was split in two.
+	// The sources may then have the wrong paths, so discard them all.
 	if len(paths) > 0 {
 		for id := range s.Sources {
 			s.Sources[id].Paths = nil

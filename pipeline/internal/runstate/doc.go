@@ -20,16 +20,16 @@
 //
 // [State.Text] writes DATA, and [Parse] returns a State for either form.
 //
-// A State has two lists. Sources has every source that the run has ever had, and its index there is
+// A State has two lists. Sources has every source that the run has ever had. A source's index in that list is
 // its ID. A source keeps its ID when others come and go, and the ID selects its seed. Stages has
 // the time spans of the run, each with fixed sources, weights, lanes and epoch length, and with the
 // position at which it began. A run without a mixture has one source and one stage.
 //
 // # Resuming
 //
-// pipeline.Pipeline.Resume leaves the work to a resumer (pipeline/resumecounted.go). That takes a shortcut
-// if neither the cursor nor the pipeline has a State as JSON, and their descriptions match: it
-// keeps the order that it has. Otherwise, it takes three steps:
+// pipeline.Pipeline.Resume leaves the work to a resumer (pipeline/resumecounted.go). If the cursor and the
+// pipeline both have plain descriptions, and these match, the pipeline keeps its current order. Otherwise,
+// the resumer takes three steps:
 //
 //   - [Parse] reads the saved State.
 //   - [State.Continue] (continue.go) compares it with the current [Data], and returns the State
@@ -37,8 +37,8 @@
 //     Config.AllowChanges.
 //   - [State.Build] (order.go) makes the sampler.Order of that State.
 //
-// The number of ranks comes in only after that, when sampler.Distributed deals the positions of
-// each step to the ranks. The run continues at the position step × global batch of the same order, so
+// The number of ranks matters only after that, when sampler.Distributed divides the positions of
+// each step among the ranks. The run continues at the position step × global batch of the same order, so
 // with the same global batch each step has the same rows on any number of ranks. Only the rows that
 // the tail pads or drops at the end of an epoch differ.
 //
@@ -52,18 +52,18 @@
 // Continue first finds the ID of each current source (match.go): by name if both mixtures have
 // names, and otherwise by position. It then checks that each known source still has its old rows
 // (source.go). If the weights, the epoch length or the sources differ, it appends a stage (mixture.go) that
-// begins at the cursor's position. The earlier stages are normally kept. The new stage replaces them if the run
-// has read nothing yet. If the program has rewound the run to before the last saved stage, only that saved stage
-// is kept (State.rewoundTo).
+// begins at the cursor's position. The earlier stages are kept, with two exceptions. If the run has read nothing
+// yet, the new stage replaces them. If the program has rewound the cursor to before the start of the last saved
+// stage, only that stage is kept (State.rewoundTo).
 //
 // Build passes all stages to sampler.Staged, which computes how many samples each stage has drawn from each
 // source. This requires only the weights and the duration of each stage, and not the files of sources that
 // were removed. Each source then resumes its own order at that count, so no row is repeated until all rows of
-// its source have been read. The exception is a new global batch size in a streaming order: it moves the
-// lanes, and Continue warns that some rows may be repeated early.
+// its source have been read. The exception is a new global batch size in a streaming order: it changes which
+// rows each lane reads, so Continue warns that some rows may be repeated early.
 //
-// For example, web has 6 rows, code has 4 and math has 2. They are read in their stored order, in
-// epochs of 8 samples:
+// For example, the source web has 6 rows, code has 4 and math has 2. They are read in their stored order, in
+// epochs of 8 samples. Before stage 2, a file with two more rows (web6 and web7) is appended to web.
 //
 //	stage  begins at            weights          samples
 //	0      epoch 0, position 0  web 1, code 1    web0 code0 code1 web1
@@ -71,25 +71,25 @@
 //	2      epoch 1, position 0  web 1, code 1    code2 web5 web6 code3 code0 web7 web0 code1
 //
 // In stage 1, web continues with row 2, and math gets the ID 2 and begins with row 0. In stage 2,
-// code returns under its name, and continues with row 2. Before that stage, a file with two rows was
-// also appended to web. Its [Growth] records that it had 6 rows until stage 2, so Build can still
-// make the orders of the earlier stages. In stage 2, web gives its last old row and then the new
-// ones, before it starts again. The stages are stored as follows, with each component as an ID and a
-// weight:
+// code returns under its name, and continues with row 2. web delivers its last old row and then the
+// new ones, before it starts again. A [Growth] records that web had 6 rows until stage 2, so Build can
+// still make the orders of the earlier stages.
+//
+// The stages are stored as follows, with each source as an ID and a weight:
 //
 //	[{"length":8,"parts":[[0,1],[1,1]]},
 //	 {"position":4,"length":8,"parts":[[0,3],[2,1]]},
 //	 {"epoch":1,"length":8,"parts":[[0,1],[1,1]]}]
 //
 // Continue fails for any difference that would move rows which were already read: fewer rows, different rows
-// under an old name, a different order, selection or packing, or rows appended to a source that has a
-// selection.
+// under an old name, a different order, selection (a subset of rows, or row weights) or packing, or rows
+// appended to a source that has a selection.
 //
 // Rows may be appended to an active source only between epochs. In a mixture, that source must also read its
 // files directly, rather than be packed or concatenated. Without a mixture, growth needs no new stage, since
 // epochs then don't depend on each other.
 //
 // With "streaming:auto", a new stage chooses new lanes for the new weights. A source switches to the new lanes
-// when it finishes its current pass. A nested mixture never switches, because its own sources finish their
-// passes at different times.
+// when it next reaches the end of its rows. A nested mixture never switches, because its own sources reach
+// their ends at different times.
 package runstate

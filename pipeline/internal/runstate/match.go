@@ -27,7 +27,7 @@ func (c *comparison) matchSourceIDs() (ids []int, err error) {
 	}
 	nextID := len(c.saved.Sources)
 	for i, source := range c.now.Sources {
-		id := -1
+		id := -1 // stays -1 for a new source
 		if byName {
 			id = slices.IndexFunc(c.saved.Sources, func(s Source) bool { return s.Name == source.Name })
 		} else if i < len(savedMixture) {
@@ -41,7 +41,7 @@ func (c *comparison) matchSourceIDs() (ids []int, err error) {
 	}
 	addsSources := nextID > len(c.saved.Sources)
 	lostNames := hadNames && !hasNames
-	if addsSources && lostNames {
+	if addsSources && lostNames { // without names, a new source could be mistaken for an old one
 		return nil, errors.New("the state was saved with named sources, but the current sources have no names; " +
 			"use the same source names as in the original mixture")
 	}
@@ -53,6 +53,7 @@ func (c *comparison) matchSourceIDs() (ids []int, err error) {
 // result is [1, 0, 2].
 func (c *comparison) matchAlone() (ids []int, err error) {
 	savedIndex, candidates := c.findSavedDataset()
+	// Only named sources may be listed before the saved dataset. Unnamed ones are identified by their position.
 	if savedIndex > 0 && c.now.Sources[0].Name == "" {
 		return nil, fmt.Errorf("cannot resume: the original dataset must be the first source, "+
 			"but is now source %d of the mixture; move that source to the front, and add new sources at the end", savedIndex)

@@ -32,7 +32,8 @@ type repeatWatch struct {
 
 // count adds the lane's next section, and warns if the groups are uneven.
 func (w *repeatWatch) count(sec *section) {
-	if w.lane.set.Lanes == 1 || sec.InBacklog() { // a backlog has rows left over from before a resume, not a group
+	// A single lane has only one group. A backlog has rows left over from before a resume, which form no group.
+	if w.lane.set.Lanes == 1 || sec.InBacklog() {
 		return
 	}
 	switch {
@@ -42,7 +43,7 @@ func (w *repeatWatch) count(sec *section) {
 		w.yield.complete = w.countsWholePass
 		w.compare()
 		w.startPass(sec)
-		w.countsWholePass = true
+		w.countsWholePass = true // the new pass is counted from its start
 	}
 	w.yield.rows = sec.end() - w.firstRow
 	w.yield.sampleRows += sec.rows()
@@ -64,7 +65,8 @@ func (w *repeatWatch) startPass(sec *section) {
 	offsets := set.fileOffsets(set.Lanes, w.lane.number, sec.Pass)
 	*w = repeatWatch{lane: w.lane, from: sec.Position, firstRow: sec.firstRow, offsets: offsets}
 	w.yield.storedBytes = offsets[len(offsets)-1]
-	// The first pass starts at row 0, so its count is known even if the run was resumed in the middle.
+	// The first pass starts at row 0, so its count is known even if the run was resumed in the middle. That does not
+	// hold if the run resumed with a change, such as a new transform.
 	if sec.Pass == 0 && !set.hasChanged.Load() {
 		w.firstRow = 0
 		w.countsWholePass = true
@@ -89,10 +91,10 @@ func (s *Stream) CompareBookmarks() {
 		if !ok {
 			continue
 		}
-		// The two bounds get different keys, so that neither replaces the other.
+		// Record each bound as if it were a separate group, so that neither replaces the other.
 		lowKey, highKey := 2*l.number, 2*l.number+1
 		isUneven := yields.record(lowKey, low)
-		if !isUneven && high.storedBytes > 0 {
+		if !isUneven && high.storedBytes > 0 { // a lane that is still in its first file has no upper bound
 			isUneven = yields.record(highKey, high)
 		}
 		if isUneven {
@@ -106,13 +108,13 @@ func (s *Stream) CompareBookmarks() {
 // only known to the nearest file. For example, a lane has produced about 600 rows, and is in its third file of 10 MB.
 // It has read between 20 and 30 MB, so low is 600 rows in 30 MB, and high is 600 rows in 20 MB.
 //
-// A lane should cause the warning only if even its upper bound is too small. So only high is marked as complete,
-// which a yield must be to count as too small.
+// A lane should cause the warning only if even its upper bound is too small. Only a yield marked as complete
+// can be found too small, so high has that mark and low does not.
 func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 	l.mu.Lock()
-	mark, ok := l.marks.At(bookmark.NoLimit)
+	mark, ok := l.marks.At(bookmark.NoLimit) // the last bookmark
 	l.mu.Unlock()
-	if !ok || !mark.HasWindowEnd() {
+	if !ok || !mark.HasWindowEnd() { // WindowEnd says how far the lane has read
 		return low, high, false
 	}
 	laneCountChanged := mark.Deal > 0
@@ -121,7 +123,7 @@ func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 	}
 	offsets := l.set.fileOffsets(l.set.Lanes, l.number, mark.Pass)
 	numFiles := len(offsets) - 1
-	if max(mark.File, mark.WindowEnd.File) >= numFiles {
+	if max(mark.File, mark.WindowEnd.File) >= numFiles { // the bookmark does not match the current files
 		return low, high, false
 	}
 	earlierPassBytes := int64(mark.Pass) * offsets[numFiles]

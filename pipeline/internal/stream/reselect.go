@@ -7,13 +7,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file restricts a shuffle window to the rows that were still undelivered when a run resumed with a change.
+// This file restricts a window to the rows that were still undelivered when a run resumed with a change, such as a
+// new transform. A window is a run of rows that are shuffled together. It has one span (range of rows) per file.
 //
 // The saved state has a selection for each window that was being read. A selection identifies rows by their positions,
 // which are their indexes in the shuffled window. It lists the entirely undelivered rows (WholeRows), and the partly
 // delivered ones (Partial).
 
-// selectUndelivered sets w.selected and w.partial from the selections in saved, whose spans refer to files.
+// selectUndelivered sets w.selected and w.partial from the selections in saved.Windows. Their spans identify a file
+// by its index in files.
 func (w *window) selectUndelivered(saved bookmark.FileRange, files []string) {
 	// Usually, one selection has exactly the same rows as w, so its positions apply directly.
 	hasSameSpans := func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }
@@ -28,7 +30,10 @@ func (w *window) selectUndelivered(saved bookmark.FileRange, files []string) {
 	w.selected = nil
 	newPositions := w.positionsByFileRow()
 	for _, old := range saved.Windows {
-		if !w.overlaps(old) || old.End().File >= len(files) {
+		if !w.overlaps(old) {
+			continue
+		}
+		if old.End().File >= len(files) { // the old shuffle cannot be recomputed without all of its files
 			continue
 		}
 		oldWindow := newWindow(w.set, &shards.Window{Spans: old.Spans}, files, saved.Pass, saved.Share)
@@ -58,7 +63,7 @@ func (w *window) positionsByFileRow() map[bookmark.FileRow]int {
 }
 
 // translatePositions maps each position in oldWindow to a row of a file, and that row to its new position. It omits
-// the rows that have none.
+// the rows that are not in the new window.
 func translatePositions(positions bookmark.IntSet, oldWindow *window, newPositions map[bookmark.FileRow]int) bookmark.IntSet {
 	var translated []int
 	for position := range positions.Within(0, len(oldWindow.shuffledRows)).All() {

@@ -9,10 +9,9 @@ import "sync"
 // group is a pass. A filter or a difference in compression can make one group yield far fewer rows than another.
 
 const (
-	// unevenCounts is the ratio between the rows of two groups that causes the warning. With 100 and 150 rows,
-	// the smaller group has 80 % of their mean.
+	// unevenCounts is the threshold of the warning: one group yields this many times the rows per byte of another.
 	unevenCounts = 1.5
-	// unevenEstimates replaces unevenCounts while the rows are estimated from a part of the files.
+	// unevenEstimates is the higher threshold for rates that are estimated from a part of the files.
 	unevenEstimates = 2
 	// significantRows is the least number of rows to compare. Smaller counts may differ by chance.
 	significantRows = 100
@@ -40,10 +39,12 @@ func (y groupYield) isFarBelow(other groupYield) bool {
 }
 
 // countIsFarBelow compares the final row count of y, if known, with the rows that other has yielded so far.
+// other need not be complete, since its count can only grow.
 func (y groupYield) countIsFarBelow(other groupYield) bool {
 	if !y.complete || other.rows < significantRows {
 		return false
 	}
+	// Allow for chance with a margin of some rows.
 	const noiseMargin = significantRows / 4
 	expected := float64(y.rows) * float64(other.storedBytes) / float64(y.storedBytes) // other's rows at the rate of y
 	return float64(other.rows) >= unevenCounts*expected+noiseMargin
@@ -56,8 +57,10 @@ func (y groupYield) estimateIsFarBelow(other groupYield) bool {
 	}
 	rate := float64(y.sampleRows) / float64(y.sampleBytes)
 	otherRate := float64(other.sampleRows) / float64(other.sampleBytes)
-	expected := otherRate * float64(y.sampleBytes)                          // the rows of y at the rate of other
-	if other.sampleRows < significantRows/3 || expected < significantRows { // the samples are too small
+	// Both samples must be large enough. The sample of y may rightly have no rows, so judge it by the rows that it
+	// would have at the rate of other.
+	expected := otherRate * float64(y.sampleBytes)
+	if other.sampleRows < significantRows/3 || expected < significantRows {
 		return false
 	}
 	// To be conservative, apply each group's rate only to the fraction that it covers, and assume the mean rate for the
@@ -68,15 +71,15 @@ func (y groupYield) estimateIsFarBelow(other groupYield) bool {
 	return otherRate >= unevenEstimates*rate
 }
 
-// groupYields compares the groups that the lanes of a rank have read.
+// groupYields compares the groups that one rank has read.
 type groupYields struct {
 	mu     sync.Mutex
 	groups map[int]groupYield // each group's latest yield; a complete one is never replaced
 	warned bool
 }
 
-// record stores the yield of a group, and compares it with the others. It returns true only the first time
-// that it finds them uneven.
+// record stores the yield of a group, and compares it with those of the other groups. It reports whether to warn,
+// which is true only the first time that one yield is far below another.
 func (all *groupYields) record(group int, y groupYield) bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package streamstate records what a resume needs beyond the options in a run with streams, and
-// decides whether such a run may resume with the current data.
+// Package streamstate decides whether a saved run with streams may resume with the current data. It also
+// records the facts that a resume needs and that the run's options don't provide.
 //
 // A stream is divided into lanes, which are independent sequences of rows. The global batch is divided into
 // slots, which take their rows from the lanes. A bookmark is a lane's position in its files. Package stream
@@ -10,34 +10,35 @@
 //
 // # What a cursor holds
 //
-// sampler.Cursor.Order is "stream/1 ", "stream/2 " or "stream/3 ", followed by a [State] as JSON. It is the same
-// on all ranks, and with the seed it defines the order. It has:
+// A sampler.Cursor is the saved position of a run. Its field Order is a format name ("stream/1 ", "stream/2 " or
+// "stream/3 ") followed by a [State] as JSON. The State is the same on all ranks, and together with the seed it
+// defines the order of the rows. It has:
 //
-//   - The number of slots, and the number of lanes of each stream (lanes.go). They are chosen once
-//     and don't depend on the number of ranks. They are stored because the choice does depend on
-//     the global batch and the weights, which may change. The number of slots is usually the largest
-//     divisor of the global batch up to 64: see chooseSlots. Only an explicit number of lanes changes
-//     them later, with a stage that splits the slots and restarts the stream.
+//   - The number of slots, and the number of lanes of each stream (lanes.go). They are chosen at the
+//     start of the run, from the global batch and the weights, and are stored because those may change.
+//     They don't depend on the number of ranks. The number of slots is usually the largest divisor of the
+//     global batch up to 64: see chooseSlots. If the user later sets a different number of lanes, a new
+//     stage restarts the stream and may split the slots.
 //   - Every source that the run has had, with the settings that must stay the same (sources.go). A
 //     source's index is its ID, which selects its seed. Counted datasets may be mixed with the
 //     streams.
 //   - For each stream, a fingerprint of the names and sizes of its files (listing.go). It is small
-//     for any number of files, and can still name a few that were lost or replaced.
-//   - The stages (sampler.EndlessStage). Each also has one rule for how many rows a step takes from each slot.
+//     for any number of files, but can identify the files that were lost or replaced if they are few.
+//   - The stages (sampler.EndlessStage). Each also determines how many rows a step takes from each slot.
 //
-// sampler.Cursor.Bookmarks differs between ranks. It is a list of words (bookmarks.go): the
-// bookmarks of the rank's lanes, notes on the streams that have changed, and the counts of package
-// tally. Joining the cursors of all ranks joins their words.
+// sampler.Cursor.Bookmarks differs between ranks. It is a list of space-separated words (bookmarks.go): the
+// bookmarks of the rank's lanes, notes on the streams that have changed, and the rank's counts of delivered
+// rows (package tally). Joining the cursors of all ranks joins their words.
 //
 // # Resuming
 //
 // pipeline.Pipeline.Resume leaves the work to resumeStreams (pipeline/resumestreams.go), which calls
 // [Parse] and then [State.Continue] (resume.go). Continue finds the ID of each current source,
 // checks its settings and files (match.go), and appends a stage if necessary (stages.go). It lists the changes,
-// which the pipeline rejects without Config.AllowChanges. [Run.Order] then makes a sampler.Endless, whose
-// method Deal brings in the rank and the number of ranks. From the stages and the step, that
-// computes how many rows each lane has given. The pipeline hands these numbers and the bookmarks to
-// each stream as a bookmark.Start (pipeline/streamstart.go).
+// which the pipeline rejects without Config.AllowChanges. [Run.Order] then makes the sampling order, a
+// sampler.Endless. The rank and the world size matter only from here on: Endless.Deal divides the order among
+// the ranks. The stages and the step determine how many rows each lane has delivered. The pipeline hands
+// these numbers and the bookmarks to each stream as a bookmark.Start (pipeline/streamstart.go).
 //
 // A different world size needs no new stage. Different weights, sources or epoch lengths do.
 //
@@ -46,8 +47,8 @@
 //
 // For example, a stream with epochs of 40 rows begins at a global batch of 4, and gets 4 slots.
 // After 3 steps it is at position 12. At a global batch of 12, it continues with step 1 and the same
-// State. At a global batch of 6, the slots must take turns in giving two rows, so a second stage begins
-// at epoch 0, position 12:
+// State. A global batch of 6 is not a multiple of 4, so the slots must take turns in giving an extra row.
+// A second stage therefore begins where the first ends, at [epoch, position] = [0, 12]:
 //
 //	[{"rows":40,"weights":[1],"to":[0,12]},
 //	 {"global":6,"from":[0,12]}]
@@ -56,20 +57,20 @@
 //
 // Package runstate has the same job for runs without a stream, and a run can't switch between the
 // two. Both have sources with IDs and a list of stages, and this package uses runstate to order
-// counted datasets, to parse facts and to describe changed weights. They differ because rows that
-// nobody has counted can't be found by arithmetic alone:
+// counted datasets, to parse descriptions of data and to describe changed weights. The packages differ
+// because a position in uncounted rows can't be found by arithmetic alone:
 //
 //   - runstate stores JSON only if it must, and its cursors are the same on all ranks. Here the
 //     JSON is always stored, and each rank adds its bookmarks.
-//   - runstate lets a source grow. Here new files are rejected, since they would change the deal of
-//     the files to the lanes.
+//   - runstate lets a source grow. Here new files are rejected, since they would change which
+//     files each lane reads.
 //   - runstate needs a new global batch to divide the position. Here any global batch works at any
 //     step.
 //   - runstate matches sources by name, or else by position. Here a source without a name is also
 //     found by its files or its path: see matchSources.
-//   - In runstate, a position before the last stage reads what a new run would. Here it is an
-//     error.
-//   - In runstate, the rows that DropLast or the tail drop at the end of an epoch are skipped (see
+//   - In runstate, a cursor that was rewound to before its last stage reads what a new run would.
+//     Here such a cursor is an error.
+//   - In runstate, rows that are dropped at the end of an epoch, as with DropLast, are skipped (see
 //     positionOf in pipeline/resumecounted.go). Here the next epoch continues with the next unread row, so
 //     DropLast shortens the stage's epochs instead.
 package streamstate

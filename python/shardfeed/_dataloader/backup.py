@@ -32,8 +32,8 @@ _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
 class Backup:
     """A copy of the contents of the samplers, and of the objects, arrays and random number generators they refer to.
 
-    Restoring an older backup may write to objects that the samplers no longer refer to. To be able to undo that, pass
-    the older backup as `earlier`, and its objects are backed up too.
+    If you are about to restore an older Backup and want to undo that later, pass it as `earlier`. Its objects are then
+    backed up too, since restoring it writes to them even if the samplers no longer refer to them.
     """
 
     def __init__(self, samplers: SamplerStack, earlier: Backup | None = None) -> None:
@@ -46,11 +46,11 @@ class Backup:
         waiting = deque(samplers.members)
         while waiting:
             waiting.extend(self._save(waiting.popleft()))
-        if earlier is not None:  # its objects get their own limits
+        if earlier is not None:  # reset the limits, so that the objects of `earlier` are not crowded out
             self._objects_left, self._containers_left = _MAX_OBJECTS, _MAX_CONTAINERS
             self._sampler_attribute_ids |= earlier._sampler_attribute_ids
             for value in earlier._saved.values():
-                self._save(value)  # only these objects can be written to, so do not follow their references
+                self._save(value)  # earlier.restore() writes only to these objects, so ignore their references
 
     def restore(self) -> None:
         """Restore the saved contents of all objects. Unchanged objects are not written to."""
@@ -70,7 +70,7 @@ class Backup:
             return ()
         is_dataset = value is self._samplers.dataset
         if isinstance(value, (dict, list, set, deque, tuple)):
-            return () if is_dataset else self._save_container(value)
+            return () if is_dataset else self._save_container(value)  # a Dataset may be a plain list of samples
 
         # Any other object is backed up through its attributes.
         if self._objects_left == 0 or not _has_plain_attributes(value):
@@ -89,7 +89,7 @@ class Backup:
         if self._containers_left == 0:
             return ()
         self._containers_left -= 1
-        if isinstance(container, tuple):
+        if isinstance(container, tuple):  # immutable, but its items may not be
             return _without_scalars(container)
         if isinstance(container, dict):
             entries = dict(container)
@@ -106,7 +106,8 @@ class Backup:
             is_writable = has_plain_values and array.layout == torch.strided and array.is_contiguous()
         else:
             is_writable = array.flags.writeable and not isinstance(array, numpy.memmap)
-        if is_writable and (id(array) in self._sampler_attribute_ids or array.nbytes <= _MAX_ARRAY_BYTES):
+        is_sampler_attribute = id(array) in self._sampler_attribute_ids
+        if is_writable and (is_sampler_attribute or array.nbytes <= _MAX_ARRAY_BYTES):
             copy = array.clone() if isinstance(array, torch.Tensor) else array.copy()
             self._add(array, lambda: _restore_array(array, copy))
 
@@ -119,7 +120,8 @@ class Backup:
 def _has_plain_attributes(value: object) -> bool:
     """Report whether an object can be backed up through its __dict__.
 
-    Standard library objects, such as queues, are excluded because other threads may be using them.
+    Standard library objects, such as queues, are excluded because other threads may be using them. SimpleNamespace is
+    allowed, since it only holds attributes.
     """
     kind = type(value)
     if issubclass(kind, (type, ModuleType, FunctionType, MethodType)):
@@ -161,5 +163,6 @@ def _restore_items(present: Any, saved: list[object]) -> None:
 
 
 def _restore_array(present: Any, saved: Any) -> None:
+    """Copy `saved` into `present` if they differ. An array whose shape has changed is left as it is."""
     if present.shape == saved.shape and not bool((present == saved).all()):
         present[...] = saved

@@ -6,9 +6,10 @@ as the saved run had. No samples are read. map_resume.py decides which replays t
 `saved` is the Record from the checkpoint, and self.record is the one that a replay rebuilds. Their main fields are:
 
   - drawn, checksum: the number of batches taken from the sampler, and the checksum of their indices.
-  - progress: which of those batches were delivered to the training loop.
+  - progress: the batches that were delivered to the training loop. These are the first `given` batches and, with
+    in_order=False, those whose numbers are in `early`.
   - start, first: snapshots of the epoch and the RNGs before iter(sampler), and before the first next().
-  - sampler_states: the samplers' state_dicts, called "states", at those same two moments.
+  - sampler_states: the samplers' state_dicts at those same two moments. A `states` argument has the same form.
   - key: the three numbers from which the batches' seeds are derived: the run's seed, the epoch and a repeat count.
 
 From MapIteration come _next_indices, which calls next() on the sampler's iterator, and _add_task, which turns the
@@ -46,18 +47,19 @@ class ReplayedMapIteration(MapIteration):
         if owns_generators():  # normally, this means the main thread
             return self._replay_once(saved, states)
         record = self.record
-        program_states = get_states()
+        program_rngs = get_states()
         used_rng = self._replay_once(saved, states)
         if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
             return used_rng
-        if record.rank != saved.rank and _are_python_and_numpy_at(program_states):
-            return used_rng  # another rank's checksum is expected to differ, and no shared RNG was used
+        # Another rank's checksum is expected to differ. Skip the retry if Python's and numpy's RNGs were not used.
+        if record.rank != saved.rank and _are_python_and_numpy_at(program_rngs):
+            return used_rng
         first_attempt_checksum = record.checksum
         with borrowing_generators("sampler"):
             used_rng = self._replay_once(saved, states)
             if record.checksum != first_attempt_checksum:
-                # The first attempt consumed numbers from the program's RNGs, so undo that.
-                set_states(program_states)
+                # The indices depend on the global RNGs, so the first attempt must have advanced them. Undo that.
+                set_states(program_rngs)
         return used_rng
 
     def _replay_once(self, saved: Record, states: SamplerStates | None = None) -> bool:
@@ -77,19 +79,20 @@ class ReplayedMapIteration(MapIteration):
             # Repeat the call to iter(sampler).
             samplers.restore(saved.start)
             states_before_first_next = self._load_start_states(saved, states)
-            before = samplers.snapshot()
+            before_iter = samplers.snapshot()
             self._indices = self._lockstep.new_iterator()
-            used_rng = samplers.snapshot().has_drawn_since(before)
+            used_rng = samplers.snapshot().has_drawn_since(before_iter)
 
             # Repeat the calls to next(), if the saved run had made any.
             if saved.first is not None:
                 samplers.restore(saved.first)
                 if states_before_first_next is not None:
                     sampler_states.load(samplers, states_before_first_next)
-                first = self._snapshot_before_first_batch()
+                before_next = self._snapshot_before_first_batch()
                 self._last_epoch = saved.epoch
                 self._draw_again(saved, run_seed)
-                used_rng = used_rng or samplers.snapshot().has_drawn_since(first)
+                used_rng = used_rng or samplers.snapshot().has_drawn_since(before_next)
+        # The caller also compares the epoch's length and the Dataset with the saved ones.
         record.length = samplers.length(saved.start)
         record.data = dataset_checksum(samplers.dataset)
         return used_rng
@@ -99,7 +102,8 @@ class ReplayedMapIteration(MapIteration):
         samplers, record = self._samplers, self.record
         saved_states = saved.sampler_states
         if saved_states is not None and saved_states.is_loaded and record.is_own(saved):
-            # The record was converted from torchdata's state, and starts in the middle of the epoch.
+            # This rank's checkpoint was converted from torchdata's format. It starts in the middle of the epoch, so its
+            # own states must be loaded in place of `states`.
             sampler_states.load(samplers, saved_states.start, always=True)
             record.sampler_states = saved_states
             return None
@@ -112,9 +116,10 @@ class ReplayedMapIteration(MapIteration):
         """Draw the saved iteration's batches again, and queue those that had not been delivered.
 
         If a different rank saved the state and the sampler has set_epoch, record.key gets this rank's `run_seed`.
+        Otherwise the saved key is kept.
         """
         record = self.record
-        keeps_saved_key = saved.rank == record.rank or self._samplers.epoch_sampler is None
+        needs_new_key = saved.rank != record.rank and self._samplers.epoch_sampler is not None
         next_calls = saved.drawn + 1 if saved.exhausted else saved.drawn  # the extra call raised StopIteration
         for number in range(next_calls):
             self._samplers.set_epoch(saved.epochs.get(number))  # only if the saved run set an epoch before this batch
@@ -122,11 +127,11 @@ class ReplayedMapIteration(MapIteration):
             if indices is END:
                 return
             if number == 0 and saved.key is not None:
-                if keeps_saved_key:
-                    record.key = saved.key
-                else:
+                if needs_new_key:
                     _, _, repeat = saved.key
                     record.key = run_seed, self._epoch_for_seeds(indices), repeat
+                else:
+                    record.key = saved.key
             task = self._add_task(indices)
             was_delivered = number < record.progress.given or number in record.progress.early
             if not was_delivered:
@@ -134,7 +139,10 @@ class ReplayedMapIteration(MapIteration):
                 self._pending.append(task._replace(indices=copy_row(indices)))
 
     def _take_saved_draws(self, saved: Record, undelivered: list[int]) -> None:
-        """Replace the replayed batches with the saved ones. `undelivered` has the numbers of the batches to queue."""
+        """Replace the result of a replay that produced different indices with the checkpoint's own data.
+
+        `undelivered` has the numbers of the batches to queue. Their indices must be in saved.recent.
+        """
         record = self.record
         record.key = saved.key
         self._pending.clear()

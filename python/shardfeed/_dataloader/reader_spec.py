@@ -1,7 +1,7 @@
 """Set up a DataLoader's readers, in worker processes or in the main process.
 
 A reader (MapReader or IterableReader) is the object that calls the user's Dataset and collate_fn. It receives tasks,
-usually requests for one batch, and returns a Result for each. A ReaderSpec contains everything required to create one.
+usually requests for one batch, and returns a Result for each. A ReaderSpec has the settings for creating a reader.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Result(NamedTuple):
     unseeded: str = ""  # names a random number generator that the user's code used and we do not seed
     mark: Mark | None = None  # the position of an IterableDataset; if mark.ended is set, there is no batch
     native: Report | None = None  # statistics of the fast paths
-    first: FirstBatch | None = None  # set for an iteration's first batch that used random numbers
+    first: FirstBatch | None = None  # describes an iteration's first random batch, to detect repeated augmentation
     read_ahead: ReadAheadReport | None = None
     used_new_seeds: bool = False  # whether the batch used a generator from worker_init_fn that we reseeded
 
@@ -52,8 +52,8 @@ class Result(NamedTuple):
 class Reader(Protocol):
     """Runs tasks in a worker or in the main process."""
 
-    runner: NativeRunner
-    read_ahead: Scheduler
+    runner: NativeRunner  # runs image transforms in Go
+    read_ahead: Scheduler  # calls the Dataset's @read_ahead methods in threads
 
     def __call__(self, task: ReaderTask) -> Result:
         """Do a task."""
@@ -92,8 +92,9 @@ class ReaderSpec:
         registered = collate.default_collate_fn_map[torch.Tensor]
         stack = stacking(context) if registered is collate.collate_tensor_fn else registered
 
-        # Track the user's own generators: those to warn about, and those to reseed (None if that is unnecessary).
+        # The user's code may have its own generators. Watch for those that we don't seed, in order to warn about them.
         generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
+        # Those that worker_init_fn seeds may have to be reseeded later. If not, to_reseed is None.
         to_reseed = self.reseeding.generators_of(self.init, [self.dataset, self.collate_fn])
         # Finish setting up the process, which includes calling _initialize.
         prepare_worker(
@@ -110,16 +111,17 @@ class ReaderSpec:
         return reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
 
     def start_in_loop(self) -> Reader:
-        """Return a reader that runs in the main process."""
+        """Return a reader that runs in the main process, as part of the training loop."""
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
         context = WorkerContext.without_pool()
-        generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None
-        return self.reader(self, context, generators)
+        generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None
+        return self.reader(self, context, generator_watch)
 
     def may_use_random_numbers(self) -> bool:
         """Report whether reading a batch may use random numbers, which is the case if it runs any user code."""
-        return not (self.collate_fn is default_collate and is_tensor_dataset(self.dataset))
+        runs_only_torch_code = self.collate_fn is default_collate and is_tensor_dataset(self.dataset)
+        return not runs_only_torch_code
 
     def seed_datapipe(self, seed: int | None) -> None:
         """Give a DataPipe the seed that all ranks share."""
@@ -137,7 +139,7 @@ class ReaderSpec:
 
 def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: ReaderTask) -> Result:
     """Run a map-style task, after reseeding the generators that worker_init_fn had seeded."""
-    to_reseed.begin_batch(f"{task.key} {task.checksum}")
+    to_reseed.begin_batch(f"{task.key} {task.checksum}")  # identifies the batch, whichever worker reads it
     result = reader(task)
     used_new_seeds = to_reseed.end_batch()
     return result._replace(used_new_seeds=True) if used_new_seeds else result
@@ -146,7 +148,7 @@ def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: Reader
 def _seed_all_devices(seed: int) -> None:
     """Call torch.manual_seed with tracebacks disabled.
 
-    It records a traceback for each type of GPU, which would take a tenth of a worker's startup time.
+    torch.manual_seed records a traceback for each type of GPU, which would take a tenth of a worker's startup time.
     """
     sys_attributes = vars(sys)
     old_limit = sys_attributes.get("tracebacklimit")

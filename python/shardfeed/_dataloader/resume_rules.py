@@ -59,7 +59,7 @@ class Facts(NamedTuple):
     is_fresh: bool = False  # its current state equals the initial state
     changed_since_load: bool = False  # the program has changed the state since load_state_dict
     finished_at_load: bool = False  # load_state_dict has already brought the sampler to the end of the saved iteration
-    untouched_since_load: bool = False  # neither the state nor any attribute has changed since then
+    untouched_since_load: bool = False  # since it did so, neither the state nor any attribute has changed
     may_hide_new_epoch: bool = False  # the sampler has set_epoch, which the program may have called before the load
 
 
@@ -82,12 +82,12 @@ class Rule(NamedTuple):
     warning: str = ""  # a template for str.format, with the saved rank and world_size
 
 
-# The epoch is over, and the sampler needs no restoring.
+# The epoch is over, and the sampler is already in the saved state.
 _RESTORED_SAMPLER_RULES = [
     # load_state_dict has already done the replay.
     Rule("finished by the load", dict(finished_at_load=True, untouched_since_load=True), Action.KEEP_SAMPLER),
-    # The program may have loaded the sampler's state itself. That state may include an end-of-epoch position, which the
-    # replay must consume before the next epoch can start.
+    # The program may have loaded the latest state into the sampler itself. A replay is still required, because that
+    # state may include an end-of-epoch position, which must be consumed before the next epoch can start.
     Rule(
         "loaded by the program",
         dict(matches_checkpoint=True, stores_full_state=True, is_own=True, changed_in_run=True),
@@ -109,7 +109,8 @@ _CHANGED_SAMPLER_RULES = [
     ),
 ]
 
-# The epoch is over, and the sampler does not match a different rank's checkpoint, whose states cannot be loaded here.
+# The epoch is over, and the checkpoint is from a different rank. Its states do not match this rank's sampler, and must
+# not be loaded into it.
 _OTHER_RANK_RULES = [
     Rule("another rank's, and changed", dict(is_own=False, changed_since_load=True), Action.KEEP_SAMPLER, _OTHER_RANK),
     # Neither an epoch attribute nor a generator can restore the order, so the sampler may restart at its first epoch.
@@ -119,7 +120,7 @@ _OTHER_RANK_RULES = [
         Action.REPLAY_IF_SUSPENDED,
         _OTHER_RANK,
     ),
-    # The replay reveals whether this rank has lost changes that the training loop made to the sampler.
+    # The saved run's training loop may have changed the sampler. A replay reveals whether this rank lacks that change.
     Rule("another rank's, with its latest state", dict(is_own=False, stores_full_state=True), Action.REPLAY),
     Rule("another rank's", dict(is_own=False, stores_full_state=False), Action.REPLAY_IF_SUSPENDED),
 ]
@@ -130,7 +131,8 @@ _OWN_RANK_RULES = [
     Rule("shows its epoch", dict(is_own=True, changed_since_load=False, shows_epoch=True), Action.REPLAY),
     # The sampler is as it was created, so the replay cannot undo anything.
     Rule("new sampler", dict(is_own=True, changed_since_load=False, is_fresh=True), Action.REPLAY),
-    # The sampler changes its own state as it iterates, and set_epoch cannot explain the difference.
+    # The sampler changes its own state as it iterates. The mismatch cannot come from a call to set_epoch, so there is
+    # no new epoch for the replay to undo.
     Rule(
         "counts by itself",
         dict(is_own=True, changed_since_load=False, changed_in_epoch=True, may_hide_new_epoch=False),
@@ -138,7 +140,8 @@ _OWN_RANK_RULES = [
     ),
 ]
 
-# The first rule that applies decides. Once the epoch is over, a replay only advances the sampler.
+# The first rule that applies decides. Once the epoch is over, a replay yields no batches. Its only purpose is to bring
+# the sampler to the start of the next epoch.
 RULES = [
     Rule("mid-epoch", dict(mid_epoch=True), Action.REPLAY),
     Rule("no states", dict(mid_epoch=False, is_stateful=False), Action.REPLAY_IF_SUSPENDED),

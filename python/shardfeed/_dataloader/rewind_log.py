@@ -14,7 +14,10 @@ _GUARANTEED_REWIND = 16  # the number of next() calls that state_dict(back=...) 
 
 
 def max_rewind(record: Record) -> int:
-    """Return how many next() calls state_dict may have to undo. Accelerate may prefetch two batches per rank."""
+    """Return how many next() calls state_dict may have to undo.
+
+    Besides the user's `back`, it undoes the calls that Accelerate has made to prefetch, which are up to two per rank.
+    """
     return _GUARANTEED_REWIND + 2 * record.world_size
 
 
@@ -32,7 +35,7 @@ class RewindLog:
             # batches when it passes `back`.
             self._calls.pop()
         self._at_end = False
-        self._calls = deque(self._calls, max_rewind(record))
+        self._calls = deque(self._calls, maxlen=max_rewind(record))
 
     def add(self, record: Record, before: Progress, at_end: bool) -> None:
         """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
@@ -42,9 +45,12 @@ class RewindLog:
         self._at_end = at_end
 
     def rewound(self, current: Record, back: int, prefetched: int) -> tuple[Record, Progress]:
-        """Return the record and its progress before the last `back` calls, and a framework's `prefetched` calls."""
+        """Return the record and its progress as they were `back + prefetched` calls ago.
+
+        `back` is the user's argument. `prefetched` counts the calls that a framework made ahead of the training loop.
+        """
         back += min(prefetched, len(self._calls))
-        if not back or not self._calls:  # before the first call, there is nothing to rewind
+        if not back or not self._calls:  # before the first call, any `back` means the current position
             return current, current.progress
         if back > len(self._calls):
             raise ValueError(

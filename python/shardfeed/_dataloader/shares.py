@@ -40,7 +40,7 @@ from .sampler_stack import SamplerStack
 
 # Known implementations of __iter__, each named by its top-level package and its class.
 BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler", "shardfeed.EagerBatchSampler"}
-# Accelerate's BatchSamplerShard, and its base class.
+# Accelerate's BatchSamplerShard. Its base class is listed too, because iterates_as checks the whole class hierarchy.
 _SHARDING_BATCHES = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
 _YIELDING_INTEGERS = {
     "torch.DistributedSampler",
@@ -71,7 +71,7 @@ def _share_and_row_sampler(samplers: SamplerStack, world_size: int) -> tuple[Sha
             size = int(outer.batch_size)
             if iterates_as(sampler, _SHARDING_ROWS):
                 return _distributed_share(sampler, size, bool(outer.drop_last)), sampler
-            if world_size == 1 and samplers.rank() is None:
+            if world_size == 1 and samplers.rank() is None:  # no sampler has a rank, so none shards
                 return Share(kind="all", rank=0, ranks=1, global_batch=size, drop_last=bool(outer.drop_last)), sampler
         elif iterates_as(outer, _SHARDING_BATCHES) and iterates_as(outer.batch_sampler, BATCHING):
             return _accelerate_share(outer), outer.batch_sampler.sampler
@@ -118,7 +118,7 @@ def iterates_as(sampler: object, known: set[str]) -> bool:
         package = getattr(method, "__module__", "").partition(".")[0]
         class_name = method.__qualname__.partition(".")[0]
         names.add(f"{package}.{class_name}")
-    names.discard("torch.Sampler")
+    names.discard("torch.Sampler")  # the abstract base class
     return bool(names) and names <= known
 
 
@@ -146,7 +146,7 @@ def rescale_position(saved: Record, record: Record) -> Record | None:
     Return None if the size is unchanged, or if the position cannot be converted.
     """
     old, new = saved.share, record.share
-    if old is None or new is None or saved.over:
+    if old is None or new is None or saved.over:  # a finished epoch needs no conversion
         return None
     both_shard_rows = old.kind == "rows" and new.kind == "rows"
     if not both_shard_rows or old.global_batch == new.global_batch:
@@ -175,7 +175,8 @@ class Order:
             sampler.num_samples = sampler.total_size = len(sampler.dataset)
         self._total_rows = samplers.length(saved.start, sampler)  # the rows in the whole order, or None if unknown
 
-        # Iterate through the batch sampler, because it determines when iter(sampler) is called.
+        # Read the rows through a copy of the batch sampler (for Accelerate, the one inside its wrapper). It then calls
+        # iter(sampler) at the same moment as in the saved run: either in its __iter__, or in the first next().
         batching = copy.copy(getattr(samplers.outer, "batch_sampler", samplers.outer))
         batching.sampler = sampler
         batching.drop_last = False
@@ -186,6 +187,7 @@ class Order:
         old_share = saved.share or share  # older versions did not save the share
         global_batch = max(share.global_batch, old_share.global_batch)
         rows = islice(chain.from_iterable(batches), (saved.drawn + 1) * global_batch)
+        # An int32 array takes much less memory than a list.
         fits_int32 = iterates_as(sampler, _YIELDING_INTEGERS) and (self._total_rows or 0) < 2**31
         self._rows = array("i", rows) if fits_int32 else list(rows)
 

@@ -42,7 +42,7 @@ def gather(dataset: UserDataset, indices: Index, context: WorkerContext) -> list
         return None
     try:
         return [_select(tensor, rows, context) for tensor in dataset.tensors]
-    except (IndexError, RuntimeError, TypeError):
+    except (IndexError, RuntimeError, TypeError):  # a bad index, or a tensor that _select does not support
         return None
 
 
@@ -58,7 +58,7 @@ def as_rows(indices: Index) -> Array | None:
     if type(indices) in (list, tuple, range):
         if not indices or not _INTEGERS.issuperset(map(type, indices)):
             return None
-        packed = as_int64(indices)
+        packed = as_int64(indices)  # None if an index does not fit in an int64
         return None if packed is None else numpy.frombuffer(bytearray(packed), numpy.int64)
     if type(indices) is torch.Tensor and is_dense(indices) and indices.dtype in (torch.int32, torch.int64):
         indices = indices.numpy()
@@ -88,7 +88,8 @@ def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor
     """Return tensor[rows]. Raise TypeError if its values, class or layout might differ from stacking single rows."""
     if type(tensor) is not torch.Tensor:
         raise TypeError("The TensorDataset fast path does not support subclasses of torch.Tensor.")
-    if not context.workers and tensor.dtype in _NUMPY_DTYPES:
+    in_main_process = context.workers == 0
+    if in_main_process and tensor.dtype in _NUMPY_DTYPES:
         # Use numpy, because torch would wake its thread pool, which is slow on busy cores.
         array = tensor.numpy()  # raises for tensors that require gradients, are sparse, or are not on the CPU
         if array.flags.c_contiguous:
@@ -99,8 +100,8 @@ def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor
             "The TensorDataset fast path requires a dense CPU tensor, which must be contiguous if it has 4 or more "
             "dimensions."
         )
-    if context.workers and tensor[0].nbytes * len(rows) >= LARGE_BYTES:
-        # Write a large batch directly into shared memory.
+    if not in_main_process and tensor[0].nbytes * len(rows) >= LARGE_BYTES:
+        # A worker writes a large batch directly into shared memory, which saves a copy.
         shared_batch = context.stacker.empty(len(rows), tensor[0])
         return torch.index_select(tensor, 0, torch.from_numpy(rows), out=shared_batch)
     return tensor.index_select(0, torch.from_numpy(rows))

@@ -19,8 +19,10 @@ from .._base import frames, system
 from .._base.forks import starting_child
 from .calls import Calls
 
-_PORTABLE_FRAME_BYTES = 1 << 10  # The frame size limit on systems other than Linux.
+# The size limits of a frame, on Linux and on other systems.
 _LINUX_FRAME_BYTES = 1 << 15
+_PORTABLE_FRAME_BYTES = 1 << 10
+
 _ACK_TIMEOUT_MS = 2000  # How long to wait for the reader process to acknowledge a new socket.
 
 
@@ -32,7 +34,7 @@ def program() -> str:
 def check_before_forks() -> None:
     """Run the cached version check of the Go program now, so that forked workers do not each repeat it."""
     with suppress(OSError):  # A worker that needs the program will raise the error itself.
-        program()
+        program()  # Looking up the path includes the check.
 
 
 def usable_folder(folder: str) -> str | None:
@@ -47,7 +49,7 @@ def launch(
     system.require_unix()
     system.allow_more_files()
     command = program()
-    with starting_child:
+    with starting_child:  # This lock delays forks in other threads, which would inherit the child's descriptors.
         ours, theirs = frames.socket_pair()
         try:
             with theirs:
@@ -72,9 +74,10 @@ def most_numbers(to: socket.socket) -> int:
     """
     size = _PORTABLE_FRAME_BYTES
     if system.is_linux():
+        # Linux splits a write into packets of half the send buffer, less 64 bytes of overhead.
         largest_packet = to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64
         size = min(_LINUX_FRAME_BYTES, largest_packet)
-    return size // 8 - 1  # Leave space for the length prefix.
+    return size // 8 - 1  # Each value takes 8 bytes, and so does the length prefix.
 
 
 def send(to: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] = ()) -> None:
@@ -85,12 +88,14 @@ def send(to: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] =
 def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
     """Open a new connection for calls. This is safe in forked processes.
 
-    One end of a new socket pair is sent over the control socket `to`, attached to the given message.
+    One end of a new socket pair is sent over the control socket `to`, attached to the given message. `warned` has the
+    warnings that were already shown, so that the connection does not repeat them.
     """
     ours, theirs = frames.socket_pair()
     with theirs, suppress(OSError):  # If the process has exited, the first call will report it.
         send(to, message, [theirs.fileno()])
-        # macOS may shut down a socket in transit if no process has it open, so wait for the acknowledgment.
+        # macOS may shut down a socket in transit if no process has it open, so keep `theirs` open until the reader
+        # process acknowledges it.
         if not system.is_linux():
             arrival = select.poll()
             arrival.register(ours, select.POLLIN)

@@ -4,7 +4,8 @@ A Loader does not choose rows or read files. The reader process, a child process
 This package starts that process for the current rank, runs the user's code, and tracks the position.
 
 An iteration is one `for batch in loader` loop, which loader.py calls a pass. A step describes one batch: its epoch,
-its number and its row indices. docs/concepts/glossary.md defines the other terms, such as lane and bookmark.
+its number and its row indices. A Stream is data whose rows are not counted in advance. It is read in lanes, which are
+parallel sequences of files. docs/concepts/glossary.md defines the other terms.
 
 Making a batch
 --------------
@@ -24,11 +25,11 @@ gets the batches in one of three ways:
   (Reader.steps) or from the custom sampler. A worker process (see _workers) receives a step, and reads, transforms and
   collates its rows. With num_workers=0, the main process does this work.
 
-A Stream's transform runs before any of these, because Go packs and batches its results: see transforming.py.
-
 _pass then moves the batch to its device (_batches/device.py), calls collate_fn if the data comes from files
 (iteration.py), records the step in the Position, and yields the batch. The position advances only at that point, so it
 never includes prefetched batches.
+
+A Stream's own transform runs before all of this, because Go packs and batches its results: see transforming.py.
 
 The position
 ------------
@@ -38,6 +39,8 @@ next iteration. state_dict returns this position along with the settings that id
 rows, 4 ranks and batch_size=8, every rank has this state after 10 batches:
 
     {"epoch": 0, "batch": 10, "global_batch": 32, "order": "keyed/1(1000)", "seed": 0, "tail": "pad"}
+
+Here "tail" says how the last, incomplete batch of an epoch is handled, and "order" names the sampling order.
 
 The state lists no rank and no rows, because the sampling order is a function of the seed and the epoch. Step s covers
 positions 32 * s to 32 * (s + 1) of that order, whatever the world size. Go writes the "order" string, in which it also
@@ -60,8 +63,8 @@ above has consumed 10 * 32 = 320 positions, so:
 - 2 ranks with batch_size=8 resume at batch 320 / 16 = 20. The steps differ, but no row is repeated or lost.
 - 3 ranks with batch_size=8 get a ValueError, since 24 does not divide 320. The error suggests valid steps and sizes.
 
-The second case requires an order that is independent of the global batch size. With a streaming order, such as
-"streaming:auto", the global batch size can change only between epochs.
+Changing the global batch size, as in the second case, requires an order that is independent of that size. The
+orders named "streaming", such as "streaming:auto", depend on it, so they allow the change only between epochs.
 
 The world size may change again between loading and iterating, so Position keeps the loaded state and asks Go again when
 the iteration starts (Position.start). The reader process then starts at that batch without reading the earlier rows.
@@ -73,8 +76,9 @@ step requires the same world size, batch size and accumulation, even for a Strea
 There are three special cases:
 
 - A Stream can resume with any global batch size. Its state also has "bookmarks", which record the file positions of
-  this rank's lanes. states.py merges the bookmarks of all ranks. A lane without a bookmark yields the same rows, but
-  has to transform its earlier rows again. bookmarks.py caches recent bookmarks in case the reader process dies.
+  this rank's lanes. states.py merges the bookmarks of all ranks. If a lane's bookmark is missing, the lane still
+  resumes at the right row, but has to transform its earlier rows again. bookmarks.py caches recent bookmarks in case
+  the reader process dies.
 - Go does not know the order of a custom sampler. OwnSampler.resume replays the sampler up to the saved batch, and
   compares a digest of its indices with the state. The world size can then change only between epochs.
 - Trainer and Accelerate resume by skipping batches. counting.py reconciles their batch count with the saved state.

@@ -58,12 +58,17 @@ class WorkerBudget:
         return int(self.bytes // (_ROOM_TO_GROW * self.new_worker_bytes + batch_bytes))
 
     def workers_after(self, usage: WorkerUsage, workers: int) -> int:
-        """Record that a worker exceeded its share. Return the new number of workers, or 0 if not even one fits."""
-        if usage.batches == 1:  # a replacement would also exceed the share with its first batch
+        """Record that one of `workers` exceeded its share. Return the new number of workers.
+
+        A result of 0 means that the limit is too small even for one worker.
+        """
+        if usage.batches == 1:
+            # One batch was enough to exceed the share, so a replacement would too. Keep as many workers as fit.
             return min(workers, self.bytes // usage.size)
         self._replaced.append(usage)
         if len(self._replaced) < max(4, workers):  # too few replacements to estimate their cost
             return workers
+        # If the replacements took too much of the workers' time, remove a quarter of the workers.
         replaced, self._replaced = self._replaced, []
         lost_seconds = sum(each.startup_loss() for each in replaced)
         is_costly = lost_seconds > _MAX_LOSS * sum(each.age for each in replaced)

@@ -9,8 +9,8 @@ process). The ranks therefore first hold a roll call in the group's key-value st
 4. All ranks read that verdict. If no rank is missing, they run the collective. Otherwise, they raise an error, and the
    group remains usable.
 
-The round number advances only after the collective. If ranks are killed and restarted while torchrun's store survives,
-the new ranks therefore still meet in the same round.
+A round is one such roll call. Its number advances only at the end of gather, so ranks that are restarted while
+torchrun's store survives all read the same number.
 
 store.add(key, n) atomically adds n to a counter and returns the new value, so store.add(key, 0) reads a counter.
 """
@@ -72,13 +72,14 @@ def _call_the_roll(store: Any, round_number: int, rank: int, ranks: list[int], t
     """Join a round, wait for the other ranks, and return those that did not arrive."""
     verdict_key = f"{round_number}/verdict"
     try:
-        # Each rank stores the number of rounds that it has reached: 1 in round 0, 2 in round 1, and so on.
+        # Mark this rank as present. The mark counts from 1, because a key that was never set reads as 0.
         rounds_reached = round_number + 1
         store.set(f"rounds of {rank}", str(rounds_reached))
         is_last = store.add(f"{round_number}/present", 1) >= len(ranks)
         timed_out = not is_last and not _wait_for_key(store, verdict_key, timeout)
         may_decide = is_last or timed_out
-        if may_decide and store.add(f"{round_number}/judges", 1) == 1:  # only the first such rank writes the verdict
+        # Several ranks may time out together. Only the first one to increment "judges" writes the verdict.
+        if may_decide and store.add(f"{round_number}/judges", 1) == 1:
             missing: list[int] = []
             if timed_out:
                 missing = [other for other in ranks if store.add(f"rounds of {other}", 0) < rounds_reached]

@@ -1,7 +1,8 @@
 """Choose the per-token columns for sequence packing, by looking at one output row of a Stream's transform.
 
-A per-token column has one value for each token, as "input_ids" and "labels" do. Once the Go reader process knows these
-columns, it lists them in each job. Until then, they are detected: every list of numbers in the row is a candidate.
+A per-token column has one value for each token, as "input_ids" and "labels" do. The Go reader process sends rows to the
+transform in jobs. Once that process knows the per-token columns, it lists them in each job. Until then, they are
+detected here: every list of numbers in the row is a candidate.
 """
 
 from __future__ import annotations
@@ -44,8 +45,8 @@ def choose_columns(row: _Row, options: ColumnOptions) -> list[TokenColumn]:
     else:
         columns = [TokenColumn(name, is_tokens=name == token_key) for name in names]
     if is_detecting and token_key:
-        # A candidate may not be per-token after all, such as 3 scores next to 100 tokens. It is then not an error if a
-        # later row has something other than a list there.
+        # A candidate that is as long as the tokens is required in later rows. Any other candidate, such as 3 scores
+        # next to 100 tokens, is probably not per-token, so later rows may have something other than a list there.
         for column in columns:
             column.is_required = numeric_length(row[column.name]) == numeric_length(row[token_key])
     if options.is_trial:  # also collect the remaining optional columns, which later rows may have

@@ -1,4 +1,9 @@
-"""Check that workers started with spawn or forkserver can load the user's code, by re-importing the main module."""
+"""Check that workers started with spawn or forkserver can load the user's code.
+
+Such a worker re-imports the program's main module, which can go wrong in two ways. The import may fail or run the
+training loop again, which obstacle() detects. Or there is nothing to import, as in a notebook, so the worker lacks the
+classes and functions that the main module defines. checked() detects that.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +32,9 @@ def _main_file() -> str | None:
 
 
 def obstacle() -> str:
-    """Return "" if workers can re-import the main module, or else a phrase that completes "... requires"."""
+    """Return "" if workers can start, or else a phrase that completes "The spawn start method requires ..."."""
     file = _main_file()
-    if file is None:
+    if file is None:  # there is nothing to re-import
         return ""
     if os.path.basename(file) == "<stdin>":
         return "the program to be in a file, but this program was read from standard input"
@@ -39,18 +44,23 @@ def obstacle() -> str:
 
 
 def _is_unguarded(file: str) -> bool:
-    """Report whether the main module is currently running code outside an `if __name__ == "__main__"` guard."""
+    """Report whether the main module is currently running code outside an `if __name__ == "__main__"` guard.
+
+    Return False if that cannot be determined.
+    """
     main_globals = vars(sys.modules["__main__"])
     innermost = sys._current_frames().get(threading.main_thread().ident or 0)
     if innermost is None:
         return False
     # Collect the line numbers of the main module that are on the main thread's call stack.
     running_lines = [line for frame, line in traceback.walk_stack(innermost) if frame.f_globals is main_globals]
-    if not running_lines or main_globals.get("__name__") != "__main__":
+    if not running_lines:
+        return False
+    if main_globals.get("__name__") != "__main__":  # in a spawned process, the module has a different name
         return False
     try:
         tree = ast.parse("".join(linecache.getlines(file)))
-    except (SyntaxError, ValueError):  # the file has changed
+    except (SyntaxError, ValueError):  # the file was edited after the program started
         return False
     guards = [node for node in ast.walk(tree) if isinstance(node, ast.If) and "__name__" in ast.dump(node.test)]
     is_guarded = any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in running_lines)
@@ -85,4 +95,4 @@ class _Pickler(ForkingPickler):
                 f"{value.__qualname__} is defined in a __main__ module that worker processes cannot import, such as "
                 "a notebook or a package's __main__.py"
             )
-        return NotImplemented
+        return NotImplemented  # pickle the value as usual

@@ -1,4 +1,4 @@
-"""Run the calls of a @read_ahead method in threads.
+"""A thread pool for Dataset methods marked with @read_ahead, which are called before their results are needed.
 
 concurrent.futures is unsuitable, because Python joins its threads at exit, so one hung read would block the shutdown.
 """
@@ -20,7 +20,7 @@ class Call:
         self._function: Callable[[], object] | None = function  # None if the call was cancelled
         self._value: object = None
         self._error: BaseException | None = None
-        self._running = threading.Lock()  # held until the result is there
+        self._running = threading.Lock()  # held from now until run() ends, so that wait() can block on it
         self._running.acquire()
 
     def run(self) -> None:
@@ -56,7 +56,7 @@ class ThreadPool:
     """Runs Calls in the order of their submission, on daemon threads that start as they are needed."""
 
     def __init__(self, max_threads: int) -> None:
-        self.threads = 0
+        self.threads = 0  # the number of threads started so far
         self._max_threads = max_threads
         self._queue: SimpleQueue[Call | None] = SimpleQueue()  # None ends a thread
 
