@@ -5,8 +5,10 @@ import (
 	"unsafe"
 )
 
-// Column is a column of a batch. It points into the slab and is valid as long
-// as the slab is.
+// Column is a column of a batch. It points into the batch's memory (the slab) and is valid as long as the slab is.
+//
+// A row consists of items, which are the entries along its first dimension. In a ragged column, the number of items
+// varies from row to row.
 type Column struct {
 	Field
 	Rows int
@@ -14,13 +16,14 @@ type Column struct {
 	// Offsets holds the index of the first item of each row, then the number of
 	// items. It is nil unless the column is ragged.
 	Offsets []int32
-	// Bool marks a custom Uint8 column as booleans, so that pipeline.Own does not treat it as bytes.
-	// [Values] and [Ragged] set it, and [From] preserves it. It is not set in batches read from files.
+	// Bool reports that the values of a Uint8 column are booleans, so that pipeline.Own does not treat them as bytes.
+	// It applies only to columns that a program builds: [Values] and [Ragged] set it, and [From] preserves it.
+	// In batches read from files, it is always false.
 	Bool bool
 }
 
 // Row returns row i as a column of its items. Use View to read its values.
-// For example, if c has the shape [5 3], the result has 5 Rows of shape [3].
+// For example, if each row of c has the shape [5 3], the result has 5 Rows of shape [3].
 func (c Column) Row(i int) Column {
 	var first, count int // the range of items in row i
 	switch {
@@ -40,7 +43,7 @@ func (c Column) Row(i int) Column {
 
 // View returns the values of a column without a copy. They are valid as long as
 // the slab is. It panics if T is not the type of the column, or if the data is
-// not aligned.
+// not aligned. For Float16 and BFloat16, which Go lacks, T must be uint16.
 func View[T Element](c Column) []T {
 	var zero T
 	want := TypeOf[T]()
@@ -92,7 +95,8 @@ func Append[T Element | int](dst []T, c Column) []T {
 
 // appendConverted implements Append for a column whose values have type Stored.
 func appendConverted[Stored Element, T Element | int](dst []T, c Column) []T {
-	if size := c.Type.Size(); address(c.Data)%uintptr(size) != 0 { // data from a Parquet page may be unaligned
+	// View requires aligned data, but data from a Parquet page may be unaligned. Copy it in that case.
+	if size := c.Type.Size(); address(c.Data)%uintptr(size) != 0 {
 		aligned := bytesOf(make([]Stored, len(c.Data)/size))
 		c.Data = aligned[:copy(aligned, c.Data)]
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // A replacer remembers the bad (unreadable) samples for [ReplaceBadFrom], and removes them from steps.
-// markBad and repair are its entry points. They lock mu, which the other methods require.
+// markBad and repair are its entry points, and lock mu. The other methods run with mu held.
 type replacer struct {
 	others func(epoch, sample int) iter.Seq[int] // yields the possible replacements for a sample, best first
 	report func(*SampleError) error              // is called once for each bad sample
@@ -67,11 +67,13 @@ func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
 }
 
 // replaceWithinLimit replaces bad samples in place, keeping each group (a packed row or a bucketed batch)
-// within its length limit. It drops a bad sample if every replacement is too long.
+// within its length limit. It drops a bad sample if every replacement is too long, and fails if that would leave
+// a group empty.
 func (r *replacer) replaceWithinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
 	candidates := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
 	isGood := func(sample int) bool { return !r.isBad(sample) }
-	groupCount := len(step.Groups[1:]) // Groups has the boundaries in Samples: [0 2 5] for groups of 2 and 3 samples
+	// Groups has the boundaries in Samples: [0 2 5] for groups of 2 and 3 samples.
+	groupCount := len(step.Groups[1:]) // every boundary but the first ends a group
 	for g := range groupCount {
 		group := step.Samples[step.Groups[g]:step.Groups[g+1]]
 		limit.Replace(group, r.isBad, candidates) // leaves a bad sample in place if no candidate is short enough
@@ -95,7 +97,7 @@ func (r *replacer) dropBad(step Step) (Step, error) {
 		}
 		goodBefore[i+1] = len(kept.Samples)
 	}
-	paddingStart := step.Rows()
+	paddingStart := step.Rows() // the samples from this index on are padding
 	kept.Padded = len(kept.Samples) - goodBefore[paddingStart]
 	// Move the boundaries of the groups. If a group has become empty, its two boundaries are equal.
 	for _, boundary := range step.Groups {
@@ -115,7 +117,7 @@ func (r *replacer) dropBad(step Step) (Step, error) {
 	return kept, err
 }
 
-// replacement returns the first of the candidates.
+// replacement returns the best replacement for a bad sample, which is its first candidate.
 func (r *replacer) replacement(e *SampleError, epoch int) (int, error) {
 	for other := range r.candidates(epoch, e.Sample) {
 		return other, nil

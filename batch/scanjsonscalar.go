@@ -13,14 +13,15 @@ import (
 // This file decodes JSON strings, numbers and bools for the parser in scanjson.go.
 //
 // Nested Parquet and Arrow values are converted to JSON when a file is read. Binary data then becomes a base64 string,
-// and a decimal becomes a number. The encoding of such a value records its original type. Other values have none ("").
+// and a decimal becomes a number. The "encoding" of such a value records its original type: Base64, Decimal, or Mixed
+// if the data sources disagree. For all other values, the encoding is "".
 //
 // The parser's tokenizer provides Peek, which returns the first byte of the next value. Raw consumes that value and
 // returns its JSON text. Unquote consumes a string and returns its content.
 
 // decodeScalar decodes a string, a number or a bool. It sets plain strings, numbers, times and binary data itself,
-// and leaves other values to encoding/json. If dst has Unmarshal methods, the file format decides whether
-// they are used (as for JSON files) or ignored (as for Parquet files).
+// and leaves other values to encoding/json. If dst has Unmarshal methods, they are used or ignored depending on
+// the file format. For example, they are used for JSON files, and ignored for Parquet files.
 func (p *parser) decodeScalar(dst reflect.Value) error {
 	t := dst.Type()
 	encoding := p.encodings[p.path]
@@ -33,7 +34,7 @@ func (p *parser) decodeScalar(dst reflect.Value) error {
 		}
 	}
 	usesMethods := hasMethods && !ignoresMethods
-	isNumberType := numberTypes[t.Kind()] != 0 && t.Kind() != reflect.Bool
+	isNumberType := numberTypes[t.Kind()] != 0 && t.Kind() != reflect.Bool // the table also lists bool
 	switch {
 	case t == reflect.TypeFor[any]() && p.NonFiniteWord() != "": // the next value is NaN or an infinity
 		dst.Set(reflect.ValueOf(json.Number(p.Raw())))
@@ -82,18 +83,18 @@ func (p *parser) decodeIgnoringMethods(dst reflect.Value, encoding traits.Encodi
 
 // setBase64IgnoringMethods decodes base64 text into a string, a byte slice or a byte array.
 func setBase64IgnoringMethods(dst reflect.Value, text string) error {
-	data, err := base64.StdEncoding.DecodeString(text)
+	data, decodeErr := base64.StdEncoding.DecodeString(text)
 	switch {
 	case dst.Kind() == reflect.String:
 		dst.SetString(string(data))
 	case dst.Kind() == reflect.Slice:
 		dst.SetBytes(data)
-	case dst.Len() == len(data):
+	case dst.Len() == len(data): // an array of the right length
 		copy(dst.Bytes(), data)
 	default:
 		return fmt.Errorf("cannot store %d bytes of binary data in array type %v; use []byte, or a byte array of that length", len(data), dst.Type())
 	}
-	return err
+	return decodeErr
 }
 
 // acceptsBinary reports whether setBase64 handles type t. A []byte is left to encoding/json.
@@ -105,7 +106,7 @@ func acceptsBinary(t reflect.Type) bool {
 func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	switch {
-	case err != nil || encoding != traits.Base64:
+	case err != nil || encoding != traits.Base64: // either way, some source has plain text in this column
 		return fmt.Errorf("cannot decode the column into type %v because the column is binary in some data sources, but not in others; "+
 			"use the same column type in all sources", dst.Type())
 	case dst.Kind() == reflect.String:
@@ -125,14 +126,15 @@ func (p *parser) setNumber(dst reflect.Value, text string, encoding traits.Encod
 	isTaggedDecimal := p.scale != 0 // scale is the number of decimal places in the tag
 	wasDecimal := encoding != ""
 	if isTaggedDecimal && wasDecimal && !dst.CanFloat() {
+		// Text that was converted from a decimal always parses, and setDecimal rejects any other encoding.
 		x, _ := strconv.ParseFloat(text, 64)
 		return setDecimal(dst, x, p.scale, encoding)
 	}
 	return parseNumber(dst, text)
 }
 
-// retryWithSQLScanner passes a JSON scalar to dst's sql.Scanner method, if it has one and decoding has failed with
-// decodeErr. Integers are passed as int64.
+// retryWithSQLScanner is a fallback after an attempt to decode a JSON scalar. If that attempt failed and dst is a
+// sql.Scanner, it passes the value to dst's Scan method, with integers as int64. Otherwise it returns decodeErr.
 func retryWithSQLScanner(dst reflect.Value, text string, decodeErr error) error {
 	if decodeErr == nil || !isSQLScanner(dst.Type()) {
 		return decodeErr

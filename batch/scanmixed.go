@@ -10,7 +10,8 @@ import (
 )
 
 // This file handles datasets that mix file formats. The format decides which Unmarshal method Scan calls, but a
-// batch does not record the format of each row. So Scan has one finder (see scanfind.go) per format, and tries all.
+// batch does not record the format of each row. So Scan decodes the row once for each format, and compares the results.
+// It uses one finder per format. A finder matches the fields of a struct to columns, and decodes rows into them.
 
 // formatsOf returns the formats that the columns of a batch came from.
 func formatsOf(b *Batch) []traits.Format {
@@ -52,7 +53,8 @@ func scanMixed(finders []*finder, dst reflect.Value, row int) error {
 	return nil
 }
 
-// differingMember returns the first field in which two rows differ, or else the row itself.
+// differingMember returns the first struct field in which two decoded rows differ, for an error message. If it finds
+// none, it returns the member that describes the whole struct.
 func (t *tree) differingMember(a, b reflect.Value) *member {
 	for i, field := range t.members {
 		if !sameValue(a.Field(field.index), b.Field(field.index), maxComparedDepth) {

@@ -10,7 +10,9 @@ import (
 // Of is a batch of arbitrary Go values, as produced by [Slice].
 type Of[T any] struct {
 	Step
-	Items []T // one per entry of Step.Samples; Items[:Rows()] excludes the padding
+	// Items has one value for each entry of Step.Samples. That includes any samples that were added at the end
+	// as padding. Items[:Rows()] excludes them.
+	Items []T
 }
 
 // Slice returns a function that reads steps from a slice, to be used by a loader. Sample i is
@@ -29,11 +31,12 @@ func Slice[T any](items []T) func(context.Context, Step) (Of[T], error) {
 	}
 }
 
-// Chunk wraps a source for loader.Map so that it yields newly allocated slices of size items. The last slice
-// may be shorter. If the source fails, Chunk yields the items read so far and then the error.
-// A size below 1 is an error.
+// Chunk groups the items of a source into newly allocated slices of the given size, and returns a source of those
+// slices for loader.Map. The last slice may be shorter. If the source fails, Chunk yields the items read so far and
+// then the error. A size below 1 is an error.
 //
-// Chunk does not call Retain, so the items must not be batches from a loader.
+// The items must stay valid while later ones are read. A loader's batches do not: the loader reuses their memory,
+// because Chunk does not call [Batch.Retain].
 func Chunk[T any](source func(context.Context) iter.Seq2[T, error], size int) func(context.Context) iter.Seq2[[]T, error] {
 	return func(ctx context.Context) iter.Seq2[[]T, error] {
 		return func(yield func([]T, error) bool) {

@@ -30,7 +30,7 @@ type Feeder struct {
 
 	busy    atomic.Bool // a loop or Close is running
 	lateErr error       // errors that came after their loop had ended, for Close to return
-	// copyTimeout limits how long a loop waits for a copy before it uses a copy on the heap instead.
+	// copyTimeout limits the wait for a copy to the device, if the host can read device memory: see Epochs.
 	copyTimeout time.Duration
 
 	mu    sync.Mutex
@@ -74,8 +74,8 @@ func (f *Feeder) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Ba
 // skip of the first epoch. While the loop body uses one batch, the next one is copied. Compute work that
 // the body queues automatically waits until its batch has been copied.
 //
-// If the host can read device memory, the copy finishes before the body starts. If earlier compute work
-// delays that copy by 5 seconds, the body receives a copy of the batch on the heap instead.
+// On a device whose memory the host can read, the body may read the batch directly, so Epochs waits for the copy to
+// finish first. If earlier compute work delays the copy by 5 seconds, the body receives the batch in heap memory instead.
 //
 // An error is always the last item, and has a nil batch. Errors from the source are returned unwrapped.
 // If ctx is cancelled, the next item is an error with its cause.
@@ -117,8 +117,8 @@ func (f *Feeder) addStats(s FeederStats) {
 }
 
 // Close waits for the compute queued so far and frees the device memory. It
-// also returns errors of the device that came after the end of a loop. It fails
-// inside a loop. If it fails, it may be called again.
+// also returns errors of the device that came after the end of a loop. Calling it
+// during a loop is an error. After any error, Close may be called again.
 func (f *Feeder) Close() error {
 	if !f.busy.CompareAndSwap(false, true) {
 		return errBusy

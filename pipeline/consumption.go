@@ -47,10 +47,10 @@ const unknown = runstate.Unknown
 // sources are listed in the order of the current mixture, as in batch.Batch.Sources, followed by the removed
 // ones.
 //
-// Without a [Stream], one cursor is enough. It records only a position, so all rows before that position count,
-// including skipped and dropped ones.
+// Without a [Stream], one cursor is enough. Such a cursor records only a position, so all rows before that position
+// count, including skipped and dropped ones.
 //
-// With a Stream, skipped steps do not count. Tokens is unknown if the run was started by a release that did not
+// With a Stream, skipped steps do not count. Tokens is -1 if the run was started by a release that did not
 // count tokens, or was ever resumed without the cursors of all ranks.
 func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	c, err := JoinCursors(cursors...)
@@ -63,12 +63,13 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 		return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid position (epoch %d, step %d, "+
 			"global batch size %d)", c.Epoch, c.Step, c.Global)
 	}
+	// c counts batches. With gradient accumulation, several batches on each rank make up one optimizer step.
 	at, err := inOptimizerSteps(c)
 	if err != nil {
 		return nil, err
 	}
 	if hasStreams := streamstate.Describes(at.cursor.Order); hasStreams {
-		return consumedWithStreams(c)
+		return consumedWithStreams(c) // this does its own conversion to optimizer steps
 	}
 	return consumedWithoutStreams(at.cursor, at.extraRows())
 }
@@ -84,11 +85,12 @@ func hasValidPosition(c sampler.Cursor) bool {
 // extraRows returns the rows that all ranks have delivered from an unfinished optimizer step. That is 0 between
 // optimizer steps, and unknown if the batches of a step differ in size.
 func (at optimizerPosition) extraRows() int {
-	global, batchesPerRank := at.cursor.Global, at.shape.Batches
-	if at.extraBatches > 0 && global%(batchesPerRank*at.shape.Ranks) != 0 {
+	rowsPerStep, batchesPerRank := at.cursor.Global, at.shape.Batches // both for one optimizer step
+	isMidStep := at.extraBatches > 0
+	if isMidStep && rowsPerStep%(batchesPerRank*at.shape.Ranks) != 0 {
 		return unknown
 	}
-	rowsPerBatch := global / batchesPerRank // on all ranks together
+	rowsPerBatch := rowsPerStep / batchesPerRank // on all ranks together
 	return rowsPerBatch * at.extraBatches
 }
 
@@ -99,7 +101,7 @@ func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, err
 		return nil, err
 	}
 	saved, err := runstate.Parse(c.Order)
-	if errors.Is(err, runstate.ErrUnknown) {
+	if isUnsupportedOrder := errors.Is(err, runstate.ErrUnknown); isUnsupportedOrder {
 		return nil, fmt.Errorf("pipeline: cannot compute the number of consumed rows for a custom sampler or a "+
 			"concatenation of weighted datasets (sampling order %.80q); count the rows in the training loop instead",
 			c.Order)
@@ -161,7 +163,7 @@ func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 	joined := cursors[0]
 	for i, c := range cursors {
 		bookmarks = append(bookmarks, c.Bookmarks)
-		c.Bookmarks = joined.Bookmarks // all other fields must be equal
+		c.Bookmarks = joined.Bookmarks // each rank has its own bookmarks, so exclude them from the comparison
 		if c != joined {
 			return sampler.Cursor{}, fmt.Errorf("pipeline: saved state %d (epoch %d, "+
 				"step %d) is from a different step or run than saved state 0 (epoch %d, step %d); "+

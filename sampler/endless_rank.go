@@ -15,8 +15,10 @@ import (
 //	slot   0 0 1 1 2 2 3 3
 //	rank   0 0 0 0 1 1 1 1
 //
-// An epoch may end with a short step, which has fewer rows than the global batch size. A stage is a period of the run
-// with constant settings; only the current stage can be read.
+// An epoch may end with a short step, which has fewer rows than the global batch size. The [Tail] policy says whether
+// the ranks then pad their batches to the same size, drop rows to get the same size, or keep uneven sizes.
+//
+// A stage is a period of the run with constant settings. Only the current stage can be read.
 
 // EndlessRank is the part of an [Endless] order that one rank reads. Several goroutines may use it
 // at once.
@@ -43,8 +45,8 @@ func (r *EndlessRank) Steps() int {
 	return intmath.CeilDiv(o.Len(), o.Global)
 }
 
-// Step returns the rank's samples for one step. They always come from the rank's own slots. A short step is
-// padded by repeating the rank's last row or, if the rank has no rows in it, the row that it will read next.
+// Step returns the rank's samples for one step. They always come from the rank's own slots. If a short step needs
+// padding, the rank repeats its last row. A rank without rows in that step uses the row that it will read next.
 func (r *EndlessRank) Step(epoch, index int) batch.Step {
 	o := r.order
 	step := o.stepAt(o.currentStage().stepStart(o.Global, epoch, index))
@@ -97,7 +99,7 @@ func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padde
 		return samples[:size], 0
 	}
 	firstSlot, _ := r.ownSlots()
-	padding := r.sampleOfSlot(step, firstSlot, 0)
+	padding := r.sampleOfSlot(step, firstSlot, 0) // for a rank without samples: the one that it will read next
 	if len(samples) > 0 {
 		padding = samples[len(samples)-1]
 	}
@@ -105,7 +107,7 @@ func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padde
 	return append(samples, slices.Repeat([]int{padding}, padded)...), padded
 }
 
-// shortBatchSize returns the size of the rank's batch in a short step, which is never empty.
+// shortBatchSize returns the size of the rank's batch in a short step. The size is at least 1.
 func (r *EndlessRank) shortBatchSize(step endlessStep) int {
 	rows := make([]int, r.world)
 	for rank := range rows {
@@ -113,7 +115,7 @@ func (r *EndlessRank) shortBatchSize(step endlessStep) int {
 	}
 	size := rows[r.rank]
 	switch r.tail {
-	case Pad:
+	case Pad: // match the largest batch, but never exceed this rank's full batch
 		size = min(slices.Max(rows), PerRank(r.order.Global, r.world, r.rank))
 	case Drop:
 		size = slices.Min(rows)
@@ -142,12 +144,13 @@ func (r *EndlessRank) ownSlots() (first, end int) {
 func (r *EndlessRank) firstRowIn(step endlessStep, rank int) int {
 	o := r.order
 	row := r.firstRowInFullBatch(rank)
-	if slotSizesVary := o.currentStage().Global > 0; slotSizesVary {
-		// Even a full batch may not divide evenly among the slots. Start row/Global of the way through the step.
+	if isRotating := o.currentStage().Global > 0; isRotating {
+		// In a rotating stage, the slots take turns supplying an extra row, so they have no fixed size.
+		// Start at the same fraction of this step as of a full batch, which is row/Global.
 		return step.bySlot.itemsBeforeFraction(row, o.Global)
 	}
-	// In a full batch, all slots have the same size. Find the slot in which the rank starts, and start at the same
-	// fraction of that slot in this step. For example, row 2 of a slot's usual 4 becomes row 1 if it has only 2.
+	// Otherwise, all slots have the same size in a full batch. Find the slot in which the rank starts there, and start
+	// at the same fraction of that slot in this step. For example, if the slot shrinks from 4 rows to 2, row 2 becomes 1.
 	rowsPerSlot := o.Global / o.Slots
 	slot, rowInSlot := row/rowsPerSlot, row%rowsPerSlot
 	scaledRowInSlot := intmath.CeilDiv(rowInSlot*step.bySlot.size(slot), rowsPerSlot)

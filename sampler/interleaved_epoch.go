@@ -5,8 +5,9 @@ import "math/bits"
 // interleavedEpoch is one epoch of an [Interleaved] order. The epoch shuffles the shards and concatenates them.
 // An offset is a row index into that concatenation, and a shard's place is its index in the shuffled order.
 //
-// A position becomes a sample in three steps: the position gives an offset (interleaved.offsetAt), the offset
-// gives a shard and a row in it, and the shard's own permutation shuffles that row.
+// A position (an index into the epoch) becomes a sample (an index into the dataset) in three steps. The position
+// gives an offset (interleaved.offsetAt), the offset gives a shard and a row in it, and the shard's own permutation
+// shuffles that row.
 type interleavedEpoch struct {
 	*interleaved
 	rowKeys    sharedKeys   // random keys for shuffling the rows within shards
@@ -24,6 +25,7 @@ type shardStart struct{ offset, sample int }
 
 // shuffle shuffles the shards for an epoch.
 func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
+	// "lanes/1" is this order's name in saved states, and digest is a hash of the shard sizes.
 	random := newGenerator("lanes/1", o.digest, seed, uint64(epoch))
 	e := &interleavedEpoch{
 		interleaved: o,
@@ -45,7 +47,8 @@ func (e *interleavedEpoch) indexBlocks() {
 	meanShardSize := e.Len() / max(1, e.shards())
 	e.blockBits = bits.Len(uint(meanShardSize))
 	wholeBlocks := e.Len() >> e.blockBits
-	e.placeOfBlock = make([]int32, wholeBlocks+2) // one more for a partial block, and one for the block after it
+	// Add an entry for a final partial block, and another because placeOf also reads the entry of the next block.
+	e.placeOfBlock = make([]int32, wholeBlocks+2)
 	place := 0
 	for block := range e.placeOfBlock {
 		blockStart := uint(block) << e.blockBits

@@ -3,10 +3,12 @@ package sampler
 import "slices"
 
 // This file finds the position at which a [Streaming] order reads a sample. It reverses shuffledShards.sample.
+// A sample is an index into the dataset, and a position is an index into the epoch's reading order.
 //
 // The order shuffles the shards and concatenates them; an offset is a row index into that concatenation.
-// The offsets are cut into lanes. A lane consists of spans (parts of shards), and supplies one row per step
-// to each of a few adjacent slots (rows of the global batch).
+// The offsets are cut into contiguous ranges called lanes, so a lane consists of spans (parts of shards).
+// In each step, a lane supplies one row to each of a few adjacent slots (rows of the global batch).
+// layout.slots is the total number of slots, and layout.length is the number of rows in the epoch.
 
 // position returns the position at which an epoch reads a sample.
 func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int {
@@ -20,8 +22,8 @@ func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int
 	place := sh.shardOrder.inverse(shard) // the shard's index in the shuffled order
 	offset := sh.offsets[place] + shuffledRow
 
-	// Find the lane that covers the offset. Dividing the offsets evenly among the slots yields one of that
-	// lane's slots, though not necessarily the one that reads the sample.
+	// Find the lane that covers the offset. Lanes divide the offsets in the same proportions as the slots, so scaling
+	// the offset gives one of the lane's slots. Any of them is enough to identify the lane.
 	anySlotOfLane := mulDiv(offset, layout.slots, layout.length) // offset * slots / length
 	ln := sh.laneForSlot(epoch, layout, anySlotOfLane)
 

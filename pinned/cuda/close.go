@@ -9,17 +9,17 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
 )
 
-// This file shuts down a Device, in two phases. Close waits for the queued work and rejects new work. The caller's
-// memory stays valid, so the GPU is only released once all of it is freed, which may be during a later call to Free.
+// This file shuts down a Device, in two phases. First, Close rejects new work and waits for the queued work. Second,
+// the GPU is released once the caller has freed all its memory. That happens in Close, or else in the last call to Free.
 //
 // Driver calls run on the device thread, a dedicated OS thread that executes the functions sent to d.requests.
 // d.gate is the lock that keeps other requests out, and d.fences has an entry for each copy that may still be running.
 // driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
 // Close waits for the copies and the compute queued so far, and destroys the
-// streams and modules. It fails if the caller has not freed everything. Such
-// memory stays valid, and the GPU is released when the last of it is freed.
-// Close may be called again.
+// streams and modules. It returns an error if the caller has not freed everything.
+// Memory that is still allocated stays valid, and the GPU is released when the last
+// of it is freed. Close may be called again.
 func (d *Device) Close() error {
 	d.gate.Lock()
 	firstCall := !d.closed
@@ -37,8 +37,9 @@ func (d *Device) Close() error {
 func (t *Thread) drain() error {
 	copyStreamErr := driver.Failed("cuStreamSynchronize", t.d.copies.s.Synchronize())
 	computeStreamErr := driver.Failed("cuStreamSynchronize", t.d.compute.s.Synchronize())
-	copyErr := t.reapAllCopies() // report a failed copy, because the caller might never wait for it
-	// Later errors only repeat the first.
+	// Collect the results of the copies, because the caller might never wait for one that has failed.
+	copyErr := t.reapAllCopies()
+	// Return only the first error, because the driver repeats a failure in later calls.
 	return cmp.Or(copyStreamErr, computeStreamErr, copyErr)
 }
 
@@ -52,7 +53,7 @@ func (d *Device) freeAndFinishClose(f func(t *Thread) error) error {
 	closed := d.closed
 	d.gate.RUnlock()
 	if closed {
-		d.finishClose() // its error only lists what is left to free
+		d.finishClose() // ignore its error: f has succeeded, even if other resources are still allocated
 	}
 	return nil
 }
@@ -95,7 +96,7 @@ func (d *Device) stopIfUnused(leakErr error) error {
 	gpuReleased := false
 	releaseIfUnused := func() {
 		var err error
-		// A fence only remains at this point if a goroutine is still waiting on its event.
+		// All copies have ended by now, but one stays in d.fences while a goroutine is still waiting on its event.
 		inUse := len(d.allocations.host) + len(d.allocations.memory) + len(d.fences)
 		if inUse == 0 {
 			err = d.release()

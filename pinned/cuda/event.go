@@ -11,7 +11,10 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
 )
 
-// In this file, driver.Failed adds the name of the driver call to an error, and returns nil for nil.
+// Most driver calls run on the device thread, a dedicated OS thread. Device.Do runs a function there, and passes it
+// a Thread. Calls that may block use runOffThread instead.
+//
+// driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
 // Event marks a place in a stream: the end of the work that was queued when the
 // event was recorded.
@@ -70,13 +73,12 @@ func (e *Event) Release() {
 	}
 }
 
-// Join makes work that is queued on s later wait for an event. The host doesn't
-// wait.
+// Join makes all future work on s wait for an event. The host doesn't wait.
 func (t *Thread) Join(s Stream, e *Event) error {
 	return driver.Failed("cuStreamWaitEvent", s.s.Wait(e.e, 0))
 }
 
-// Done reports whether the work before an event has ended. If that has failed,
+// Done reports whether the work before an event has ended. If the work has failed,
 // it returns the GPU's error.
 func (t *Thread) Done(e *Event) (bool, error) {
 	err := driver.Failed("cuEventQuery", e.e.Query())
@@ -86,8 +88,8 @@ func (t *Thread) Done(e *Event) (bool, error) {
 	return err == nil, err
 }
 
-// Await runs queue in Do, waits for the event that it returns, as Wait does,
-// and releases it.
+// Await calls queue on the device thread. queue should queue some work, and return
+// an event recorded after it. Await then waits for that event and releases it.
 func (d *Device) Await(ctx context.Context, queue func(t *Thread) (*Event, error)) error {
 	var end *Event
 	err := d.Do(func(t *Thread) (err error) {
@@ -102,10 +104,10 @@ func (d *Device) Await(ctx context.Context, queue func(t *Thread) (*Event, error
 }
 
 // Wait blocks until the work before an event has finished, or until ctx is done. If the
-// work has failed, it returns the GPU's error. The event may be released after
-// any return of Wait.
+// work has failed, it returns the GPU's error. The caller may release the event once
+// Wait has returned, even if the work is still running.
 func (d *Device) Wait(ctx context.Context, e *Event) error {
-	if ctx.Err() != nil { // succeed anyway if the work has already finished
+	if ctx.Err() != nil { // don't wait, but prefer the work's result if it has already finished
 		return d.Do(func(t *Thread) error {
 			if done, err := t.Done(e); done || err != nil {
 				return err
@@ -143,7 +145,7 @@ func (d *Device) Elapsed(from, to *Event) (time.Duration, error) {
 func (d *Device) runOffThread(f func() error) <-chan error {
 	result := make(chan error, 1)
 	// Close sets d.closed under the lock d.gate, and then waits for the goroutines in d.waits. Holding the lock here
-	// ensures that it cannot miss the new one.
+	// ensures that Close also waits for the goroutine that is started below.
 	d.gate.RLock()
 	defer d.gate.RUnlock()
 	if d.closed {

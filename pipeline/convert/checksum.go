@@ -55,7 +55,7 @@ func checksum(ctx context.Context, files []shards.OriginFile, sumsDir string, pa
 func piecesOf(files []shards.OriginFile) (pieces [][]section) {
 	bytesLeft := int64(0) // the space left in the last piece
 	for _, f := range files {
-		if f.Path == "" { // a remote file is identified by its version instead
+		if isRemote := f.Path == ""; isRemote { // a remote file needs no checksum, because its version identifies it
 			continue
 		}
 		for offset := int64(0); offset < f.Size; {
@@ -91,9 +91,9 @@ func sharedSum(ctx context.Context, piece []section, sumsDir string) (string, er
 		key = hashOf(key, s.file.Name, s.offset, s.size, stamp)
 	}
 	name := filepath.Join(sumsDir, key)
-	stored, _ := os.ReadFile(name)
 	const sumLength = 2 * crc32.Size // in hexadecimal digits
-	if len(stored) == sumLength {    // otherwise the file is missing or still being written
+	// If the file is missing, unreadable or still being written, its length is wrong, and the sum is computed below.
+	if stored, _ := os.ReadFile(name); len(stored) == sumLength {
 		return string(stored), nil
 	}
 	sum, err := sumOf(ctx, piece)

@@ -7,6 +7,7 @@ import (
 	"strings"
 )
 
+// A bookmark is a saved read position in a stream. It has 19 numbers and two optional parts, a Record and a Backlog.
 // This file converts a bookmark to and from the text in a saved state. The text has one of three formats:
 //
 //	v0.2.0    the first 8 numbers
@@ -34,8 +35,8 @@ func (b *Bookmark) numbers() []*int {
 	}
 }
 
-// String returns the text of the bookmark. It uses the current format if b.IsRecent is set, and otherwise that of
-// v0.3.0.
+// String returns the text of the bookmark, normally in the current format. A bookmark that was parsed from either of
+// the older formats (IsRecent is false) lacks the newer fields, and is written in the format of v0.3.0.
 func (b Bookmark) String() string {
 	if !b.IsRecent {
 		return joinNumbers(b.numbers()[:numbersInV030])
@@ -86,7 +87,8 @@ func Parse(text string, defaultPackedLength int) (b Bookmark, err error) {
 		return b, fmt.Errorf("invalid stream read position %.80q: wrong number of fields", text)
 	}
 	for i, digits := range numbers {
-		n, numberErr := strconv.ParseUint(digits, 36, 48)
+		const base, maxBits = 36, 48
+		n, numberErr := strconv.ParseUint(digits, base, maxBits)
 		err = cmp.Or(err, numberErr)
 		*fields[i] = int(n)
 	}

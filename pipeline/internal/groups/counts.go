@@ -12,11 +12,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file computes how many groups (packed rows or buckets) each window (range of documents) has. That is all
-// that a Plan needs in order to number its groups.
+// A Plan divides the documents into ranges called windows, and arranges each window into groups (packed rows or
+// buckets). This file counts the groups of each window, which is all that the Plan needs in order to number them.
 
-// Counts has the number of groups and of tokens in each window. For GivenLengths, Tokens has a
-// checksum of the lengths instead, so that a resumed run can detect a change.
+// Counts has the number of groups and of tokens in each window. It is embedded in Plan.
+//
+// The strategy GivenLengths, whose lengths come from the user, counts no tokens. It stores a checksum of each
+// window's lengths in Tokens, so that a resumed run can detect a change.
 type Counts struct {
 	Groups, Tokens []int
 	TooLong        int `json:",omitempty"` // the documents of all windows that Config.Drop omits
@@ -27,7 +29,8 @@ func (c Counts) Checksum() uint32 {
 	return crc32.Checksum(fmt.Append(nil, c.Groups, c.Tokens), castagnoli)
 }
 
-// ensureCounts sets p.Counts. One process of a machine counts, and the others wait for it.
+// ensureCounts sets p.Counts. One process of a machine counts and saves the result in the cache, and the others wait
+// and load it. With InMemory, there is no cache, so each process counts.
 func (p *Plan) ensureCounts(ctx context.Context) error {
 	if p.cfg.InMemory {
 		return p.count(ctx)
@@ -40,8 +43,8 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 	}
 	lock := p.store.lock(func(why string) { p.report(shards.Progress{Waiting: why}) })
 	err := cachedir.Ensure(ctx, lock, load, build) // if load fails, this calls build under the lock
-	cacheFailed := err != nil && !triedCounting
-	if cacheFailed && ctx.Err() == nil { // count without the lock, since the cache may be read-only
+	lockFailed := err != nil && !triedCounting
+	if lockFailed && ctx.Err() == nil { // the cache may be read-only, so count without the lock
 		return p.countAndSave(ctx)
 	}
 	return err
@@ -87,14 +90,14 @@ func (p *Plan) count(ctx context.Context) (err error) {
 	return err
 }
 
-// countWindow counts the groups of window i. Without histograms, it has to plan the window to do so.
+// countWindow counts the groups of window i. It uses histograms if it can, and otherwise builds the actual groups.
 func (p *Plan) countWindow(ctx context.Context, i int, histogramOf histogramFunc) (windowCounts, error) {
-	// A histogram describes a whole shard, so it is of no use if the window has only part of one.
+	// A histogram describes a whole shard, so the window must consist of whole shards.
 	if w := p.windows[i]; histogramOf != nil && w.hasOnlyWholeShards() {
 		return p.countFromHistograms(w, histogramOf)
 	}
-	g, tokens, err := p.planWindow(ctx, i)
-	return windowCounts{groups: len(g.ends), tokens: tokens, tooLong: g.tooLong}, err
+	planned, tokens, err := p.planWindow(ctx, i) // planned.ends has one entry per group
+	return windowCounts{groups: len(planned.ends), tokens: tokens, tooLong: planned.tooLong}, err
 }
 
 // countFromHistograms computes the counts of a window from the histograms of its shards, without reading documents.

@@ -21,14 +21,14 @@ var (
 	scalarName = lazy.Regexp(`(?i)(^|[._])(x_?(min|center)|(min|center)_?x|cx|y2)$|(box|point|landmark|poly|rect|vertices|eye|nose).*[._](x|left)$`)
 	// A list of coordinates.
 	listName = lazy.Regexp(`(?i)polygon|polyline|contour|heat_?map|disparity|(^|[._])(polys?|points?|kpts|kps|rois?|rects?|quads?|xyxyn?|xywhn?)($|[._])`)
-	// Names that may mean something else, such as a robot's joints, unless they have lists of lists.
+	// Names that refer to pixels only if the value is a list of lists. A flat "joints" may be a robot's angles.
 	gridName = lazy.Regexp(`(?i)(^|[._])(joints|coords|coordinates|vertices|normals?|flow)($|[._])`)
 	// Images that a model is to predict.
 	targetName = lazy.Regexp(`(?i)(^|[._])(targets?|labels?|gt|alpha|matte)($|[._])`)
-	// The results of tokenizers, which have two dimensions if a row has several texts.
+	// The results of tokenizers. If a row has several texts, these are 2D integer arrays, but not masks.
 	tokensName = lazy.Regexp(`(?i)(input|type|position|token)_ids$|tokens$|attention_mask$`)
-	// Text that is removed from a name before it is matched: tokenizers' masks, and the parent
-	// "annotations", which holds labels of any kind.
+	// Parts of names that would match spatialName by mistake, and are removed first: the masks and segments of
+	// tokenizers, and the parent field "annotations", which holds labels of any kind.
 	neutralName = lazy.Regexp(`(?i)(attention|loss|completion|assistant|tokens?|padding)_masks?$|segment_ids$|annotations?\.`)
 )
 
@@ -70,12 +70,12 @@ func isIntegerGrid(c shards.Column) bool {
 	if !isInteger || len(c.Shape) < 2 {
 		return false
 	}
-	// The shape [1, n] is only a list with an extra axis, rather than a grid of pixels.
+	// The shape [1, n] is only a list with an extra axis. The shape [1, 1] still counts as a grid, of one pixel.
 	isSingleList := len(c.Shape) == 2 && c.Shape[0] == 1 && c.Shape[1] != 1
 	return !isSingleList && !tokensName().MatchString(c.Name)
 }
 
-// hasImageSize reports whether the shape of an array has the height and the width of an image.
+// hasImageSize reports whether two adjacent dimensions of a shape are the height and the width of an image.
 func hasImageSize(shape []int, size image.Point) bool {
 	for i := 1; i < len(shape); i++ {
 		heightMatches := shape[i-1] == size.Y || shape[i-1] == -1 // -1 is a dimension of variable length
@@ -87,7 +87,7 @@ func hasImageSize(shape []int, size image.Point) bool {
 }
 
 // findCoordinates searches a nested value for a field that contains coordinates, and returns the field's name,
-// or "". The value is the first one in values, in the encoding of package value.
+// or "". values is a sequence in the binary encoding of package value, and only its first value is searched.
 //
 // outerLists counts the lists between the value and its field, which are the field's dimensions: it is 2 for the
 // numbers in {"bbox": [[1, 2]]}. depth only limits the recursion.
@@ -96,8 +96,9 @@ func findCoordinates(name string, values []byte, outerLists, depth int) string {
 	if depth > maxDepth {
 		return ""
 	}
-	// value.Next splits off the first value, and returns its type tag, its body and the remaining values.
-	tag, body, _, _ := value.Next(values) // a malformed value has no tag
+	// value.Next returns the first value's type tag and body, the remaining values, and an error. This file ignores
+	// the error: missing or malformed values give the tag 0, which matches no case, and no remaining values.
+	tag, body, _, _ := value.Next(values)
 	switch tag {
 	case value.Number:
 		return nameIf(name, isCoordinates(name, outerLists))

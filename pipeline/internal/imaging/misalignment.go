@@ -22,7 +22,8 @@ func (a *aligner) warnIfImagesMisaligned(f Frames, sample int) {
 	}
 }
 
-// primaryImage returns the image that the rest of the row should be aligned with, or the zero value.
+// primaryImage returns the first image in the primary column, or the row's first image if no column is primary.
+// It returns the zero value if there is no such image.
 func (f Frames) primaryImage() rowImage {
 	if f.aligner.primary == "" && len(f.rowImages) > 0 {
 		return f.rowImages[0]
@@ -34,7 +35,10 @@ func (f Frames) primaryImage() rowImage {
 // images seem to belong together if they have the same aspect ratio, or if a column is named like a training
 // target.
 func (a *aligner) compare(primary, other rowImage, sample int) {
-	if primary.pixels() == 0 || other.column == primary.column || a.warnings.warned(other.column) {
+	if primary.pixels() == 0 { // the primary image is missing or unreadable
+		return
+	}
+	if other.column == primary.column || a.warnings.warned(other.column) {
 		return
 	}
 	other.size = cmp.Or(other.size, primary.size) // an unreadable image is assumed to have the primary image's size
@@ -83,9 +87,11 @@ func (a *aligner) describeMisalignment(primary, other rowImage, sample int) stri
 
 // sameRegion reports whether two decoders crop the same relative area from two images, up to rounding.
 func sameRegion(first, second images.Decoder, firstSize, secondSize image.Point, sample int) bool {
-	// Part returns the crop rectangle. If it fails because a decoder keeps the size, it returns the whole image.
-	a, _, _ := first.Part(firstSize, 0, sample)
-	b, _, _ := second.Part(secondSize, 0, sample)
+	// Part returns the crop rectangle, the flip and an error. The error is ignored because a decoder that neither
+	// crops nor resizes reports a size mismatch, but still returns the right rectangle: the whole image.
+	const epoch = 0 // any epoch will do, as long as both decoders get the same one
+	a, _, _ := first.Part(firstSize, epoch, sample)
+	b, _, _ := second.Part(secondSize, epoch, sample)
 	// near reports whether pos1/side1 equals pos2/side2, allowing an error of one pixel in each image.
 	near := func(pos1, side1, pos2, side2 int) bool {
 		return math.Abs(float64(pos1*side2-pos2*side1)) <= float64(side1+side2)
@@ -95,8 +101,8 @@ func sameRegion(first, second images.Decoder, firstSize, secondSize image.Point,
 	return sameX && sameY
 }
 
-// warnOfSpatialColumns warns about columns whose name or type suggests masks or coordinates, unless they are decoded
-// in mode "labels".
+// warnOfSpatialColumns warns about columns whose name or type suggests masks or coordinates. Columns in mode "labels"
+// need no warning here, because they are decoded as images, which compare checks.
 func (a *aligner) warnOfSpatialColumns(columns []shards.Column) {
 	for _, c := range columns {
 		if isSpatial(c) && a.decoders[c.Name].Mode != images.Labels {
@@ -120,15 +126,15 @@ func (a *aligner) warnOfSpatialValues(files *batch.Batch, row int, primarySize i
 // findSpatial looks for a mask or coordinates in one value of column c. It returns the name of the column, or of
 // the field in it, or "" if it finds none.
 func (a *aligner) findSpatial(c shards.Column, data []byte, primarySize image.Point) string {
-	_, decoded := a.decoders[c.Name]
+	_, hasDecoder := a.decoders[c.Name]
 	switch {
 	case c.Kind == "number" || c.Kind == "bool":
 		return nameIf(c.Name, hasImageSize(c.Shape, primarySize))
-	case c.Kind == "image", c.Kind == "binary" && decoded:
+	case c.Kind == "image", c.Kind == "binary" && hasDecoder:
 		return "" // images are checked by compare
 	case c.Kind == "binary" && isCoordinates(c.Name, imageDimensions): // named like a depth map, for example
 		return c.Name
-	case a.whole: // the column has nested values
+	case a.whole: // with Options.Whole, data is a nested value in binary form rather than text
 		return findCoordinates(c.Name, data, 0, 0)
 	}
 	return findInText(c.Name, data, 0) // JSON or XML, for example

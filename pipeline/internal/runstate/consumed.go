@@ -16,8 +16,8 @@ const Unknown = -1
 // Either may be Unknown.
 type Consumption struct{ Rows, Passes int }
 
-// Consumed returns how much of each source the run has consumed before a position, which may lie beyond the end of
-// its epoch. Skipped and dropped rows count as consumed, since nothing records them.
+// Consumed returns how much of each source the run has consumed before a position. Skipped and dropped rows count as
+// consumed, since nothing records them.
 //
 // global is the global batch size. at is the start of an optimizer step. extraRows is the number of rows consumed
 // since then, or Unknown. It is 0 except in the middle of gradient accumulation.
@@ -25,19 +25,22 @@ func (s State) Consumed(seed uint64, global int, at EpochPosition, extraRows int
 	if extraRows > 0 {
 		at.Position += extraRows
 	}
-	if at.Position >= s.Length() {
+	if isEpochOver := at.Position >= s.Length(); isEpochOver {
 		at = EpochPosition{Epoch: at.Epoch + 1}
 	}
-	s = s.rewoundTo(at) // drops the history if the position lies before the last stage
+	// A program may have rewound its position to before the last stage. The run then counts as if it had always
+	// used the last stage's mixture.
+	s = s.rewoundTo(at)
 	slots := s.slots(global)
 	drawn, err := s.drawn(seed, slots, at)
 	if err != nil {
 		return nil, err
 	}
-	// The ranks read different slots, so a mixture with slots cannot be counted in the middle of an optimizer step.
+	// A streaming mixture chooses a source separately for each slot (row of the global batch). In the middle of an
+	// optimizer step, the position does not tell which slots the ranks have read, and hence which sources.
 	mixesBySlot := slots > 0 && s.Mixes()
-	isMidStep := extraRows > 0
-	if extraRows < 0 || (isMidStep && mixesBySlot) {
+	isMidStep, isPositionUnknown := extraRows > 0, extraRows < 0
+	if isPositionUnknown || (isMidStep && mixesBySlot) {
 		return slices.Repeat([]Consumption{{Rows: Unknown, Passes: Unknown}}, len(s.Sources)), nil
 	}
 	all := make([]Consumption, len(s.Sources))
@@ -94,11 +97,11 @@ func (s Source) consumption(id int, drawn []map[int]int) (c Consumption) {
 			inCurrentPass %= length
 		}
 	}
-	if c.Rows > 0 && s.passLength() == 0 {
+	if c.Rows > 0 && s.passLength() == 0 { // rows that are drawn by weight form no passes
 		c.Passes = Unknown
 	}
 	if c.Rows > 0 && slices.ContainsFunc(s.Facts, func(fact Fact) bool { return fact.kind == buckets }) {
-		c.Rows = Unknown // each sample is a bucket with an unknown number of rows
+		c.Rows = Unknown // the source is bucketed by length, so each sample is a batch with an unknown number of rows
 	}
 	return c
 }

@@ -35,15 +35,16 @@ func (d Data) Sources() []view.Source {
 	return []view.Source{{Set: d.Set, Weight: 1}}
 }
 
-// byLength reports whether each sample is a bucket (a group of rows), and the buckets are to be read by length.
-// Each step then takes buckets of similar length, to reduce padding. That replaces the order named by d.Order.
+// byLength reports whether each step should take samples of similar length, to reduce padding. That applies if the
+// samples are buckets (groups of rows) that are sorted by length. It overrides any named order except "sequential",
+// but not a custom sampler.
 func (d Data) byLength() bool {
-	_, sorted := d.Set.Sorted() // whether the samples are buckets that are sorted by length
-	return sorted && d.Order != "sequential" && d.Sampler == nil
+	_, hasSortedBuckets := d.Set.Sorted()
+	return hasSortedBuckets && d.Order != "sequential" && d.Sampler == nil
 }
 
 // lanesBySource returns the numbers of lanes for each source. A source has one number for each separately
-// ordered dataset in it, so a nested mixture has several.
+// ordered dataset in it, so a nested mixture has several. If the order in use is not Auto, every list is empty.
 func (d Data) lanesBySource() [][]int {
 	sources := d.Sources()
 	bySource := make([][]int, len(sources))
@@ -67,23 +68,24 @@ func (d Data) lanesBySource() [][]int {
 // ChooseLanes returns the numbers of lanes of all sources as one flat list. It returns nil unless the order is [Auto].
 func (d Data) ChooseLanes() []int { return slices.Concat(d.lanesBySource()...) }
 
-// OrderWith returns the order of the whole dataset. lanes is a result of ChooseLanes.
-func (d Data) OrderWith(lanes []int) (sampler.Order, error) {
-	return d.buildSourceOrder(d.Set, lanes)
+// OrderWith returns the order of the whole dataset. laneCounts is a result of ChooseLanes.
+func (d Data) OrderWith(laneCounts []int) (sampler.Order, error) {
+	return d.buildSourceOrder(d.Set, laneCounts)
 }
 
-// buildSourceOrder builds the sampling order of a whole source. chosen is the source's entry in the result of
-// lanesBySource.
-func (d Data) buildSourceOrder(source *view.Set, chosen []int) (sampler.Order, error) {
+// buildSourceOrder builds the sampling order of a whole source. For the order Auto, laneCounts has the number of lanes
+// of each dataset in source.OrderedSets. For other orders, it may be empty.
+func (d Data) buildSourceOrder(source *view.Set, laneCounts []int) (sampler.Order, error) {
 	if d.byLength() {
 		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
 	}
 	lanesOf := map[*view.Set]int{}
 	for i, s := range source.OrderedSets() {
-		if i < len(chosen) {
-			lanesOf[s.Set] = chosen[i]
+		if i < len(laneCounts) {
+			lanesOf[s.Set] = laneCounts[i]
 		}
 	}
+	const lanesFromName = 0 // makes ForBatch use the number in a name such as "streaming:64", or else its default
 	// source.Order calls the function for each dataset in the source, and combines the orders. Streaming orders
 	// work on units, which are sets of shards that must be fetched together.
 	return source.Order(func(s *view.Set) (sampler.Order, error) {
@@ -93,30 +95,30 @@ func (d Data) buildSourceOrder(source *view.Set, chosen []int) (sampler.Order, e
 		case d.Order == Auto:
 			return sampler.StreamingEvenly(s.Sizes().Units, d.Global, lanesOf[s]), nil
 		case strings.HasPrefix(d.Order, "streaming"):
-			return sampler.ForBatch(d.Order, s.Sizes().Units, d.Global, 0) // 0 takes the lanes from the name, if any
+			return sampler.ForBatch(d.Order, s.Sizes().Units, d.Global, lanesFromName)
 		}
 		// All other orders, including the default, work on single shards.
-		return sampler.ForBatch(cmp.Or(d.Order, "shuffled"), s.Sizes().Shards, d.Global, 0)
+		return sampler.ForBatch(cmp.Or(d.Order, "shuffled"), s.Sizes().Shards, d.Global, lanesFromName)
 	})
 }
 
 // buildRangeOrder builds the sampling order of the rows [first, end) of a source.
-func (d Data) buildRangeOrder(source *view.Set, first, end int, lanes []int) (sampler.Order, error) {
+func (d Data) buildRangeOrder(source *view.Set, first, end int, laneCounts []int) (sampler.Order, error) {
 	if first == 0 && end == source.Rows() {
-		return d.buildSourceOrder(source, lanes)
+		return d.buildSourceOrder(source, laneCounts)
 	}
-	some := source.Between(first, end)
-	if some == nil {
+	subset := source.Between(first, end)
+	if subset == nil {
 		return nil, fmt.Errorf("the row range [%d, %d) in the saved state does not match the dataset, which has %d rows",
 			first, end, source.Rows())
 	}
-	return d.buildSourceOrder(some, lanes)
+	return d.buildSourceOrder(subset, laneCounts)
 }
 
 // describeOrder returns a description of the sampling order of the rows [0, rows) of a source, for comparison
 // with the description in a saved State.
-func (d Data) describeOrder(source *view.Set, rows int, lanes []int) (Order, error) {
-	order, err := d.buildRangeOrder(source, 0, rows, lanes)
+func (d Data) describeOrder(source *view.Set, rows int, laneCounts []int) (Order, error) {
+	order, err := d.buildRangeOrder(source, 0, rows, laneCounts)
 	if err != nil {
 		return Order{}, err
 	}

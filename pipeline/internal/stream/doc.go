@@ -1,15 +1,19 @@
 // Package stream numbers the rows of files that were never counted, so that a sampler can order
 // them by arithmetic and a run can resume at any step.
 //
-// The files are divided among a number of lanes. A lane is an endless sequence of shuffled,
-// transformed and perhaps packed rows, and row r of lane l is the stream's sample
-// l*sampler.LaneRows + r. This package makes the row that a sample stands for. sampler.Endless
-// decides which samples a step has, and package streamstate stores the choices of a run, such as
-// the number of lanes. The files are decoded by shards.Scanner. Package bookmark defines the stored
-// position of a lane, and this package has the running lanes.
-//
-// An input row is a row of a file. The transform is the user's function that turns input rows into documents. A row
+// An input row is a row of a file. The transform is the user's function that turns input rows into documents. Each
+// document becomes one row of the stream, unless packing combines the documents into rows of a fixed length. A row
 // is delivered once a training step has received it, and pending until then.
+//
+// The files are divided among a number of lanes. A lane is an endless sequence of shuffled, transformed and perhaps
+// packed rows. Row r of lane l has the sample number l*sampler.LaneRows + r.
+//
+// This package runs the lanes, and produces the row for a given sample number. Other packages do the rest:
+//
+//   - sampler.Endless decides which samples a step has.
+//   - shards.Scanner decodes the files.
+//   - Package streamstate stores the choices of a run, such as the number of lanes.
+//   - Package bookmark defines the stored position of a lane.
 //
 // # Lanes, passes, windows and sections
 //
@@ -28,9 +32,9 @@
 // packing, it is the result of one TransformBatch. With packing, it is normally the packed rows of one window. A
 // packed row consists of pieces, each a document or a part of one.
 //
-// Packed tokens may be accompanied by kept columns, such as a document's images (Packing.Keep). To limit memory, a
-// section may then cover only part of a window. Conversely, a section may cover several windows if one produces too
-// few packed rows. fullrows.go has both rules.
+// With packing, there are two exceptions (fullrows.go). If other columns, such as images, are kept with the tokens
+// (Packing.Keep), a section may cover only part of a window, to limit memory. If a window produces too few packed
+// rows, a section may cover several windows.
 //
 // Nothing carries over from one section to the next. So row r of a lane depends only on the files,
 // the [Config], the [Packing] and the [Order], and never on the rank, the timing or an earlier
@@ -40,10 +44,10 @@
 //
 // # Slots and ranks
 //
-// A slot is a fixed part of the global batch (see sampler.Endless). Each lane serves neighboring slots, which take
-// its rows in turn, and each rank reads neighboring slots. The number of slots changes only with the number of lanes.
-// So a step has the same rows on any number of ranks, and a rank opens only the lanes of its own slots. Ranks that
-// share a lane each make all of its rows, and use their own.
+// A slot is a fixed part of the global batch (see sampler.Endless). Each lane serves a range of neighboring slots,
+// which take its rows in turn. Each rank also reads a range of slots, and opens only the lanes that serve them.
+// The slots do not depend on the number of ranks, so a step has the same rows on any number of ranks. If several
+// ranks share a lane, each produces all of the lane's rows, and uses only those of its own slots.
 //
 // The slots need not divide evenly. A slot on the border between two lanes alternates between them, so that all
 // lanes are read equally fast. A slot on the border between two ranks has its rows split between them.
@@ -72,11 +76,11 @@
 // [Stream.Resume]. For each step, it then calls [Stream.Want] for all samples so that their lanes
 // work at once, [Stream.Await], and [Stream.Read], which copies the rows into a batch.
 //
-// A lane is idle until one of its rows is requested. It then starts a read session (lane.go) at its last
-// bookmark before that row, or at row 0 if it has none. The session's producer (produce.go) reads windows,
-// transforms their rows in parallel, and adds the sections in order. It stays about one section ahead of the
-// requests, and the lane evicts the sections behind them. A request for an evicted row starts a new session.
-// After an error, the lane returns that error for all later rows until [Stream.Retry].
+// A lane is idle until one of its rows is requested. It then starts a read session (lane.go) at its last bookmark
+// (saved file position) before that row, or at row 0 if it has none. The session's producer (produce.go) reads
+// windows, transforms their rows in parallel, and adds the sections in order. The producer stays about one section
+// ahead of the requests, and the lane evicts the sections behind them. A request for an evicted row starts a new
+// session. After an error, the lane returns that error for all later rows until [Stream.Retry].
 //
 // # Bookmarks and resuming
 //
@@ -107,8 +111,7 @@
 // A section that differs from its bookmark is an error, unless the resume allows changes. Then,
 // before any row is read, a check produces the bookmarked sections again (compare.go). That is the
 // only way to detect a new transform. A lane whose sections agree with their bookmarks continues
-// exactly. A lane that has skipped a lost file needs no option: it accepts the different section,
-// and drops its bookmarks from there on.
+// exactly.
 //
 // A lane that differs cannot reproduce its old rows. So each saved bookmark has a record ([bookmark.Record]), which
 // lists the pending part of the section in terms of input rows (contents.go). Most input rows are delivered either
@@ -123,21 +126,25 @@
 // A state that would be too large stores less detailed records, so that a change skips more documents.
 //
 // A lane that differs restarts (restart.go): it reads its pending input rows first, and then continues with its own
-// passes. The rows to read first are its backlog ([bookmark.Backlog]), which is stored as a list of file ranges. Here
-// the only range is the current window, restricted to the rows that the record selects.
+// passes. The rows to read first are its backlog ([bookmark.Backlog]), which is stored as a list of file ranges.
+// Usually there is one range: the current window, restricted to the rows that the record lists as pending.
 //
-// After a restart, the lane's row numbers continue from the first pending row. A later number may already be used,
-// because some slots take rows ahead of others. Such a number is skipped. If rows 0 to 5 and 7 were delivered, the new
-// rows are numbered 6, 8, 9 and so on.
+// After a restart, the new rows take the row numbers that have not been delivered yet. These may have gaps, because
+// some slots take rows ahead of others. If rows 0 to 5 and 7 were delivered, the new rows are numbered 6, 8, 9 and
+// so on.
 //
 // If the example resumes after step 2 with a transform that gives capitals, lane 1 has the backlog a1 a2
-// a3, and step 3 is B0 B1 | A1 A2. A restart depends only on the bookmarks, so ranks that share a lane
-// agree on it. It is stored as a bookmark without rows, and saved states include the backlog until the lane has
-// finished it. Its sections have records like any others, so a second change needs nothing more.
+// a3, and step 3 is B0 B1 | A1 A2.
+//
+// A restart depends only on the bookmarks, so ranks that share a lane restart in the same way. The point of the
+// restart is stored as a bookmark without rows. Saved states include the backlog until the lane has read all of it.
+// The backlog's sections have records like any others, so a second change is handled like the first.
 //
 // If the number of lanes changes, all lanes restart, with backlogs that divide the rest of the current
 // pass (rebalance.go). Lanes may then read the same file, and each takes a share of its rows
-// ([bookmark.Share]). Bookmarks of earlier releases have no records (legacy.go).
+// ([bookmark.Share]).
+//
+// Bookmarks of earlier releases have no records. legacy.go handles those.
 //
 // After a restart, a replay from row 0 would no longer reproduce the run's rows. So the saved state marks
 // the stream as changed, and each later resume needs a bookmark for every lane ([bookmark.Start.CanGoOn]). If the
@@ -146,6 +153,8 @@
 // A change may not show in a rank's own lanes. So each rank also checks the first few lanes that have bookmarks,
 // even if it doesn't read them.
 //
-// Changes of the listing are handled before they get here. Package streamstate rejects new files,
-// and passes a lost or replaced file in [Order] with its old size, so that the groups stay the same.
+// Package streamstate handles changes to the list of files. It rejects new files. It keeps a lost or replaced file
+// in [Order] with its old size, so that the groups stay the same. A lane that skips a lost file produces a section
+// that differs from its bookmark. The lane accepts that section even if the resume allows no changes, and drops its
+// bookmarks from there on.
 package stream

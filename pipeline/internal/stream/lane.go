@@ -23,7 +23,7 @@ type lane struct {
 
 	mu      sync.Mutex
 	marks   bookmark.List
-	backlog bookmark.Backlog // leftover rows to read first after a resume with a change; usually empty
+	backlog bookmark.Backlog // undelivered rows to read first if the stream changed at a resume; usually empty
 	session *readSession     // nil while the lane is idle
 	waiting []int            // the rows that consumers wait for
 	updated chan struct{}    // closed and replaced to wake those consumers
@@ -119,7 +119,7 @@ func (l *lane) stopWaiting(row int) {
 	}
 }
 
-// request returns a session that has a row or will reach it, and starts one if necessary. The
+// request returns a session that has buffered the given row or will reach it, and starts one if necessary. The
 // caller holds the mutex.
 func (l *lane) request(row int) *readSession {
 	if l.needsNewSession(row) {
@@ -127,7 +127,7 @@ func (l *lane) request(row int) *readSession {
 	}
 	if row > l.session.maxRequested {
 		l.session.maxRequested = row
-		l.evict()
+		l.evict() // drops the buffered sections that are no longer needed
 		l.wakeProducer()
 	}
 	return l.session
@@ -141,18 +141,21 @@ func (l *lane) needsNewSession(row int) bool {
 	if row < l.session.end {
 		return false
 	}
-	// Seek forward if there is a bookmark between the buffered rows and this row. But not while a consumer waits for
-	// a row before that bookmark, or the two consumers would keep replacing each other's session.
-	mark, _ := l.marks.At(row)
+	// The row lies ahead. Seeking helps only if the row's bookmark is beyond the buffered rows.
+	mark, _ := l.marks.At(row) // the last bookmark at or before row, or else the start of the lane
+	if mark.FirstRow <= l.session.end {
+		return false
+	}
+	// Don't seek past a row that another consumer waits for, or the two would keep replacing each other's session.
 	isBeforeMark := func(waitingRow int) bool { return waitingRow < mark.FirstRow }
-	return mark.FirstRow > l.session.end && !slices.ContainsFunc(l.waiting, isBeforeMark)
+	return !slices.ContainsFunc(l.waiting, isBeforeMark)
 }
 
 // startSession replaces the session by one that begins at the last bookmark at or before a row, or
 // else at row 0. If the lane can't produce the row, the new session has only an error.
 func (l *lane) startSession(row int) {
 	l.stopSession()
-	from, _ := l.marks.At(row) // the zero Bookmark is the start of the lane
+	from, _ := l.marks.At(row) // if there is none, At returns the zero Bookmark, which begins at row 0
 	ctx, cancel := context.WithCancel(l.stream.ctx)
 	session := &readSession{
 		cancel:         cancel,

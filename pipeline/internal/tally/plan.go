@@ -2,11 +2,13 @@ package tally
 
 import "cmp"
 
-// Plan is what a [History] needs to know about the steps of its rank.
+// Plan describes the steps of one rank, for the [History] that counts its rows. A step is one batch. With gradient
+// accumulation, several steps make up one optimizer step.
 type Plan struct {
 	Steps        int // the number of steps in an epoch
-	Accumulation int // the number of gradient accumulation steps
-	// Taken returns the rows that all ranks draw from each source in the optimizer steps that begin before a position.
+	Accumulation int // the number of steps in an optimizer step
+	// Taken returns, for each data source, the number of rows that all ranks together draw before a position.
+	// If the position is inside an optimizer step, all rows of that optimizer step are included.
 	Taken func(Position) []int
 	Ahead int // the maximum number of steps that are read but not yet delivered
 }

@@ -3,7 +3,8 @@
 A Mark is a position: the number of batches read so far (`reads`), and their checksum. Its Bookmark is an earlier point
 from which reading can restart. An iteration's first bookmark, called the opening, is taken just before iter(dataset).
 
-A bookmark has two fields for the Dataset's state_dict, whose meaning depends on how far the iteration has come:
+A bookmark has two fields for the Dataset's state_dict. Normally `state` is from the bookmark itself, and `end_state` is
+from after the last row. While the bookmark is still the opening, end_state has a second use, shown in the second line:
 
     Position                   bookmark.reads   bookmark.state             bookmark.end_state
     before the first batch     0                before iter(dataset)       None
@@ -11,7 +12,7 @@ A bookmark has two fields for the Dataset's state_dict, whose meaning depends on
     after a later batch        n > 0            after n batches            None
     after the last row         unchanged        unchanged                  after the last row
 
-The state from before iter(dataset) is saved only if there are no workers.
+With workers, the state from before iter(dataset) is not saved, and is None instead.
 """
 
 from __future__ import annotations
@@ -36,11 +37,12 @@ def has_state_after_first_batch(mark: Mark) -> bool:
     bookmark = mark.bookmark
     if bookmark is None or mark.reads != 1 or mark.ended:
         return False
-    return mid_iteration_state(bookmark) is None and bookmark.end_state is not None
+    is_opening = mid_iteration_state(bookmark) is None
+    return is_opening and bookmark.end_state is not None
 
 
 def bookmarked_after_first_batch(mark: Mark) -> Mark:
-    """Return the mark with its bookmark moved to just after the first batch, whose state it must have."""
+    """Return the mark with its bookmark moved to just after the first batch. Requires has_state_after_first_batch."""
     assert mark.bookmark is not None
     return mark._replace(
         bookmark=mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=mark.bookmark.end_state)

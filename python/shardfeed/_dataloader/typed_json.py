@@ -46,12 +46,14 @@ def loads(text: str, classes: Sequence[type] = ()) -> Any:
 
 
 def _encode(value: Any, classes: Sequence[type]) -> Any:
-    """Return scalars and lists as they are, and anything else as {type: content}."""
+    """Return a scalar as it is, a list as a list of encoded items, and anything else as {type name: content}."""
     kind = type(value)
     if kind in _SCALARS:
         return value
     if kind is list:
-        return value if _SCALARS.issuperset(map(type, value)) else [_encode(item, classes) for item in value]
+        has_only_scalars = _SCALARS.issuperset(map(type, value))  # a fast path
+        return value if has_only_scalars else [_encode(item, classes) for item in value]
+    # Reduce the value to simpler content, which the last line encodes in turn.
     name = kind.__name__
     content: Any
     if kind in _COLLECTIONS.values():
@@ -73,7 +75,7 @@ def _encode(value: Any, classes: Sequence[type]) -> Any:
         content = value.numpy()
     elif kind is numpy.ndarray and value.dtype.kind in "biufcSU":  # booleans, numbers or strings
         content = [value.tobytes(), value.dtype.str, list(value.shape)]
-    elif isinstance(value, numpy.generic):
+    elif isinstance(value, numpy.generic):  # a NumPy scalar, which is stored as a zero-dimensional array
         name, content = "generic", numpy.asarray(value)
     else:
         raise TypeError(f"Cannot serialize a value of type {name}.")

@@ -25,7 +25,7 @@ EXIF_PREFIX = b"Exif\0\0"
 RAW_EXIF = "Raw profile type exif"  # The info key under which PNG files store EXIF as hexadecimal text.
 XMP_TEXT = "XML:com.adobe.xmp"  # The info key under which PNG files store XMP.
 
-_ALIASES = {RAW_EXIF: "exif", XMP_TEXT: "xmp"}
+_ALIASES = {RAW_EXIF: "exif", XMP_TEXT: "xmp"}  # Maps PNG's keys to the usual keys for the same metadata.
 _BINARY = ("exif", "xmp", "icc_profile", "comment", "photoshop")  # The metadata keys whose values may be binary.
 # Valid EXIF data without any tags.
 _NO_TAGS = EXIF_PREFIX + b"MM\0*\0\0\0\x08" + bytes(6)
@@ -69,7 +69,7 @@ def _canonical(entries: Info) -> Info:
     if XMP_TEXT in entries:
         result.setdefault("xmp", entries[XMP_TEXT])
     if RAW_EXIF in entries and not result.get("exif"):
-        result.setdefault("exif", None)
+        result.setdefault("exif", None)  # It stays None if the text was removed or is invalid.
         hex_lines = (entries[RAW_EXIF] or "").split("\n")[3:]  # The first three lines are a header.
         with suppress(ValueError):
             result["exif"] = bytes.fromhex("".join(hex_lines)) or None
@@ -85,7 +85,8 @@ def changes(before: Info, after: Info) -> Info:
     """Return the metadata that differs between two infos, with its new values. A removed entry has the value None."""
     old, new = _entries(before), _entries(after)
     changed = {key: new.get(key) for key in {**old, **new} if old.get(key) != new.get(key)}
-    if after.get("exif") == b"" and "exif" not in before:  # This is how with_edits marks deleted TIFF tags.
+    # A TIFF file's tags are not in its info. with_edits signals that some were deleted by adding an empty exif entry.
+    if after.get("exif") == b"" and "exif" not in before:
         changed["exif"] = None
     return _canonical(changed)
 
@@ -110,7 +111,8 @@ def exif_in(info: Info) -> Exif:
 
 def orientation_of(image: Image) -> int:
     """Return the orientation that ImageOps.exif_transpose would apply, or 1 if the EXIF data is broken."""
-    orientation = exif_in(image.info).get(ORIENTATION, 1)  # Pillow already rotates TIFF files when it loads them.
+    # Reading only the info misses a TIFF file's tags. That is intended, since Pillow rotates such a file on loading.
+    orientation = exif_in(image.info).get(ORIENTATION, 1)
     return int(orientation) if orientation in range(2, 9) else 1
 
 
@@ -172,7 +174,7 @@ def upright(info: Info, orientation: int) -> Info:
     """
     if orientation == 1 and _parsed(info) is not None:
         return info
-    result = {key: value for key, value in info.items() if key != RAW_EXIF}
+    result = {key: value for key, value in info.items() if key != RAW_EXIF}  # PNG's text form moves to the key exif.
     entries = metadata(info)
     if _parsed(info) is None:
         entries["exif"] = _NO_TAGS
@@ -192,8 +194,9 @@ def info_for_transform(image: Image, orientation: int, mode: str) -> Info:
     The color profile is dropped if it does not match that mode, as after a conversion from CMYK to RGB.
     """
     info = dict(upright(image.info, orientation))
-    keeps_color_space = mode == image.mode or image.mode in _MODES_BY_COLOR_SPACE[b"RGB "]
-    if not profile_fits(info.get("icc_profile"), mode, if_unknown=keeps_color_space):
+    # A profile that names an unknown color space is kept if the image is not converted, or was RGB to begin with.
+    keeps_unknown_profile = mode == image.mode or image.mode in _MODES_BY_COLOR_SPACE[b"RGB "]
+    if not profile_fits(info.get("icc_profile"), mode, if_unknown=keeps_unknown_profile):
         del info["icc_profile"]
     return info
 
@@ -222,11 +225,12 @@ def with_edits(image: Any) -> Info:
         return info
     if hasattr(image, "tag_v2"):
         # A TIFF file's tags are not in its info. If any were deleted, signal that with an empty exif entry.
-        has_all_tags = set(image.tag_v2) <= {*exif, ORIENTATION}
+        has_all_tags = set(image.tag_v2) <= {*exif, ORIENTATION}  # Pillow itself removes the orientation on loading.
         return info if has_all_tags else {**info, "exif": b""}
     before = _parsed(info)
-    # If the program has replaced info["exif"] after it called getexif, the info wins.
-    if before is None or before._loaded_exif != exif._loaded_exif:
+    if before is None:  # The EXIF data is broken, so there is nothing to compare the edits with.
+        return info
+    if before._loaded_exif != exif._loaded_exif:  # The program replaced info["exif"] after getexif, so the info wins.
         return info
     tags = _tags(exif, before)
     unedited_tags = _tags(before, before)
@@ -246,12 +250,13 @@ def _tags(exif: Any, before: Exif) -> dict[int, Any]:
     for tag in _DIRECTORIES:
         if isinstance(tags.get(tag), dict):
             continue  # The directory is already expanded.
+        # A directory that the program has created with get_ifd exists only in Pillow's cache, _ifds.
         was_added = tag not in before and exif._ifds.get(tag)
         if tag in tags or was_added:
             tags[tag] = {}
             with suppress(Exception):  # A corrupt directory stays empty.
                 tags[tag] = dict(exif.get_ifd(tag))
-                tags[tag].pop(_INTEROP_DIRECTORY, None)  # This offset would be invalid in a new file.
+                tags[tag].pop(_INTEROP_DIRECTORY, None)  # Its value is an offset into the old file.
     return {tag: value for tag, value in tags.items() if value != {}}
 
 

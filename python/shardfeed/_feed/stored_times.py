@@ -2,8 +2,10 @@
 
 Python's time types have microsecond resolution, but a file may store seconds or nanoseconds. If a transform returns a
 column unchanged, the Go reader process copies it and nothing is lost. If the transform moves a time into or out of a
-dict, as in {"meta": {"at": row["at"]}}, Python has to encode it. The encoder then looks the object up here by id(), and
-stores the original count and unit.
+dict, as in {"meta": {"at": row["at"]}}, Python has to encode it.
+
+So the decoder calls note() for each time that it creates, with the count and unit from the file. The encoder calls
+find() with the same object, and stores that original count and unit.
 """
 
 from __future__ import annotations
@@ -12,6 +14,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+
+_MICROSECOND = 1000  # in nanoseconds
 
 
 @dataclass
@@ -35,9 +39,9 @@ def remembering() -> Iterator[None]:
 
 
 def note(time: object, count: int, unit: int) -> None:
-    """Record that a time was stored as count units. unit is in nanoseconds. Microseconds need no record."""
+    """Record that a time was stored as `count` units of `unit` nanoseconds each."""
     noted = _noted.get()
-    if noted is not None and unit != 1000:
+    if noted is not None and unit != _MICROSECOND:  # Python's own unit survives without a record
         noted.times[id(time)] = time, count, unit
 
 

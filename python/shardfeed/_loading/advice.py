@@ -33,7 +33,7 @@ def check_order(order: str, shuffle: bool) -> None:
 
 
 def check_epoch(loaded: int | None, epoch: int) -> None:
-    """Warn that set_epoch(epoch) has abandoned a state that was saved in epoch `loaded`, unless that is None."""
+    """Warn if set_epoch(epoch) has discarded a loaded state. loaded is that state's epoch, or None if there is none."""
     if loaded is not None:
         warn(
             f"The loaded state was saved in epoch {loaded}, but set_epoch({epoch}) was called, so the Loader will "
@@ -43,7 +43,7 @@ def check_epoch(loaded: int | None, epoch: int) -> None:
 
 
 def check_count(loaded: int, counted: int) -> None:
-    """Warn if the batches that a program skips in an endless Stream (counted) differ from the loaded position."""
+    """Warn if a program asks to skip `counted` batches of an endless Stream, but its state is at batch `loaded`."""
     if loaded != counted:
         warn(
             f"The training loop asked to skip {counted} batches, but the Loader will resume from its saved state, "
@@ -78,6 +78,7 @@ def _trainer_warnings(
     grouping = reader.source.files.groups if reader.source.files else ""  # set by pack() and bucket()
     if grouping == "pack":
         yield trainers.attention_leak(trainer, batch)  # the model may let packed documents attend to each other
+    # The remaining warnings apply only to the training data, and only without a custom sampler.
     if own is not None or not trainers.trains_on(trainer, loader):
         return
     if not grouping:
@@ -93,10 +94,11 @@ def _unsharded_sampler_warning(sampler: OwnSampler, rows: int, world_size: int) 
     indices_per_rank, batch_size = sampler.estimate_indices()
     if world_size == 1 or sampler.has_rank():
         return ""
-    # With 1000 rows, 4 ranks and batches of 10, a sharding sampler yields fewer than 1040 indices in total.
-    padding = batch_size * world_size  # a sampler that shards may pad the last batch of each rank
-    total_exceeds_dataset = indices_per_rank * world_size >= rows + padding
-    each_rank_reads_all = rows > 1 and indices_per_rank >= rows  # for a dataset so small that padding hides the excess
+    # A sampler that shards yields each row once over all ranks, plus less than one batch of padding on each rank.
+    padding_limit = batch_size * world_size
+    total_exceeds_dataset = indices_per_rank * world_size >= rows + padding_limit
+    # In a tiny dataset, the repeated rows could pass for padding, so also look at one rank alone.
+    each_rank_reads_all = rows > 1 and indices_per_rank >= rows
     if not total_exceeds_dataset and not each_rank_reads_all:
         return ""
     return (

@@ -35,7 +35,7 @@ class OwnSampler:
         self._size, self._drop_last = size, drop_last
 
     def resume(self, epoch: int, skip: int, digest: str | None, rows: int = 0) -> tuple[int, int, Iterator[Step]]:
-        """Start an epoch and replay its first `skip` steps. Return the epoch, the next batch and the remaining steps.
+        """Start an epoch and replay its first `skip` steps. Return (epoch, number of the next batch, remaining steps).
 
         Raise ValueError if digest is set and does not match the replayed steps.
 
@@ -50,8 +50,10 @@ class OwnSampler:
             return epoch, skip, steps
         if replayed and replayed.digest == digest:
             return epoch, skip, steps
+        # A mismatch is expected if the state was saved after the epoch's last batch, because the sampler may already
+        # have the next epoch's order. Nothing is left of the saved epoch, so start the next one.
         saved_at_epoch_end = replayed and replayed.last and replayed.number == skip - 1
-        if saved_at_epoch_end:  # the digest differs because the sampler already has the next epoch's order
+        if saved_at_epoch_end:
             return epoch + 1, 0, self._steps(epoch + 1, rows)
         raise ValueError(
             f"Cannot resume: the sampler's first {skip} batches of epoch {epoch} differ from the saved run. Make the "
@@ -74,7 +76,8 @@ class OwnSampler:
             if "..." in text:  # repr abbreviates long arrays
                 text = repr([index.tolist() if hasattr(index, "tolist") else index for index in samples])
             digest.update(text.encode())
-            padded, is_last, sources = 0, following is None, None
+            is_last = following is None
+            padded, sources = 0, None  # these fields of Step do not apply to a custom sampler
             positions = range(position, position + len(samples))
             yield Step(epoch, number, samples, padded, is_last, positions, digest.hexdigest(), sources, allowed)
             position += len(samples)
@@ -89,7 +92,7 @@ class OwnSampler:
         if known is None:  # for any other sampler, find them out from the batches that it yields
             sampled = SampledRows(self._run_sampler(), rows)
             return sampled, Allowed(sampled.rows)
-        if known == ALL:
+        if known == ALL:  # every row is allowed
             return self._run_sampler(), None
         return self._run_sampler(), Allowed(lambda: known)
 
@@ -120,11 +123,9 @@ class OwnSampler:
         batches = list(self._apply_drop_last(self._run_sampler()))
         return OwnSampler(batches, size=None, drop_last=False)
 
-    # The sampler's length.
-
     def batches(self) -> int:
         """Return the number of steps in an epoch. Raise the sampler's error if it has no len."""
-        whole, rest = divmod(len(self._sampler), self._size or 1)
+        whole, rest = divmod(len(self._sampler), self._size or 1)  # a batch sampler's len already counts batches
         has_partial_batch = rest > 0 and not self._drop_last
         return whole + 1 if has_partial_batch else whole
 
@@ -138,7 +139,7 @@ class OwnSampler:
     def estimate_indices(self) -> tuple[int, int]:
         """Estimate the number of indices in an epoch and in a batch, without running the sampler."""
         batches = self.length()
-        if not batches:
+        if not batches:  # the sampler is empty, or its length is unknown
             return 0, 1
         if self._size is not None:  # a sampler of single indices
             return len(self._sampler), self._size
@@ -149,13 +150,14 @@ class OwnSampler:
         size = getattr(self._sampler, "batch_size", None)
         size = size if isinstance(size, int) else 1
         inner = getattr(self._sampler, "sampler", None)
+        # batches * size is too high if the last batch is partial, so also use the inner sampler's length if it has one.
         total = min(batches * size, len(inner)) if isinstance(inner, Sized) else batches * size
         return total, size
 
     # The sampler's attributes. It may wrap other samplers, which are searched too.
 
     def epoch(self) -> int | None:
-        """Return the sampler's epoch, or 0 if it is not exposed. Return None if no nested sampler has set_epoch."""
+        """Return the sampler's epoch, or None if no nested sampler has set_epoch. An unknown epoch counts as 0."""
         if not any(hasattr(sampler, "set_epoch") for sampler in self._nested()):
             return None
         return self.shown_epoch() or 0
@@ -166,7 +168,8 @@ class OwnSampler:
             if not hasattr(sampler, "set_epoch"):
                 continue
             epoch = _as_python(getattr(sampler, "epoch", None))
-            if isinstance(epoch, int) and 0 <= epoch < 2**62:
+            is_plausible_epoch = isinstance(epoch, int) and 0 <= epoch < 2**62
+            if is_plausible_epoch:
                 return int(epoch)
         return None
 

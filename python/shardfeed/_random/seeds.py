@@ -70,7 +70,7 @@ def seed_uses() -> int:
 
 
 def seeder(*key: object) -> Callable[[int], None]:
-    """Return a function that seeds random, numpy and torch from the key and a number."""
+    """Return a function that appends a number, such as a sample's position, to the key, and then calls seed_from."""
     template = _template(key)
     return lambda number: seed_from(template % number)
 
@@ -90,7 +90,7 @@ def torch_seeder(*key: object) -> Callable[[int], int]:
 def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
     """Set sample_seed from a key. If this thread owns the global generators, also seed random, numpy and torch.
 
-    torch_mask selects the bits of torch's seed to keep.
+    torch_mask selects the bits of torch's seed to keep, for callers that need the seed to fit in an int64.
     """
     for_random, for_torch, for_numpy, for_sample = _derive(text)
     _current.replace(for_sample)
@@ -126,7 +126,7 @@ def _derive(text: bytes) -> tuple[int, ...]:
 
 
 class keeping_sample_seed:
-    """A context that restores the value of sample_seed on exit. A class is faster than @contextmanager."""
+    """A context that clears sample_seed, and restores it on exit. It is a class because @contextmanager is slower."""
 
     def __enter__(self) -> None:
         self._seed = _current.replace(None)
@@ -136,7 +136,7 @@ class keeping_sample_seed:
 
 
 class keeping_seeds:
-    """A context that restores sample_seed and the global generators on exit. A class is faster than @contextmanager."""
+    """Like keeping_sample_seed, but also restores the global generators on exit."""
 
     def __enter__(self) -> None:
         self._restore = keep_states()
@@ -150,8 +150,8 @@ class keeping_seeds:
 class ThreadWarning:
     """Warns once if a loader runs user code outside the main thread, where seeding isn't safe.
 
-    Normally that code runs unseeded, which matters only if it uses random numbers. If the thread has claimed the
-    generators instead, the warning that was passed to claiming_generators is issued.
+    There are two cases. Normally that code runs unseeded, and gets a warning only if it uses random numbers. A thread
+    that has claimed the generators does seed them. Its claim may come with its own warning, which is issued at once.
     """
 
     def __init__(self) -> None:
@@ -177,7 +177,7 @@ class ThreadWarning:
 
 @contextmanager
 def borrowing_generators(user: str) -> Iterator[None]:
-    """Let a background thread set the global generators, and warn. user names the object that is being resumed."""
+    """Let a background thread set the global generators, and warn afterwards. `user` names what is being resumed."""
     with claiming_generators():
         yield
     warn(_BORROWED % (user, user))

@@ -1,14 +1,14 @@
 """Inspect a custom sampler: find the samplers that it wraps, and the rows that it allows.
 
-With skip_bad, a bad row may be replaced only by a row that the sampler allows:
+With skip_bad, a row that fails to load (a bad row) is replaced by another row, which the sampler must allow:
 
 - RandomSampler, SequentialSampler and DistributedSampler allow all rows of their dataset.
 - WeightedRandomSampler allows the rows with a positive weight.
 - Any other sampler allows the rows that it yields in the current epoch.
 
 In the last case, the sampler may be random, so it cannot be run a second time to list its rows. Instead, the Loader
-runs it ahead and buffers the indices. This is delayed until the epoch's first bad row, because a sampler that adapts to
-training can no longer influence buffered indices.
+runs it ahead and buffers the indices. That has a cost: a sampler that adapts to the training loss, for example, cannot
+change indices that are already buffered. So the Loader runs ahead only once it has found a bad row.
 
 Sets of rows are encoded as bytes (_data/bad_rows.py). as_set builds one from a boolean mask, set_of builds one from
 indices, and ALL is the set of all rows.
@@ -27,7 +27,7 @@ import numpy
 
 from .._data.bad_rows import ALL, as_set, set_of
 
-# A sampler may be endless, so only a limited number of indices per epoch is examined.
+# A sampler may be endless, so an epoch examines only this many indices per dataset row, within the two bounds below.
 _INDICES_PER_ROW = 4
 _MIN_INDICES = 1 << 12
 _MAX_INDICES = 1 << 23
@@ -38,9 +38,10 @@ def nested_samplers(
 ) -> list[Any]:
     """Return a sampler and those that it wraps at any depth, each once, from the outside in.
 
-    wrapped_by(sampler) returns the samplers directly inside a sampler; None entries are ignored. Loader and DataLoader
-    pass different functions, which cannot be unified without changing their saved states. limit caps the number of
-    results, in case a property creates a new sampler on every access.
+    wrapped_by(sampler) returns the samplers directly inside a sampler; None entries are ignored. It is a parameter
+    because Loader and DataLoader search differently, and their saved states depend on the result.
+
+    limit caps the number of results, in case a property creates a new sampler on every access.
     """
     found = [outer]
     for sampler in found:  # also visits the samplers that are appended below
@@ -69,6 +70,7 @@ def known_rows(sampler: Any, row_count: int) -> bytes | None:
     ):
         if _iterates_as(sampler, name):
             length = len(getattr(sampler, attribute))
+            # The sampler yields 0 to length-1, which is only some of the rows if it was built for a shorter dataset.
             return ALL if length >= row_count else as_set(numpy.ones(length, bool), row_count)
     return None
 
@@ -126,6 +128,7 @@ class SampledRows:
             self._indices_left -= max(1, len(batch))  # empty batches count too, or rows() might never return
             # The test for int only saves time: isinstance is slow for an abstract class such as Integral.
             numbers = [int(index) for index in batch if type(index) is int or isinstance(index, Integral)]
+            # Negative indices are valid, and count from the end.
             in_range = [index for index in numbers if -self._row_count <= index < self._row_count]
             self._seen[in_range] = True
         return batch

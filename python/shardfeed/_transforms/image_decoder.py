@@ -1,7 +1,7 @@
 """Decode the images in rows that the reader process has sent with their images still encoded.
 
-The rows arrive in one buffer, the "payload". This process's own Go child decodes their images, as many per call as
-possible, into memory that the training process can read. There are two cases:
+The rows arrive in one buffer, the "payload". This process passes their images, as many per call as possible, to a Go
+child process (NativeRunner). That decodes them into memory that the training process can read. There are two cases:
 
   - A Stream's images have already been validated, so decoding can wait until their pixels are needed.
   - A Dataset's images are "unchecked". They are decoded immediately, because a failure makes the row a bad row.
@@ -14,8 +14,9 @@ An image passes through up to three states:
 
 In states 1 and 2, user code sees a "lazy" image: a Pillow image that moves to state 3 when its pixels are first used.
 
-The user may have two transforms. The Stream's transform runs first, and an image is decoded for it only on use. The
-Loader's transform runs later, after all images of the batch are decoded, so that its threads and forks never call Go.
+The user may have two transforms. The Stream's transform runs first, and an image is decoded only if that transform uses
+its pixels. The Loader's transform runs later. All images of the batch are decoded before it, so that any threads or
+processes that it starts never have to call Go.
 
 Despite its name, rows.decode decodes no images. It returns a sequence that unpickles each row when it is accessed, and
 calls a function of ours to create each of the row's images.
@@ -72,8 +73,8 @@ class ImageDecoder:
                 self._lazy_images.append(weakref.ref(lazy_image))
             return lazy_image
 
-        # True tells rows.decode that the payload has a Stream's rows, which may be of any type.
-        return _BulkDecodedRows(rows.decode(payload, True, image), pending, self._decode)
+        payload_rows = rows.decode(payload, streams=True, make_image=image)
+        return _BulkDecodedRows(payload_rows, pending, self._decode)
 
     def finish(self) -> None:
         """Convert the batch's decoded lazy images to ordinary Pillow images, unless stays_lazy is set."""
@@ -91,6 +92,7 @@ class ImageDecoder:
         """
         encoded_images = rows.unchecked(payload)  # (bytes, mode, size), keyed by byte range in the payload
         contents = {key: Content(*encoded, self._decode) for key, encoded in encoded_images.items()}
+        # The error can be ignored: a failed image has no pixels, which image() reports when its row is accessed.
         self._decode_or_error(list(contents.values()))
         for content in contents.values():
             content.encoded = None  # otherwise each image would keep the whole payload alive

@@ -24,7 +24,7 @@ class Finding(NamedTuple):
         Finding()                                  the transform has not been called
         Finding(variable="seen")                   the only call so far has changed this variable, the "suspect"
         Finding(is_cleared=True)                   any changes so far look like initialization
-        Finding(is_certain=True, variable="seen")  this variable has changed twice
+        Finding(is_certain=True, variable="seen")  this variable has changed twice, so the transform is stateful
 
     Findings from several workers are combined with max, so field order matters.
     """
@@ -64,7 +64,7 @@ class _Schedule:
         """Count a new batch of `rows` rows, and choose its scan."""
         self.batches += 1
         self._unscanned_rows += rows
-        is_power_of_two = self.batches & (self.batches - 1) == 0  # batches 1, 2, 4, 8 and so on
+        is_power_of_two = (self.batches & (self.batches - 1)) == 0  # batches 1, 2, 4, 8 and so on
         is_worth_the_cost = self._unscanned_rows >= _ROWS_PER_FINGERPRINT * fingerprints_per_scan
         if is_power_of_two:
             scan = _Scan.DEEP
@@ -80,7 +80,8 @@ class StateWatch:
     """Watches the variables of a transform, until it is certain that the transform is stateful.
 
     For each batch, call begin_batch, then after_call after each call of the transform, and finally end_batch.
-    in_loop is true in the training process, where other code may change the same variables between batches.
+    in_loop is true if the transform runs in the training process rather than in a worker. There, other code may change
+    the same variables between batches.
     """
 
     def __init__(self, transform: object, in_loop: bool) -> None:
@@ -104,7 +105,8 @@ class StateWatch:
         is_first_batch = self._schedule.batches == 1
         if is_first_batch:
             self._variables = Variables(self._transform)
-        # Normally the previous scan is the baseline. In the training process, other code may have run since then.
+        # A worker uses its previous scan as the baseline. The training process takes a new baseline, so that changes
+        # made by the training loop are not blamed on the transform.
         if is_first_batch or self._in_loop:
             self._baseline = self._variables.fingerprints(is_deep=self._batch_scan is _Scan.DEEP)
             self._rows_since_baseline = 0
@@ -135,7 +137,7 @@ class StateWatch:
             self._schedule.per_call_budget = 0
             self._batch_scan = _Scan.NONE
 
-        if not is_deep:  # keep the results of the last deep scan for the next one
+        if not is_deep:  # carry the deep fingerprints forward, so that the next deep scan can compare with them
             current.update(deep_fingerprints(self._baseline))
         self._baseline = current
         self._rows_since_baseline = 0
@@ -145,7 +147,7 @@ class StateWatch:
         for change in changes:
             if self._is_repeated(change):
                 return Finding(is_certain=True, variable=change.variable)
-        if self._calls > 1:
+        if self._calls > 1:  # several calls, and no repeated change
             return Finding(is_cleared=True)
 
         # After only one call, state cannot be told from initialization, so just name a suspect. A variable that was
@@ -161,5 +163,6 @@ class StateWatch:
         """Report whether a variable has changed more than once."""
         if change.key in self._changed_earlier:
             return True
-        # A set that gains 50 items during 64 rows is growing with the rows. One that gains 50,000 has been loaded.
+        # A container may also have changed several times between two scans. A set that gains 50 items during 64 rows
+        # probably grew row by row. One that gains 50,000 was probably loaded at once.
         return 1 < change.added_items <= min(self._rows_since_baseline, _MAX_GROWTH)

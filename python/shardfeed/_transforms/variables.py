@@ -90,10 +90,11 @@ class Variables:
 
     def __init__(self, transform: object) -> None:
         self._names_in_code = set(names_in([transform]))
-        # A library object such as Compose may contain user objects, so search through everything that is reachable.
+        # The owners are the objects from which a scan starts: partials, and the user's functions, classes and objects.
+        # A library object such as Compose may contain some, so search through everything that is reachable.
         owners = [value for value in reachable([transform]) if type(value) is partial or is_users(value)]
         owners.sort(key=lambda owner: not callable(owner))  # if there are too many, prefer code to data
-        self._owners = owners[: _MAX_VALUES // 4]  # leaves most of a scan for the values that they hold
+        self._owners = owners[: _MAX_VALUES // 4]  # reserves the rest of _MAX_VALUES for the owners' variables
 
     def fingerprints(self, is_deep: bool) -> Fingerprints:
         """Scan the variables breadth first, and return their fingerprints."""
@@ -116,8 +117,8 @@ class Variables:
                     continue
                 name = name or type(value).__name__
                 fingerprints[name, id(value), "start"] = contents.length, contents.checksum
-                # Descend into only a few items of a long container. Take the last ones read, because a dict's
-                # contents list its keys first and then its values.
+                # Descend into all items of a short container, but only a few of a long one. For a dict, `objects` has
+                # the keys and then the values, so sample from the end to get values.
                 children = contents.objects[-_SAMPLED_ITEMS:] if contents.length > _FEW_ITEMS else contents.objects
                 waiting.extend((name, item) for item in children)
 
@@ -156,8 +157,9 @@ class Variables:
             ]
         # The usual case is an instance of one of the user's classes.
         attributes = _attributes_of(value)
-        # A library base class may change its own attributes, so then watch only those that the user's code mentions.
-        return _prefixed(kind.__name__, self._mentioned_in_code(attributes) if _extends_library(kind) else attributes)
+        if _extends_library(kind):  # the library may change its own attributes, so watch only those that the user names
+            attributes = self._mentioned_in_code(attributes)
+        return _prefixed(kind.__name__, attributes)
 
     def _mentioned_in_code(self, variables: Mapping[str, Any]) -> dict[str, Any]:
         """Return the variables whose names occur in the user's code."""
@@ -209,7 +211,10 @@ def _attributes_of(value: object) -> dict[str, Any]:
 
 
 def _extends_library(kind: type) -> bool:
-    """Report whether a class inherits from a library class, such as a tokenizer, that may set its own attributes."""
+    """Report whether a class inherits from a library class, such as a tokenizer, that may set its own attributes.
+
+    A base class is assumed to set attributes if it has an __init__ written in Python.
+    """
     return any(
         type(vars(base).get("__init__")) is FunctionType and not is_users(base) and base not in _RECORDS
         for base in kind.__mro__
@@ -221,7 +226,7 @@ class _Contents(NamedTuple):
 
     length: int
     checksum: int = 0
-    objects: Sequence[object] = ()  # the items, unless all are numbers or text
+    objects: Sequence[object] = ()  # the items to scan recursively; empty if all are numbers or text
 
 
 def _contents(value: Any, max_items: int) -> _Contents | None:
@@ -238,7 +243,7 @@ def _contents(value: Any, max_items: int) -> _Contents | None:
         return _Contents(base.__len__(value), hash(tuple(map(_fingerprint, items))), items)
     if kind in (bytearray, array):
         return _Contents(len(value), crc32(value[: max_items * _ITEM_BYTES]))
-    if kind is numpy.ndarray and _is_private(value):
+    if kind is numpy.ndarray and _is_private(value):  # a shared array may be changed by another process
         return _Contents(value.size, crc32(value.flat[: max_items * _ITEM_BYTES // value.itemsize].tobytes()))
     if kind is itertools.count:
         return _Contents(0, hash(repr(value)))
@@ -251,7 +256,7 @@ def _is_private(values: numpy.ndarray[Any, Any]) -> bool:
     """Report whether an array is writable by this process alone, unlike one in shared memory or a mapped file."""
     owner = values if values.base is None else values.base
     owns_memory = type(owner) is numpy.ndarray and owner.base is None
-    return owns_memory and values.flags.writeable and values.itemsize > 0
+    return owns_memory and values.flags.writeable and values.itemsize > 0  # the caller divides by itemsize
 
 
 def _fingerprint(value: Any) -> object:
@@ -261,4 +266,6 @@ def _fingerprint(value: Any) -> object:
     if type(value) in _PLAIN or issubclass(type(value), numpy.number):
         return hash(value)
     is_random_generator = type(value) not in _CONTAINERS and is_non_global_generator(value)
-    return None if is_random_generator else id(value)  # generators have their own warning
+    if is_random_generator:  # a separate warning covers these, so give them a constant fingerprint
+        return None
+    return id(value)

@@ -30,9 +30,10 @@ def end_with(lifeline: Connection) -> None:
     """Have this process and its children killed when the other end of a pipe closes."""
     import fcntl
 
-    for number in signal.SIGTTIN, signal.SIGTTOU:  # the terminal would stop a background group that uses it
+    # The new process group will be in the background, where using the terminal can trigger these stop signals.
+    for number in signal.SIGTTIN, signal.SIGTTOU:
         signal.signal(number, signal.SIG_IGN)
-    os.setpgid(0, 0)
+    os.setpgid(0, 0)  # start a process group, led by this process
     if is_linux():
         # Request a signal for any event on the pipe, and make it SIGKILL. A negative owner means a process group.
         fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())

@@ -1,7 +1,7 @@
 """Convert the return value of a transform into a list of rows, for both Stream and write().
 
 A transform takes one row. It returns a row, None to drop the row, or a list or generator of rows. A batched transform
-takes a list of rows and returns a list of rows. Each of those may have the key "__input__", with the index of the
+takes a list of rows and returns a list of rows. Each returned row may have the key "__input__", with the index of the
 input row that it came from. A result is "drained" once a generator has been converted to a list.
 """
 
@@ -45,7 +45,10 @@ _get_input = operator.itemgetter(_INPUT_KEY)
 
 
 def drained(result: Sample) -> Sample:
-    """Convert a generator to a list, copying each row in case it reuses a dict. Return other results unchanged."""
+    """Convert a generator to a list, and return other results unchanged.
+
+    Each row is copied, because the generator may modify and yield the same dict again.
+    """
     return [copy_row(row) for row in result] if isinstance(result, Iterator) else result
 
 
@@ -66,7 +69,7 @@ def advise_column(error: BaseException, row: Sample) -> None:
     name = next((name for name, value in row.items() if is_image(value)), None)
     if name is None:
         return
-    if _DICT_AS_IMAGE.search(str(error)) and _WHOLE_ROW_HINT not in str(error):
+    if _DICT_AS_IMAGE.search(str(error)) and _WHOLE_ROW_HINT not in str(error):  # add the hint only once
         error.args = (
             f'{error}. {_WHOLE_ROW_HINT} To transform only the image, pass transform={{"{name}": function}}. '
             f'For a Stream, pass transform=lambda row: {{**row, "{name}": function(row["{name}"])}}.',
@@ -106,7 +109,7 @@ def is_boolean(result: Sample) -> bool:
 
 
 def without_input(row: Sample) -> Sample:
-    """Return a row without the key __input__. The row itself isn't changed, since the transform may have kept it."""
+    """Return a row without the key __input__. Remove the key from a copy, since the transform may reuse the row."""
     if not isinstance(row, Mapping) or _INPUT_KEY not in row:
         return row
     other = copy.copy(row) if isinstance(row, MutableMapping) else dict(row)
@@ -117,7 +120,7 @@ def without_input(row: Sample) -> Sample:
 def inputs_of(rows: list[Sample], input_numbers: list[int], *, strict: bool) -> list[int]:
     """Map each output row of a batched transform to the number of its input row, or to -1 if that is unknown.
 
-    With input_numbers=[4, 6, 7], an output row whose __input__ is 1 maps to 6.
+    input_numbers has the number of each input row. If it is [4, 6, 7], an output row whose __input__ is 1 maps to 6.
     A row without __input__ has an unknown input, unless there is only one input row.
 
     An invalid __input__ raises an error if strict is set. Otherwise, all rows are treated as if they had no __input__.
@@ -176,14 +179,16 @@ class WriteTransform(NamedTuple):
         except Exception as error:
             advise_column(error, row)
             raise
-        if type(result) is dict or not isinstance(result, (list, Iterator)):
-            return result  # the usual case: a single row, or None. The test for dict only saves time.
+        if type(result) is dict:  # a fast path for the usual case
+            return result
+        if not isinstance(result, (list, Iterator)):  # another kind of single row, or None
+            return result
         if self.has_one_column and isinstance(result, list):  # the list may be a value, such as token IDs
             if not result:
                 return []
             first_item = next((item for item in result if item is not None), None)
-            if _is_numeric(first_item):
-                return (result,)  # a row with one column
+            if _is_tensor_item(first_item):
+                return (result,)  # a tuple is a row, here with the list as its only column
         return rows_of(drained(result)) or None  # a list or generator of rows
 
     def of_rows(self, rows: list[Sample]) -> list[Sample]:
@@ -203,14 +208,14 @@ class WriteTransform(NamedTuple):
         return list(map(without_input, output))
 
 
-def _is_numeric(item: object) -> bool:
+def _is_tensor_item(item: object) -> bool:
     """Report whether a list item could be part of a tensor, rather than a row of its own.
 
     True for 7, [1, 2], (1, 2) or an array. False for None, "text", {"id": 7} or ([1, 2], 7). Only types and nesting
     matter, never the values, so that all rows are treated alike.
     """
     if isinstance(item, tuple):
-        if not all(map(_is_numeric, item)):
+        if not all(map(_is_tensor_item, item)):
             return False
         # A tuple that mixes sequences and scalars, such as (tokens, label), is a row.
         are_sequences = [isinstance(part, (list, tuple)) or bool(getattr(part, "ndim", 0)) for part in item]
@@ -231,7 +236,7 @@ class WriteTransforms:
 
     def __call__(self, row_or_rows: Sample) -> Sample:
         """If batched, map a list of rows to a list of rows. Otherwise, behave like WriteTransform.of_row."""
-        if self._only is not None:  # the caller copies the results
+        if self._only is not None:  # skip the copies that of_rows makes: our caller copies the final rows anyway
             return self._only.of_batch(row_or_rows) if self.batched else self._only.of_row(row_or_rows)
         rows = row_or_rows if self.batched else [row_or_rows]
         for transform in self._transforms:
@@ -250,11 +255,12 @@ def call_together(
 ) -> list[Sample]:
     """Call a batched transform on a range of rows. If the call fails, retry row by row to find the bad rows.
 
-    Return one entry per input row. All output rows are attributed to the first input row: three inputs with the outputs
-    a and b give [[a, b], None, None]. That way, a resumed write never starts in the middle of a call.
+    Return one entry per input row, with all output rows in the first entry. For example, three inputs with the outputs
+    a and b give [[a, b], None, None]. Keeping the outputs together ensures that a resumed write never starts in the
+    middle of a call.
 
     Args:
-        part: The indices of the rows to transform.
+        part: The indices in `rows` of the rows to transform.
         rows: The input rows, with None for those that couldn't be read.
         read: Reads the input rows again.
         call: Runs the transform, given the index of the first row and a list of rows.
@@ -264,7 +270,7 @@ def call_together(
     try:
         output = call(min(readable), list(readable.values())) if readable else []
     except BaseException as error:
-        if not is_bad_row(as_exception(error)):
+        if not is_bad_row(as_exception(error)):  # no row is to blame, so retrying would not help
             raise
         # Read the rows again, because the transform may have changed them.
         output, has_bad_row = _call_row_by_row(part, read(), call, skip)

@@ -33,7 +33,7 @@ class _PartialStack:
             return value
         try:
             array = value if self._kind is numpy.ndarray else value.numpy()
-        except (TypeError, RuntimeError):
+        except (TypeError, RuntimeError):  # NumPy cannot view this tensor, for example because it requires grad
             return value
         if (array.dtype, array.shape) != self._row_dtype_and_shape:
             return value
@@ -52,8 +52,8 @@ class Stacker:
     def stack_early(self, value: Sample, row: int, rows: int, path: tuple[object, ...] = ()) -> Sample:
         """Move the large arrays of a sample to their row of the batch, and return the sample with views of that row.
 
-        The next sample then reuses the freed memory, which is several times faster than touching new pages. When the
-        collator later calls stack with those views, it gets the filled batch without another copy.
+        That frees the original arrays, so the next sample reuses their memory, which is several times faster than
+        touching new pages. When the collator later calls stack with the views, it gets the batch without another copy.
 
         row is the sample's index in the batch, rows is the batch size, and path locates value within a nested sample.
         """
@@ -70,7 +70,7 @@ class Stacker:
         return value if partial is None else partial.put(row, value)
 
     def stack(self, values: Sequence[Sample], collate_fn_map: object = None) -> Collated:
-        """Stack tensors, or arrays. It has the signature of the functions in torch's collate_fn_map."""
+        """Stack tensors, or arrays. collate_fn_map is unused, but torch passes it to every collate function."""
         # If the values are the views that stack_early returned, their batch is already complete.
         for partial in self.partial_stacks.values():
             if partial.rows[0] is values[0] and partial.filled == len(values):
@@ -80,7 +80,8 @@ class Stacker:
         is_large = _is_plain(first) and first.nbytes >= LARGE
         if is_large and all(type(v) is type(first) and v.dtype == first.dtype for v in values):
             return library.stack(values, out=self.empty(len(values), first))
-        return library.stack(values)  # small rows are cheap to copy into shared memory later
+        # Small or unusual values are stacked in ordinary memory, and copied when the batch is sent.
+        return library.stack(values)
 
     def empty(self, rows: int, like: Sample) -> Collated:
         """Return an uninitialized batch whose rows have the type, dtype and shape of `like`."""
@@ -89,7 +90,7 @@ class Stacker:
             try:
                 memory = sys.modules["torch"].from_numpy(memory)
             except RuntimeError as error:
-                explain_numpy(error)
+                explain_numpy(error)  # adds advice if the versions of torch and NumPy are incompatible
                 raise
         return memory.view(like.dtype).reshape(rows, *like.shape)
 

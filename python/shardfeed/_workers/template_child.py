@@ -38,6 +38,7 @@ class TemplateChild:
         end: The worker's end of its socket to the training process.
         lifeline: The worker's end of the pipe that kills it when the training process exits.
         calls: The worker's connection to the Go process that reads files, if there is one.
+        config: The worker's settings.
     """
 
     def __init__(
@@ -51,9 +52,9 @@ class TemplateChild:
         self.start_error = ""  # why the worker couldn't start
         self._pid = 0
         self._exit_code: int | None = None
-        self._reports, theirs = multiprocessing.Pipe(duplex=False)
-        with theirs:
-            files = [theirs.fileno(), lifeline.fileno(), end.fileno()]
+        self._reports, write_end = multiprocessing.Pipe(duplex=False)
+        with write_end:  # close our copy after sending it, so that only the template keeps the pipe open
+            files = [write_end.fileno(), lifeline.fileno(), end.fileno()]
             if calls is None:
                 template.send((config, None), files)
             else:  # the template rebuilds calls from its socket and the set of warnings that were already shown
@@ -71,6 +72,7 @@ class TemplateChild:
         """The exit code, or None while the worker runs. It is 255 if the template exited and couldn't report it."""
         self.join(timeout=0)  # updates _exit_code from the reports that have arrived
         if self._exit_code is None and self._reports.closed:
+            # No more reports will come. The worker may outlive the template, so check on it directly.
             if not self._pid or not is_running(self._pid):
                 self._exit_code = 255
         return self._exit_code
@@ -89,7 +91,7 @@ class TemplateChild:
                 os.kill(self._pid, signal.SIGKILL)
 
     def _receive(self, timeout: float | None) -> bool:
-        """Wait for the template's next report and store it. Return False on timeout, or if already closed."""
+        """Wait for the next report or the end of the pipe. Return False on timeout, or if the pipe had ended before."""
         if self._reports.closed or not self._reports.poll(timeout):
             return False
         try:
