@@ -23,13 +23,13 @@ type Allowed struct {
 	BucketRows func(row int) int
 }
 
-// Allowed returns the rows that the Reader may use as replacements. bySampler restricts them to the samples that
-// a custom sampler allows. It is nil if there is no custom sampler.
+// Allowed returns the rows that the Reader may use as replacements. If the user has a custom sampler, bySampler has
+// the samples that it allows. Otherwise bySampler is nil.
 func (r *Reader) Allowed(ctx context.Context, bySampler *Allowed) (*Allowed, error) {
 	if r.set.buckets {
 		return r.allowedInBuckets(ctx, bySampler)
 	}
-	if bySampler != nil {
+	if bySampler != nil { // without buckets, samples are rows
 		return bySampler, nil
 	}
 	set := r.set
@@ -69,7 +69,8 @@ func (r *Reader) allowedInBuckets(ctx context.Context, bySampler *Allowed) (*All
 	}, nil
 }
 
-// bucketLimit returns the size limit of the buckets. Each source of a mixture may have its own limit.
+// bucketLimit returns the size limit of the buckets, along with the row lengths needed to check it. Each source of a
+// mixture may have its own limit.
 func (r *Reader) bucketLimit(ctx context.Context) (*grouplimit.Limit, error) {
 	var lengths []float64 // by row
 	var sizes []float64   // by source
@@ -101,13 +102,13 @@ func (s *Set) nextAllowed(start int) int {
 	case s.children != nil:
 		return s.nextAllowedInJoin(start)
 	}
-	return start // all samples are allowed, because unselected rows have no sample number
+	return start // an epoch reads every sample of such a set; held-out rows are not among its samples
 }
 
 // nextAllowedInWeighted implements nextAllowed for a set with a weight for each sample.
 func (s *Set) nextAllowedInWeighted(start int) int {
 	const anyEpoch = 0 // the weights are the same in all epochs
-	// After yields the samples from start onward, and then wraps around to sample 0. Only its first result matters.
+	// After yields the samples that follow start-1, and then wraps around to sample 0. Only its first result matters.
 	for sample := range s.drawableSamples.After(anyEpoch, start-1) {
 		if wrapped := sample < start; wrapped {
 			break

@@ -8,8 +8,8 @@ import (
 // This file marks the boundaries between the segments of a packed batch, so that the model treats each one as a
 // separate sequence. A segment is all or part of a document, or the padding at the end of a row.
 
-// markBoundaries restarts the positions at 0 in each segment, excludes its first label from the loss, and fills the
-// boundary columns: cu_seq_lens_q, cu_seq_lens_k, max_length_q, max_length_k and seq_idx.
+// markBoundaries restarts the positions at 0 in each segment, and masks each segment's first label. It also fills the
+// boundary columns that the batch has: cu_seq_lens_q, cu_seq_lens_k, max_length_q, max_length_k and seq_idx.
 func (r *Reader) markBoundaries(b *batch.Batch, segments []segment) {
 	column := func(i int) batch.Column { return b.Layout.At(b.Slab, i) }
 	maxLength := writePositions(batch.View[int64](column(positionsColumn)), segments)
@@ -17,13 +17,13 @@ func (r *Reader) markBoundaries(b *batch.Batch, segments []segment) {
 
 	labelValues := batch.View[int64](column(labelsColumn))
 	for _, start := range boundaries[:len(segments)] {
-		labelValues[start] = ignoredLabel
+		labelValues[start] = ignoredLabel // the model would otherwise learn to predict it from the previous segment
 	}
 
 	// The boundary columns lie between the per-token columns and the columns of Packing.Keep.
-	perTokenColumns := len(r.pads)
+	firstBoundaryColumn := len(r.pads) // r.pads has one entry for each per-token column
 	firstKeptColumn := len(r.Columns) - len(r.kept)
-	for i := perTokenColumns; i < firstKeptColumn; i++ {
+	for i := firstBoundaryColumn; i < firstKeptColumn; i++ {
 		switch c := column(i); {
 		case c.Name == sequenceIndex:
 			writeSegmentNumbers(batch.View[int32](c), boundaries)

@@ -16,7 +16,7 @@ import (
 // bucketed set is one bucket, which is expanded into its rows when it is read. The length of a row is either its
 // number of tokens, or a number that the user provides (givenlengths.go).
 
-// Bucketing is pipeline.Bucketing.
+// Bucketing has the options of Bucket. It mirrors the public type pipeline.Bucketing.
 type Bucketing struct {
 	Size    float64   // the limit for a bucket's number of rows times the length of its longest row
 	Column  string    // a column of lists to measure, or of precomputed lengths
@@ -38,15 +38,16 @@ func (s *Set) Bucket(b Bucketing) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Custom data may change, so remember which column to check against the planned lengths when it is read.
+	// The rows of custom data (a user's pipeline.Data) may change. Remember the measured column, so that reading can
+	// compare its lengths with the planned ones.
 	for _, t := range s.tables() {
 		if t.isCustom() && b.Lengths == nil {
 			t.customSource().bucketedBy = cmp.Or(b.Column, t.tokenColumn)
 		}
 	}
-	buckets.buckets = true
-	buckets.sorted = true
-	buckets.scatteredBy = "calling bucket"
+	buckets.buckets = true                 // each sample is a bucket
+	buckets.sorted = true                  // neighboring buckets have similar lengths
+	buckets.scatteredBy = "calling bucket" // the rows of a bucket may come from any shard
 	return buckets, nil
 }
 
@@ -95,7 +96,8 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	maxTokens := int(b.Size)
 	rows := s.freezeDrawFor("bucket") // the plan requires the same rows in every epoch, even if s is weighted
 	cfg := rows.groupConfig(groups.Buckets, maxTokens)
-	// Rounding the lengths changes the buckets, so record it in the plan's cache key and in saved cursors.
+	// PadMultiple rounds the lengths up, which changes the buckets. So record it in the plan's cache key (Version),
+	// and in saved states (addFact).
 	rounding := ""
 	if multiple := cfg.Options.PadMultiple; multiple > 1 {
 		rounding = fmt.Sprintf(" in multiples of %d", multiple)
@@ -125,21 +127,22 @@ func (r *Reader) expandBuckets(ctx context.Context, step batch.Step) (batch.Step
 		}
 		end := len(expanded.Samples)
 		expanded.Groups = append(expanded.Groups, end)
-		if isPadding := k >= step.Rows(); isPadding { // the bucket only fills up the step, so all its rows do too
+		// A step may end with duplicate buckets that even out the ranks. All rows of such a bucket count as padding.
+		if isDuplicate := k >= step.Rows(); isDuplicate {
 			expanded.Padded += end - start
 		}
 	}
 	return expanded, nil
 }
 
-// appendBucketRows appends the rows of a bucket, numbered as in r.rows.
+// appendBucketRows appends the rows of a bucket, with the numbers that they have in batches.
 func (r *Reader) appendBucketRows(ctx context.Context, rows []int, bucket int) ([]int, error) {
 	bucketed, bucketInSource := r.set.find(bucket)
 	members, err := bucketed.plan.Group(ctx, bucketInSource)
 	if err != nil {
 		return nil, err
 	}
-	// The plan numbers rows within one source, but r.rows numbers those of all sources end to end.
+	// The plan numbers rows within one source, but batches use r.rows, which joins all sources end to end.
 	source := slices.Index(r.rows.children, bucketed.child)
 	sourceStart := r.rows.childStarts[source]
 	for _, member := range members {

@@ -27,11 +27,11 @@ func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 type candidatePool struct {
 	samples int // the number of samples in the set
 
-	// unitStarts lists the first sample of each non-empty unit, followed by the number of samples. A unit is a
-	// group of shards that are fetched together.
+	// unitStarts lists the first sample of each non-empty unit, followed by the number of samples. A unit is the
+	// data that is downloaded at once, typically a shard.
 	unitStarts []int
 
-	// These fields are set only for a weighted set. They describe one epoch that is drawn by weight.
+	// These fields are set only for a weighted or mixed set. They describe one epoch that is drawn by weight.
 	drawnSampleAt func(pos int) int
 	epochLength   int
 }
@@ -39,7 +39,8 @@ type candidatePool struct {
 // poolOf returns the candidatePool of a set, which it computes on first use.
 func (r *Replacer) poolOf(s *Set) candidatePool {
 	get, _ := r.pools.LoadOrStore(s, sync.OnceValue(func() candidatePool {
-		pool := candidatePool{samples: s.n, unitStarts: slices.Compact(prefixSums(s.sizes.Units))}
+		unitStarts := slices.Compact(prefixSums(s.sizes.Units)) // Compact drops the empty units
+		pool := candidatePool{samples: s.n, unitStarts: unitStarts}
 		if s.isWeightedOrMixed() {
 			order, _ := s.draw(sequential) // cannot fail: Mix or Weighted has already validated the arguments
 			pool.drawnSampleAt = order.Epoch(r.Seed^replacementSalt, 0)
@@ -51,7 +52,7 @@ func (r *Replacer) poolOf(s *Set) candidatePool {
 }
 
 // weightedCandidates yields the samples of a drawn epoch in shuffled order, so that replacements follow the weights.
-// Each sample starts at its own place in the shuffle, and wraps around.
+// The number of the lost sample determines where in the shuffle to start.
 func (r *Replacer) weightedCandidates(pool candidatePool, sample, epoch int) iter.Seq[int] {
 	seed := r.Seed ^ replacementSalt
 	return func(yield func(int) bool) {
@@ -65,8 +66,9 @@ func (r *Replacer) weightedCandidates(pool candidatePool, sample, epoch int) ite
 	}
 }
 
-// unweightedCandidates first yields the sample at the same offset in each unit. It then falls back to all samples,
-// for sets with one unit or few readable rows.
+// unweightedCandidates first yields one candidate per unit, at the same offset that the lost sample has in its own
+// unit. All samples of a lost unit try the units in the same order, so one other unit normally replaces them all.
+// As a fallback for sets with one unit or few readable rows, it then yields all samples in shuffled order.
 func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) iter.Seq[int] {
 	seed := r.Seed ^ replacementSalt
 	return func(yield func(int) bool) {
@@ -75,7 +77,7 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 		randomSample := sampler.Shuffled(pool.samples).Epoch(seed+1, epoch) // a permutation of all samples
 		for try := range unitCount {
 			candidate := pool.shiftByUnits(sample, shiftOfTry(try))
-			if r.Everywhere { // spread the replacements over all units, instead of taking them from one
+			if r.Everywhere { // the order reads all units at once anyway, so spread the replacements over them
 				candidate = randomSample(candidate)
 			}
 			if !yield(candidate) {

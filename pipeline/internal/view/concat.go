@@ -21,11 +21,12 @@ func Concat(children []*Set) (*Set, error) {
 	totalTokens := 0.0 // stays 0 unless the children are packed
 	for _, child := range children {
 		s.length += child.Len()
-		totalTokens += float64(child.tokensPerRow * float64(child.Len())) // the conversion prevents a fused multiply-add
+		// The outer conversion prevents a fused multiply-add, so that the sum is the same on all CPUs.
+		totalTokens += float64(child.tokensPerRow * float64(child.Len()))
 	}
 	s.tokensPerRow = totalTokens / float64(max(1, s.length)) // the average per packed row
 	if slices.ContainsFunc(children, (*Set).isWeightedOrMixed) {
-		s.draw = s.newConcatOrder
+		s.draw = s.newConcatOrder // such children draw different samples in each epoch, so s does too
 		s.scatteredBy = "calling concat after weighted or mix"
 	}
 	return s, nil
@@ -53,7 +54,7 @@ func join(children []*Set) (*Set, error) {
 		s.sizes.Units = append(s.sizes.Units, child.sizes.Units...)
 		s.streams = s.streams || child.streams
 		s.scatteredBy = cmp.Or(s.scatteredBy, child.scatteredBy)
-		for _, fact := range child.facts {
+		for _, fact := range child.facts { // facts identify a set in saved states
 			s.facts = append(s.facts, fmt.Sprintf("source %d: %s", i, fact))
 		}
 	}

@@ -11,8 +11,8 @@ import (
 // This file opens custom data: a user's implementation of pipeline.Data. It wraps the data in a customSource, which
 // validates its batches, and in a customTable, so that all operations can treat it like one local file.
 
-// OpenOwn returns a set with rows 0 to rows-1 of custom data. It does not read anything yet: see
-// Set.discoverCustomColumns.
+// OpenOwn returns a set with the given number of rows of custom data. It reads nothing: the columns are discovered
+// later, when an operation needs them.
 func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
@@ -20,16 +20,18 @@ func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*S
 	}
 	source := &customSource{name: name, data: data, rows: rows, isPacked: use.packs(), unmeasured: map[int]bool{}}
 	source.shardsTable, _ = data.(*shards.Table)
-	if source.shardsTable != nil && !source.isPacked { // packing has its own use for Options.Fill
+	// The data may be an open shards.Table, to which some options can no longer be applied. With packing, skip that
+	// check, because Options.Fill then also declares the columns that documents may omit.
+	if source.shardsTable != nil && !source.isPacked {
 		if err := checkOptionsForOpenTable(name, source.shardsTable, opts); err != nil {
 			return nil, err
 		}
 	}
 	t := &table{name: name, opts: opts, use: use, open: source.open}
-	// A Direct table pads and allocates the final batches itself. Custom data cannot, so the Reader copies its rows.
+	// Direct asks a table to pad and allocate the final batches itself. Custom data cannot, so the Reader copies its rows.
 	if use == Direct {
 		t.use = Copied
-		t.standalone = true
+		t.standalone = true // not mixed, packed or bucketed
 	}
 	t.Table = &customTable{customSource: source}
 	t.lengths = t.Table
@@ -46,7 +48,7 @@ func checkOptionsForOpenTable(name string, t *shards.Table, opts shards.Options)
 		isFillable := c.Kind == "number" || c.Kind == "bool"
 		wantsFill := isFillable && keep.IsFilled(c.Name, opts)
 		hasNulls := nullCounts != nil && nullCounts[i] > 0
-		isFilled := alreadyFilled[c.Name] || alreadyFilled["*"]
+		isFilled := alreadyFilled[c.Name] || alreadyFilled["*"] // "*" stands for all columns
 		if wantsFill && hasNulls && !isFilled {
 			return fault.Optionf("pipeline: %s: Config.Fill cannot fill the %d nulls of column %q because the dataset is "+
 				"a shards.Table that is already open; "+advice, name, nullCounts[i], c.Name)

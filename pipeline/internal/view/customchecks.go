@@ -12,7 +12,8 @@ import (
 // and bucketing measure those lengths once, and keep them in Set.plannedLength. Unlike files, custom data has no
 // version that would reveal a later change.
 
-// WarnOfUnmeasured warns if any rows could not be measured, because the ranks' plans may then differ.
+// WarnOfUnmeasured warns if any rows could not be read for measuring. Other ranks may have failed on different rows,
+// and would then pack or bucket the data differently.
 func (s *Set) WarnOfUnmeasured() {
 	for _, t := range s.tables() {
 		if t.isCustom() && len(t.customSource().unmeasured) > 0 {
@@ -76,20 +77,21 @@ func lengthsInColumn(c batch.Column) []float64 {
 	return lengths
 }
 
-// locateInvalidLength extends an error about an invalid or oversized row length with the row's source and its number
-// there. Package groups knows only the row's number within the set.
+// locateInvalidLength takes an error from planning buckets. If a row has an invalid or oversized length, it adds the
+// name of the row's table and the row's number there. The planner knows only the row's number within s.
 func (s *Set) locateInvalidLength(err error, cfg groups.Config) error {
 	isBucketing := cfg.Strategy == groups.Buckets || cfg.Strategy == groups.GivenLengths
-	if !isBucketing || s.plannedLength == nil { // only the lengths of custom data are in memory
+	lengthsInMemory := s.plannedLength != nil // the search below needs them, but only custom data has them
+	if !isBucketing || !lengthsInMemory {
 		return err
 	}
-	if s.table != nil { // in a leaf, the error already has the right row number
+	if s.table != nil { // s is the table itself, so the error already has the right row number
 		return err
 	}
 	sizeLimit := max(cfg.GivenSize, float64(cfg.Size)) // only one of the two is set
 	for sample := range s.n {
 		length := s.plannedLength(sample)
-		if cfg.Strategy == groups.Buckets {
+		if cfg.Strategy == groups.Buckets { // for token counts, the limit applies after padding
 			length = float64(padding.Length(int(length), cfg.Options.PadMultiple))
 		}
 		isValid := length >= 0 && length <= sizeLimit // false for NaN

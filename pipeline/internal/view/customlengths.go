@@ -17,13 +17,13 @@ import (
 // customChunkRows is the maximum number of rows per call to Data.Read while measuring.
 const customChunkRows = 256
 
-// preloadLengths reads all lengths now, and returns a copy of cfg whose callbacks serve them from memory. It also
-// sets s.plannedLength, which is later used to detect changed rows.
-//
-// The plan is not cached on disk. Each Open must read the lengths anyway, so a cache would save little.
+// preloadLengths reads the lengths of all rows now. cfg configures the plan that packs or buckets the rows, and the
+// result is a copy whose callbacks serve the lengths from memory. preloadLengths also sets s.plannedLength, which is
+// later used to detect changed rows.
 func (s *Set) preloadLengths(cfg groups.Config) (groups.Config, error) {
 	ctx := cfg.Options.Context
-	cfg.Stored = nil
+	cfg.Stored = nil // custom data has no stored lengths
+	// Do not cache the plan on disk. That would save little, because each run must read the lengths anyway.
 	cfg.InMemory = true
 	if cfg.Strategy == groups.GivenLengths { // the user provides the lengths, so no tokens are counted
 		given, err := cfg.Given(ctx)
@@ -56,7 +56,8 @@ func (t *table) countUnmeasuredRow(bad *batch.SampleError) error {
 	}
 	s.unmeasured[bad.Sample] = true
 	t.opts.Warn(fmt.Sprintf("treating a bad row as empty (it is dropped when packing and replaced when bucketing): %v", bad.Err))
-	if t.use.packs() && t.opts.Skipped != nil { // with buckets, the row is reported later, when its batch is read
+	// Packing drops the row for good, so report it now. A bucketed row is reported later, when its batch is read.
+	if t.use.packs() && t.opts.Skipped != nil {
 		t.opts.Skipped(bad)
 	}
 	return nil
@@ -119,7 +120,7 @@ func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow bad
 			b.Release()
 			return nil
 		}
-		if ctx.Err() != nil { // user code may report cancellation as a bad row
+		if ctx.Err() != nil { // check this first, because user code may misreport cancellation as a bad row
 			return context.Cause(ctx)
 		}
 		bad, isBadRow := asBadRow(err)

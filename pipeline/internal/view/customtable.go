@@ -20,7 +20,7 @@ type customTable struct {
 	maxLength int             // Options.MaxLength
 }
 
-// open returns a customTable for the given options. The fields of s must be known.
+// open returns a customTable for the given options. s.fields must already have been discovered by reading a batch.
 func (s *customSource) open(opts shards.Options) (Table, error) {
 	all := make([]shards.Column, len(s.fields))
 	for i := range s.fields {
@@ -42,16 +42,18 @@ func (s *customSource) open(opts shards.Options) (Table, error) {
 	return t, nil
 }
 
-// column describes field i as a column. A ragged uint8 field is treated as bytes, unless Options.Pad names it.
+// column describes field i as a column.
 func (s *customSource) column(i int, opts shards.Options) shards.Column {
 	f := s.fields[i]
 	c := shards.Column{Field: f, Kind: "number"}
+	// Variable-length lists of uint8 normally hold text or binary data. If Options.Pad names them, they are numbers.
 	_, isPadded := opts.Pad[f.Name]
-	isBytes := f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1
+	isUint8List := f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1
+	holdsBytes := isUint8List && !isPadded
 	if s.kinds[i] == "bool" {
 		c.Kind = "bool"
-	} else if isBytes && !isPadded {
-		c.Kind = cmp.Or(s.kinds[i], "binary")
+	} else if holdsBytes {
+		c.Kind = cmp.Or(s.kinds[i], "binary") // the data may have declared a kind, such as "string"
 	}
 	if s.shardsTable != nil { // the data is an open table, whose columns have more details than its batches
 		stored := s.shardsTable.Columns()[i] // the fields are the table's columns, in the same order
@@ -138,8 +140,8 @@ func (*customTable) Close() error                                            { r
 
 func (*customTable) StoredLengths(context.Context, string) (histogramFunc, error) { return nil, nil }
 
-// tableToInspect returns the table to read when inspecting the columns of t. That is t itself, except for custom
-// data, whose unselected rows may not be readable.
+// tableToInspect returns the rows to read when inspecting the columns of t. For files, that is all of t. For custom
+// data, it is only the first rows that the user has selected, because the unselected rows may not be readable.
 func tableToInspect(t Table) Table {
 	if custom, ok := t.(*customTable); ok {
 		return selectedHead{custom}

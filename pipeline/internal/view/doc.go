@@ -4,8 +4,9 @@
 // # Terms
 //
 //   - Custom data is a user's implementation of pipeline.Data. Exported names call it "own" data.
-//   - A unit is a group of shards that can only be fetched together.
-//   - A lane is a sequence of a stream's files.
+//   - A unit is the data that is downloaded at once: a shard, a group of shards, or a slice of a large array.
+//   - A stream reads files sequentially, without counting their rows first.
+//   - A lane is a sequence of a stream's files. The lanes are read in parallel.
 //   - A cursor is the saved state that a run resumes from.
 //   - With Options.Whole, each cell is an encoded value with its own type. Python uses it to read individual rows.
 //
@@ -50,9 +51,9 @@
 //
 // A [Reader] makes the batches of the top set. If that is a plain table, the table makes the batch by
 // itself. Otherwise a gather (gather.go) sorts the samples by table, and reads one batch from each
-// table. In the example, the step [7, 1, 52] reads row 20 of A, and rows 4 and 49 of B. Reader.merge
-// (merge.go) then copies the rows into one batch, in the order of the step, and pads them. Selections
-// of a single table skip that second copy: see [Use].
+// table. In the example, a step with the samples [7, 1, 52] reads row 20 of A, and rows 4 and 49 of B.
+// Reader.merge (merge.go) then copies the rows into one batch, in the order of the step, and pads them.
+// A selection from a single table of files needs no merge, because that table's batch is already final.
 //
 // For packed rows, Reader.readPacked (packedbatch.go) asks the plan for the pieces of each row, gathers their
 // documents (segments.go), and writes the tokens, labels, positions and the columns of Packing.Keep (keptvalues.go).
@@ -70,7 +71,7 @@
 //
 // # Streams
 //
-// A stream is a leaf whose sample numbers mean "row r of lane l" (stream.go). It can only be packed and
-// mixed. It packs its own rows, so it stays a leaf. Its columns are known only after
-// [Reader.Describe], and [Reader.Await] waits until its lanes have made the rows of a step.
+// A stream is a leaf whose sample numbers mean "row r of lane l" (stream.go). It supports only two operations,
+// packing and mixing. A packed stream is still a leaf, because it packs its own rows. A stream's columns are known
+// only after [Reader.Describe]. [Reader.Await] waits until the lanes have made the rows of a step.
 package view

@@ -15,7 +15,9 @@ import (
 
 // This file determines the types of the "kept" columns in packed batches. These are the columns named in
 // Packing.Keep, such as pixel_values, which do not have one value per token. A batch has the kept columns of all
-// sources. If a source does not have one, its documents contribute no items to it.
+// sources. The documents of a source that lacks a kept column contribute no items to that column.
+//
+// position_ids is a special case. Keeping it replaces the positions that packing would generate, and adds no column.
 
 // keptState describes the kept columns of a Reader's batches. It is embedded in Reader.
 type keptState struct {
@@ -80,7 +82,7 @@ func (t *table) hasSeenColumn(name string) bool {
 	return hasColumn(t.Columns(), name)
 }
 
-// describeKept appends the kept columns to r.Columns. Kept positions replace the generated ones instead.
+// describeKept adds the kept columns to r.Columns.
 func (r *Reader) describeKept() error {
 	r.kept = nil
 	r.keptFields = new(keep.Fields)
@@ -93,7 +95,7 @@ func (r *Reader) describeKept() error {
 		if err := r.matchKeptColumn(name); err != nil {
 			return err
 		}
-		field, _ := r.keptFields.Of(name)
+		field, _ := r.keptFields.Of(name) // a list of bytes, if no document has revealed the type yet
 		if name == positionIDs {
 			r.useKeptPositions(field)
 			continue
@@ -148,15 +150,15 @@ func (r *Reader) keptFieldIn(t *table, name string) (field batch.Field, known bo
 	field = t.Columns()[i].Field
 	// A column with only empty lists reports int64 as a placeholder, which should not conflict with other sources.
 	mayBePlaceholder := field.Type == batch.Int64 && len(field.Shape) == 1
-	if mayBePlaceholder && len(r.tables) > 1 {
-		return field, !t.firstRowsAreEmpty(name)
+	if mayBePlaceholder && len(r.tables) > 1 && t.firstRowsAreEmpty(name) {
+		return field, false
 	}
 	return field, true
 }
 
 // recordKeptField records the type and shape of a kept column, and fails if it differs from an earlier record.
 func (r *Reader) recordKeptField(f batch.Field) error {
-	fitsInt64 := f.Type < batch.Uint64
+	fitsInt64 := f.Type < batch.Uint64 // the types before Uint64 are the other integers
 	if r.widenToInt64[f.Name] && fitsInt64 {
 		f.Type = batch.Int64
 	}

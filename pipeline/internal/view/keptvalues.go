@@ -10,10 +10,11 @@ import (
 
 // This file copies the values of "kept" columns into packed batches. These are the columns named in Packing.Keep,
 // such as pixel_values. Each document has any number of items in such a column, and a batch concatenates them.
+// If position_ids is kept, it has one item per token, and replaces the positions that packing would generate.
 //
 // A segment is a run of tokens in one packed row: a document, a part of one, or padding.
 
-// keptValues is what one segment has in a kept column. It is zero if the segment has no items.
+// keptValues holds one segment's items in a kept column. It is the zero value if there are none.
 type keptValues struct {
 	data      []byte
 	items     int
@@ -21,6 +22,7 @@ type keptValues struct {
 }
 
 // gatherKeptColumns returns, for each kept column, the values of each segment. It returns nil if no column is kept.
+// g holds the documents that were read for the step, as one batch per table.
 func (r *Reader) gatherKeptColumns(g *gather, segments []segment) (kept map[string][]keptValues, err error) {
 	for i, c := range r.Columns {
 		isKeptPositions := i == positionsColumn && r.keepsPositions
@@ -105,13 +107,13 @@ func copyKept(to cells, values []keptValues, segments []segment, rowLength int) 
 	}
 }
 
-// copyPositions fills the positions column, which has the shape [rows, axes, rowLength]. It transposes each
-// document's own positions, which have the shape [tokens, axes]. A segment without positions counts from 0 on each
-// axis.
+// copyPositions fills a kept position_ids column. A position may have several axes, such as time, height and width.
+// Documents store the shape [tokens, axes], which is transposed to the batch's shape [rows, axes, rowLength]. A
+// segment without stored positions counts from 0 on each axis.
 func copyPositions(to batch.Column, values []keptValues, segments []segment, rowLength int) {
 	positions := batch.View[int64](to)
-	axes := to.Values() / rowLength
-	var stored []int64 // the positions of the current document; the buffer is reused
+	axes := to.Values() / rowLength // Values is the number of values in one row
+	var stored []int64              // the positions of the current document; the buffer is reused
 	tokensBefore := 0
 	for i, s := range segments {
 		stored = values[i].appendInt64(stored[:0])

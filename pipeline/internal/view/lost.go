@@ -13,7 +13,7 @@ import (
 // samples are unreadable as a result. It is immutable, and therefore safe for concurrent use.
 type Losses struct {
 	Rows    int // the total number of rows in the lost files
-	SkipBad int // the highest Options.SkipBad of their tables
+	SkipBad int // how many rows may be lost: the highest Options.SkipBad of the affected tables
 
 	reader  *Reader
 	files   map[*table][]*shards.LostError // nil if nothing is lost
@@ -22,7 +22,7 @@ type Losses struct {
 
 // windowKey identifies a packing window: a range of consecutive documents that are packed together.
 type windowKey struct {
-	packed *Set // the grouping that the window belongs to
+	packed *Set // the set of packed rows that the window belongs to
 	first  int  // the window's first document
 }
 
@@ -54,8 +54,8 @@ func (r *Reader) tableOf(lost *shards.LostError) *table {
 	return nil
 }
 
-// With returns a copy of l that includes lost, which must come from Reader.Loss. It returns l itself if all of
-// those rows are already included.
+// With returns a copy of l with one more lost file. The argument must come from Reader.Loss. If l already includes
+// all rows of that file, With returns l itself.
 func (l *Losses) With(lost *shards.LostError) *Losses {
 	t := l.reader.tableOf(lost)
 	newRows := 0
@@ -97,7 +97,7 @@ func (l *Losses) anyRowLost(t *table, first, end int) bool {
 	return slices.ContainsFunc(l.files[t], overlaps)
 }
 
-// Has reports whether a sample is lost. sample is numbered as in a batch, so it is never a bucket.
+// Has reports whether a sample of a batch is lost. Such a sample is a plain or packed row.
 func (l *Losses) Has(sample int) bool {
 	if l.files == nil {
 		return false
@@ -108,7 +108,7 @@ func (l *Losses) Has(sample int) bool {
 
 // isLostIn is like Has, but sample is numbered within s, which may be any set of plain or packed rows in the tree.
 func (l *Losses) isLostIn(s *Set, sample int) bool {
-	node, row := s.find(sample)
+	node, row := s.find(sample) // node is either a table or a set of packed rows
 	if node.table != nil {
 		return l.anyRowLost(node.table, row, row+1)
 	}
@@ -118,7 +118,7 @@ func (l *Losses) isLostIn(s *Set, sample int) bool {
 // isPackedRowLost reports whether any document in the window of a packed row is lost.
 //
 // Planning a packed row requires the lengths of all documents in its window. Some machines may have planned the
-// window before the file was lost, but all must agree. So one lost document makes all packed rows of its window lost.
+// window before the file was lost, but all machines must skip the same rows. So the whole window counts as lost.
 func (l *Losses) isPackedRowLost(packed *Set, row int) bool {
 	documents := packed.child
 	first, end := packed.plan.Window(row)

@@ -9,7 +9,8 @@ import (
 // pads them. For packed batches, see packedbatch.go.
 //
 // A gather holds the rows that were read for one step, and each of its rowRefs locates one row by table and index. A
-// cells value is one table's data for one column. Each row of a column is a list of items, such as tokens.
+// cells value is one table's data for one column. Each row of a column is a list of items, such as tokens. In a ragged
+// column, those lists vary in length. With r.whole (Options.Whole), every column is ragged, and holds encoded bytes.
 
 // merge copies the rows that g has read into one batch, in the order in which they were requested.
 func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
@@ -28,7 +29,7 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		return nil, err
 	}
 	for i := range r.Columns {
-		isAddedMask := r.addsMask && i == len(r.Columns)-1
+		isAddedMask := r.addsMask && i == len(r.Columns)-1 // a generated attention mask is the last column
 		copyRows(cellsOf(b.Layout.At(b.Slab, i)), inputs[i], g.refs, r.pads[i], isAddedMask)
 	}
 	r.copyNulls(b, g)
@@ -39,7 +40,7 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 // as untyped empty lists, or as lists instead of tensors.
 func (r *Reader) inputColumn(g *gather, i int) ([]cells, error) {
 	byTable := g.column(i)
-	if r.whole || r.Columns[i].Ragged() { // with Options.Whole, every column contains ragged bytes
+	if r.whole || r.Columns[i].Ragged() {
 		if err := r.retypeEmptyLists(g, i, byTable); err != nil {
 			return nil, err
 		}
@@ -83,12 +84,12 @@ func countItems(byTable []cells, refs []rowRef) (total, longest int) {
 
 // paddedLength returns the length to pad a column to, given the length of its longest row.
 func (r *Reader) paddedLength(longest int) int {
-	// Pad to a length of at least 1, even if all rows are empty. Standalone custom data (not mixed, packed or
-	// bucketed) has no such minimum, so that it behaves like a single table of files.
-	if !r.tables[0].standalone {
-		longest = max(longest, 1)
+	minLength := 1 // applies if all rows are empty
+	if r.tables[0].standalone {
+		// The only source is the user's own pipeline.Data. Pad it like a single table of files, which has no minimum.
+		minLength = 0
 	}
-	return padding.Length(longest, r.padMultiple())
+	return padding.Length(max(longest, minLength), r.padMultiple())
 }
 
 // newBatch allocates the batch of a step. raggedItems lists the total number of items in each ragged field.
@@ -131,10 +132,10 @@ func copyRows(to cells, byTable []cells, refs []rowRef, pad []byte, writeOnes bo
 func (r *Reader) copyNulls(b *batch.Batch, g *gather) {
 	for k, ref := range g.refs {
 		for column, nulls := range g.batches[ref.table].Nulls {
-			// A rebuilt nested column stores its nulls inside its values.
-			if !r.tables[ref.table].isPartOfRebuiltColumn(column) {
-				b.SetNull(column, k, nulls[ref.row])
+			if r.tables[ref.table].isPartOfRebuiltColumn(column) {
+				continue // the column became a field of a nested column, whose values contain the nulls
 			}
+			b.SetNull(column, k, nulls[ref.row])
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package view
 
-// Needs calls visit for each row of a file table that the samples require. table is an index into Set.Tables.
+// Needs calls visit for each row that the samples require from files, so that the row's shard can be prefetched.
+// table is an index into Set.Tables.
 //
 // A packed row is built from a window of consecutive documents, and which of them it uses may be unknown until
 // they are downloaded. For packed rows, Needs therefore visits one row from each shard of the window.
@@ -16,7 +17,7 @@ func (r *Reader) Needs(samples []int, visit func(table, row int)) {
 // visitNeededRows is like Reader.Needs, but includes custom data, and table is an index into Reader.tables.
 func (s *Set) visitNeededRows(samples []int, visit func(table, row int)) {
 	for _, sample := range samples {
-		if sample < 0 { // an unknown sample: see sampler.Endless
+		if sample < 0 { // the sampler could not tell which sample this is
 			continue
 		}
 		// node is either a leaf with a table, or a set whose plan groups the rows of node.child into packed rows or buckets.
@@ -29,7 +30,7 @@ func (s *Set) visitNeededRows(samples []int, visit func(table, row int)) {
 		case inStorageOrder: // a packed row of consecutive documents
 			oneRowPerShard := node.plan.WindowShards(index)
 			node.child.visitNeededRows(oneRowPerShard, visit)
-		default: // a packed row or bucket of scattered documents: visit each one, if they have been planned yet
+		default: // a packed row or bucket of scattered documents: visit each, or none if they are still unknown
 			for _, piece := range node.plan.Planned(index) {
 				node.child.visitNeededRows([]int{piece.Document}, visit)
 			}

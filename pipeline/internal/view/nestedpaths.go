@@ -12,11 +12,11 @@ import (
 // This file finds the flat columns that a nested column was flattened into, and the path of each within it. For
 // example, the flat column meta.author has the path [meta, author], and meta is its top-level column, called top.
 
-// fieldsOf returns the flat columns of a top-level column, which may be that column itself. It returns nil if their
-// paths are unknown, or if the user has selected any of them by name.
+// fieldsOf returns the flat columns of top, each with its path below top. A column that was not flattened is its own
+// only field. The result is nil if top cannot be rebuilt from its fields, as when a path is unknown.
 func (t *table) fieldsOf(top string) (fields []flatField) {
 	hasFieldName := func(name string) bool { return strings.HasPrefix(name, top+".") }
-	if slices.ContainsFunc(t.opts.Columns, hasFieldName) {
+	if slices.ContainsFunc(t.opts.Columns, hasFieldName) { // the user asked for a field as a column of its own
 		return nil
 	}
 	schemaPaths := t.Paths()
@@ -93,18 +93,18 @@ func (t *table) rawValueOptions(column string) shards.Options {
 	return opts
 }
 
-// lookUpPath returns the path of a flat column from the result of readKeyPaths, or nil if it is unknown. For a key
-// that was not in the first rows, it extends the path of the parent object.
+// lookUpPath returns the path of a flat column, whose name must contain a dot. paths is the result of readKeyPaths.
+// The path is nil if it is unknown.
 func lookUpPath(paths map[string][]string, column string) []string {
 	path := paths[column]
-	if path == nil {
+	if path == nil { // the key was not in the first rows, but its parent object may have been
 		dot := strings.LastIndex(column, ".")
 		parent, key := column[:dot], column[dot+1:]
 		if paths[parent] != nil {
 			path = append(slices.Clone(paths[parent]), key)
 		}
 	}
-	if slices.Contains(path, "") { // an empty key is ambiguous, because "" in a path denotes a list
+	if slices.Contains(path, "") { // paths use "" to mark a list, so they cannot express an empty JSON key
 		return nil
 	}
 	return path

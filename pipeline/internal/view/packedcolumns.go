@@ -14,6 +14,8 @@ import (
 //  1. Per-token columns: input_ids, labels, position_ids, and any others that the documents have.
 //  2. Boundary columns, which tell the model where the documents end: attentionColumns and seq_idx.
 //  3. Kept columns: those named in Packing.Keep, which need not have one value per token.
+//
+// r.whole (Options.Whole) means that the caller takes the packed rows one by one, instead of as batches.
 
 // These are the indices of the first three per-token columns.
 const (
@@ -22,7 +24,7 @@ const (
 	positionsColumn
 )
 
-// sequenceIndex is the column that Packing.Flatten adds.
+// sequenceIndex is the column that gives each token the number of its document.
 const sequenceIndex = "seq_idx"
 
 // attentionColumns are the arguments of variable-length attention: the offsets of all documents in the batch, and the
@@ -60,7 +62,8 @@ func (r *Reader) describePacked(ctx context.Context) error {
 // findRequestedColumns verifies that the columns named in Packing.Keep and Options.Fill exist. A stream may have to
 // read more documents to find them.
 func (r *Reader) findRequestedColumns(ctx context.Context) error {
-	// Search for kept columns first, because the documents that have them also reveal the token type columns.
+	// Search for kept columns first. A document with pixel_values, for example, also has token_type_ids, which
+	// Options.Fill may name.
 	for _, name := range r.keptColumns() {
 		if err := r.findKeptColumn(ctx, name); err != nil {
 			return err
@@ -96,11 +99,11 @@ func (r *Reader) describePerTokenColumns() error {
 
 // prepareForPacking determines which columns of t provide the tokens, the labels and the loss mask.
 func (r *Reader) prepareForPacking(t *table) error {
-	// A column is optional if it has a fill value. Give t the optional columns that only other tables store.
+	// An optional column is one that documents may omit. Give t the optional columns that only other tables store.
 	if err := r.addOptionalFromOthers(t); err != nil {
 		return err
 	}
-	if t.isOptional(t.lossMask) { // the mask may have been added just now, so Pack could not check it
+	if t.isOptional(t.lossMask) { // the mask may be one of those columns, in which case Pack has not checked it
 		if err := t.checkLossMask(t.lossMask, t.effectiveColumns()); err != nil {
 			return err
 		}
@@ -114,6 +117,7 @@ func (r *Reader) prepareForPacking(t *table) error {
 			"rename the column, or exclude it with Options.Columns", t.name, describeColumn(t.Columns()[labelsIndex]))
 	}
 	const generated = -1 // the column is not read from the table
+	// columnMap maps each column of the batches to a column of t.
 	t.columnMap = []int{idsColumn: tokensIndex, labelsColumn: labelsIndex, positionsColumn: generated}
 	t.findLossMasks()
 	return nil
@@ -125,7 +129,7 @@ func (r *Reader) isHandledSeparately(t *table, name string) bool {
 	if name == t.tokenColumn || name == labels {
 		return true
 	}
-	// A stored seq_idx is ignored if packing generates its own, and always with Packing.Flatten.
+	// A stored seq_idx is ignored if this Reader generates one, or if Packing.Flatten asks for a generated one.
 	isIgnoredSequenceIndex := name == sequenceIndex && (r.addsSequenceIndex() || r.set.packing.Flatten)
 	return isIgnoredSequenceIndex || r.isOmittedLossMask(t, name) || t.keeps(name)
 }
@@ -133,8 +137,8 @@ func (r *Reader) isHandledSeparately(t *table, name string) bool {
 // addsSequenceIndex reports whether the batches get the column seq_idx.
 func (r *Reader) addsSequenceIndex() bool {
 	if r.whole {
-		// With Options.Whole, rows are read individually, and position 0 normally marks the start of each document. So
-		// seq_idx is required only if the documents keep their own positions.
+		// Within a single row, generated positions show where each document starts, by restarting at 0. Kept
+		// positions may not, so they need seq_idx.
 		return slices.Contains(r.keptColumns(), positionIDs)
 	}
 	return r.set.packing.Flatten
@@ -159,7 +163,7 @@ func (r *Reader) setPackedPads() error {
 
 // isPacked reports whether a set makes packed rows itself, and doesn't just select or join them.
 func isPacked(s *Set) bool {
-	isPackedStream := s.table != nil && s.packing != nil
+	isPackedStream := s.table != nil && s.packing != nil // a stream packs its own rows, so it has no plan
 	return s.plan != nil || isPackedStream
 }
 

@@ -15,7 +15,7 @@ type packingState struct {
 	lossMask      string             // Packing.LossMask
 	storedColumns []shards.Column    // all columns of the table, before packing reopens it with fewer
 	fills         map[string]float64 // the fill value of each column that documents may omit: see optional.go
-	masks         []lossMask         // the specified or suspected loss masks
+	masks         []lossMask         // Packing.LossMask or, without one, the columns that look like loss masks
 	padding       *paddingCheck      // detects documents that are already padded; may be nil
 
 	// These fields are for the warnings in packwarnings.go.
@@ -42,7 +42,7 @@ func (t *table) openPackedColumns(tokenColumn string) error {
 	if err != nil {
 		return err
 	}
-	// Stored positions are normally replaced with generated ones. Note that for a later warning.
+	// Packing normally replaces stored positions with generated ones. Record the omission for a later warning.
 	usesStoredPositions := slices.Contains(kept, positionIDs) || t.tokenColumn == positionIDs
 	if hasColumn(t.Columns(), positionIDs) && !usesStoredPositions {
 		t.leftOut = append(t.leftOut, positionIDs)
@@ -68,22 +68,24 @@ func (t *table) classifyColumns(tokenColumn string, columns []shards.Column) (re
 		return nil, nil, err
 	}
 	required = []string{t.tokenColumn}
-	// An optional loss mask may exist only in other sources. Reader.describePacked checks it once they are all known.
-	maskCheckedLater := !hasColumn(columns, t.lossMask) && t.isOptional(t.lossMask)
-	if t.lossMask != "" && !maskCheckedLater {
+	// The table must store the loss mask, unless the mask has a fill value (is optional) and so may exist only in other
+	// sources. Reader.describePacked checks such a mask later.
+	readsMask := hasColumn(columns, t.lossMask) || !t.isOptional(t.lossMask)
+	if t.lossMask != "" && readsMask {
 		if err := t.checkLossMask(t.lossMask, columns); err != nil {
 			return nil, nil, err
 		}
 		required = append(required, t.lossMask)
 	}
+	// These columns are either required already, or replaced by packing.
 	specialColumns := []string{t.tokenColumn, t.lossMask, inputIDs, attentionMask, positionIDs}
 	for _, c := range columns {
-		_, isMatrix := t.opts.Matrices[c.Name]
+		_, isMatrix := t.opts.Matrices[c.Name] // several stored columns stacked into one, so not per-token data
 		if isMatrix || slices.Contains(specialColumns, c.Name) {
 			continue
 		}
 		switch {
-		case isList(asNumbers(c)):
+		case isList(asNumbers(c)): // includes binary columns, because shards store lists of uint8 or bool as bytes
 			candidates = append(candidates, c.Name)
 		case c.Kind == "image":
 			t.leftOutImages = append(t.leftOutImages, c.Name)
@@ -113,7 +115,7 @@ func (t *table) filterPerToken(candidates []string) (perToken []string, err erro
 			perToken = append(perToken, name)
 			continue
 		}
-		if t.isListColumn(name) { // binary columns are not reported as omitted
+		if t.isListColumn(name) { // only lists count as left out; the other candidates are ordinary binary data
 			t.leftOut = append(t.leftOut, name)
 		}
 		t.warnOfLengthMismatch(name)

@@ -11,7 +11,8 @@ import (
 // This file warns when packing changes what the model receives. A warning that is issued through warned.Do appears
 // only once for all sources.
 
-// warnOfJSON warns that a JSON column is omitted, if it was probably meant to be packed.
+// warnOfJSON warns that a JSON column is omitted. It does so only if the column's name, fill value or contents suggest
+// that the user meant to pack it.
 func (t *table) warnOfJSON(column string) {
 	var advice string
 	switch {
@@ -37,7 +38,8 @@ func (t *table) warnOfLengthMismatch(column string) {
 		"the list lengths do not match the number of tokens; store one value per token", t.name, column))
 }
 
-// warnOfLeftOut warns that a column of arrays or images is omitted, unless a function above has reported it.
+// warnOfLeftOut warns that a column of arrays or images is omitted. It skips the columns that have had a more specific
+// warning, and those that packing replaces as a matter of course.
 func (t *table) warnOfLeftOut(column string) {
 	isReplacedByPacking := column == inputIDs || column == attentionMask
 	if isReplacedByPacking || slices.Contains(t.reportedOmissions, column) {
@@ -49,7 +51,7 @@ func (t *table) warnOfLeftOut(column string) {
 		format = "image column %q is omitted from packed batches; " +
 			"if the model requires the images, convert them to arrays in a Stream transform and add those to " +
 			"Packing.Keep, or else remove the column"
-	case slices.Contains(keep.TokenTypes, column):
+	case slices.Contains(keep.TokenTypes, column): // such as token_type_ids
 		format = "column %q is omitted from packed batches because it does not have one value per token in the first " +
 			"documents; provide either one value per token or an empty list; " + keep.FillAdvice
 	case column == positionIDs:
@@ -63,13 +65,14 @@ func (t *table) warnOfLeftOut(column string) {
 }
 
 // warnOfFlattened warns if a column in Packing.Keep has one number per token, and so should be packed normally.
+// Packing.Keep concatenates the values without padding, so they would not line up with the tokens.
 // values[i] contains the column's values for segments[i], which is one document or the padding of a row.
 func (r *Reader) warnOfFlattened(column string, values []keptValues, segments []segment) {
 	hasLists := slices.ContainsFunc(values, func(v keptValues) bool { return v.items > 1 })
-	if column == positionIDs || !hasLists {
+	if column == positionIDs || !hasLists { // kept positions do line up with the tokens
 		return
 	}
-	// Check only the first batch that has lists, because a later batch could match by chance.
+	// This check runs only for the first batch that has lists. Checking every batch would find matches by chance.
 	r.warned.Do("flattened "+column, func() {
 		if hasOneNumberPerToken(values, segments) {
 			r.tables[0].opts.Warn(fmt.Sprintf("per-token column %q is flattened by Packing.Keep and will not line up "+

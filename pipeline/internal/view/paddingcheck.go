@@ -11,16 +11,17 @@ import (
 )
 
 // paddingCheck detects documents that were already padded by the tokenizer, whose padding would be packed as
-// tokens. Only the attention mask shows this reliably, but packing does not read that column. So the check looks
-// for documents that begin or end with a repeated token, and reads the mask once for each such token.
+// tokens. Only the attention mask shows this reliably, but packing does not normally read that column. So the check
+// looks for a document that begins or ends with a repeated token, and reads the mask of only that document. Each
+// distinct token triggers at most one such read.
 type paddingCheck struct {
 	minRepeats int // the number of repeats that makes a document suspicious
 
 	mu    sync.Mutex
-	tried []string // the bytes of each token whose mask has been read already
+	tried []string // the bytes of each token that has triggered a read
 }
 
-// maxPaddingTokens limits the number of distinct tokens for which a mask is read.
+// maxPaddingTokens limits the number of distinct tokens that may trigger a read.
 const maxPaddingTokens = 8
 
 const paddingAdvice = `tokenize without padding, or exclude the padding from the labels by setting Packing.LossMask to ` +
@@ -30,21 +31,23 @@ const paddingAdvice = `tokenize without padding, or exclude the padding from the
 // already excludes the padding from the loss.
 func newPaddingCheck(t *table) *paddingCheck {
 	i := columnIndex(t.Columns(), attentionMask)
+	hasMask := i >= 0 && isList(asNumbers(t.Columns()[i]))
 	switch {
-	case i < 0 || !isList(asNumbers(t.Columns()[i])) || t.lossMask == attentionMask:
+	case !hasMask || t.lossMask == attentionMask:
 		return nil
-	case t.Remote(): // a false alarm may download a shard again
+	case t.Remote(): // reading a mask may download a shard again, so require stronger evidence
 		return &paddingCheck{minRepeats: 8}
 	}
 	return &paddingCheck{minRepeats: 2}
 }
 
-// warnOfPadding warns if the documents of a step are padded.
+// warnOfPadding warns, at most once, if a document is padded. g holds the documents of a step, from all tables.
 func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
-	if r.warned.Done("padding") || !slices.ContainsFunc(g.tables, func(t *table) bool { return t.padding != nil }) {
+	hasCheck := func(t *table) bool { return t.padding != nil }
+	if r.warned.Done("padding") || !slices.ContainsFunc(g.tables, hasCheck) {
 		return
 	}
-	tokens := g.column(idsColumn)
+	tokens := g.column(idsColumn) // by table
 	for _, ref := range g.refs {
 		t := g.tables[ref.table]
 		if t.padding == nil {
@@ -65,7 +68,7 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 }
 
 // tryRepeatedToken reports whether a document begins or ends with repeats of a token that is not in c.tried.
-// If so, it adds the token to c.tried, so that the mask is read only once for each token.
+// If so, it adds the token to c.tried. Once that list is full, the result is always false.
 func (c *paddingCheck) tryRepeatedToken(document []byte, tokenBytes int) bool {
 	edgeBytes := c.minRepeats * tokenBytes
 	if len(document) < edgeBytes {

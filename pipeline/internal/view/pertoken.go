@@ -16,8 +16,8 @@ import (
 // maxInspectedRows limits how many rows are read to inspect a column.
 const maxInspectedRows = 1 << 16
 
-// hasValuePerToken reports whether a column has as many values as tokens in most of the first rows. If the column is
-// packed, any mismatching row fails when it is read.
+// hasValuePerToken reports whether a column has as many values as tokens in most of the first rows. A majority is
+// enough, because packing checks each row again when it reads the row.
 func (t *table) hasValuePerToken(column string) (bool, error) {
 	shardRows := t.Rows()
 	firstShard := slices.IndexFunc(shardRows, func(n int) bool { return n > 0 })
@@ -27,27 +27,30 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 	if t.Remote() && t.storedLengthsMatchTokens(column, firstShard) { // avoids a download
 		return true, nil
 	}
-	// Each row votes +1 if its lengths match, and -1 if they differ. The first chunk of rows normally decides, and a tie
-	// accepts the column. But a rare optional column may be absent from a whole chunk, so for it a tie means "read on".
-	mayBeRare := t.isOptional(column) && !slices.Contains(keep.TokenTypes, column)
+	// Each row votes +1 if its lengths match, and -1 if they differ. Normally, the first chunk of rows decides, and a
+	// tie accepts the column. An optional column may be absent from a whole chunk, so after a tie, the next chunk votes.
+	// Token type columns are optional too, but they are expected to have one value per token, so a tie accepts them.
+	tieAccepts := !t.isOptional(column) || slices.Contains(keep.TokenTypes, column)
 	chunkRows := max(16, min(shardRows[firstShard], 1024))
 	next := t.firstReadableRow()
-	inspected := tableToInspect(t.Table)
+	inspected := tableToInspect(t.Table) // for custom data (a user's pipeline.Data), only the first selected rows
 	end := min(inspected.Len(), next+maxInspectedRows)
 	for next < end {
 		votes, rowsRead, err := t.voteOnChunk(column, next, min(end-next, chunkRows))
 		if err != nil {
 			return false, err
 		}
-		if votes != 0 || !mayBeRare {
+		if votes != 0 || tieAccepts {
 			return votes >= 0, nil
 		}
 		next += rowsRead
 	}
-	// No chunk has decided, so reject the column, unless the search covered only a selection of custom data. A selection
-	// may miss the column by chance, and all selections must get the same columns.
-	searchedOnlySelection := inspected.Len() < min(t.Len(), maxInspectedRows)
-	return searchedOnlySelection, nil
+	// Every chunk was a tie. A small selection of custom data may miss the column by chance. Accept the column in that
+	// case, so that all selections of the data get the same columns.
+	if searchedOnlySelection := inspected.Len() < min(t.Len(), maxInspectedRows); searchedOnlySelection {
+		return true, nil
+	}
+	return false, nil
 }
 
 // storedLengthsMatchTokens reports whether a shard stores the same histogram of lengths for a column as for the tokens.
@@ -57,6 +60,7 @@ func (t *table) storedLengthsMatchTokens(column string, shard int) bool {
 }
 
 // storedHistogram returns the number of rows of each length in a shard's column, or nil if that is not stored.
+// Errors also give nil, because the caller then measures the rows instead.
 func (t *table) storedHistogram(column string, shard int) map[int]int {
 	histogramOf, _ := t.StoredLengths(t.opts.Context, column)
 	if histogramOf == nil {
@@ -73,11 +77,11 @@ func (t *table) firstReadableRow() int {
 	}
 	for row := 0; row < t.Len(); {
 		_, err := t.LengthsIn(t.opts.Context, t.tokenColumn, row, row+1)
-		lost, ok := errors.AsType[*shards.LostError](err)
-		if !ok {
+		lost, isLost := errors.AsType[*shards.LostError](err)
+		if !isLost { // any other error is left for the vote to report
 			return row
 		}
-		row = max(row+1, lost.End)
+		row = max(row+1, lost.End) // skip the rest of the lost file
 	}
 	return 0
 }
@@ -102,18 +106,18 @@ func (t *table) voteOnChunk(column string, first, n int) (votes, rowsRead int, e
 	return votes, len(lengths), nil
 }
 
-// lengthsFrom returns the lengths of n rows, starting at first. For a binary column, it returns at most 16,
-// because those rows have to be read in full.
+// lengthsFrom returns the lengths of n rows, starting at first. The column contains either lists or bytes.
 func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
 	inspected := tableToInspect(t.Table)
 	if t.isListColumn(column) {
 		return inspected.LengthsIn(t.opts.Context, column, first, first+n)
 	}
+	// Rows of bytes have to be read in full to be measured, so return the lengths of at most 16.
 	lengths := make([]int, min(n, 16))
 	for i := range lengths {
 		b, err := inspected.Read(t.opts.Context, batch.Step{Samples: []int{first + i}})
-		if _, isBadRow := asBadRow(err); isBadRow && t.isCustom() { // use length 0, as for the tokens of a bad row
-			continue
+		if _, isBadRow := asBadRow(err); isBadRow && t.isCustom() {
+			continue // leave the length at 0, which is also the token count of an unreadable row
 		}
 		if err != nil {
 			return nil, err

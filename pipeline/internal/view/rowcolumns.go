@@ -10,8 +10,8 @@ import (
 // This file determines the columns of unpacked batches, whose rows may be plain or bucketed. merge.go builds those
 // batches.
 //
-// r.Tokens is the column that the rows are bucketed by, and t.tokenColumn is the same for one table. Both are "" without
-// buckets, and givenLengthsMarker if the user supplies the lengths.
+// Bucketing groups rows of similar length. Reader.Tokens and each table's tokenColumn name the list column that is
+// measured. They are "" without buckets. If the user supplies the lengths, they hold the placeholder givenLengthsMarker.
 
 // ignoredLabel is the label that the loss function ignores.
 const ignoredLabel = -100
@@ -25,7 +25,8 @@ func (r *Reader) describeRows() error {
 		return err
 	}
 	r.makePaddedListsRagged()
-	if !r.set.buckets || r.whole { // with Options.Whole, rows are read individually and not padded
+	// Plain rows get no default padding. Nor do rows that are read individually (Options.Whole).
+	if !r.set.buckets || r.whole {
 		return r.setPads(nil, isRagged)
 	}
 	// Give bucketed batches what Hugging Face transformers models expect: an attention mask, int64 tokens and padding.
@@ -58,7 +59,8 @@ func (r *Reader) checkSameBucketing() error {
 	return nil
 }
 
-// makePaddedListsRagged gives a variable length to the lists in Options.Pad, even if user code fixed their shape.
+// makePaddedListsRagged marks the list columns in Options.Pad as ragged (variable-length), because only ragged columns
+// are padded. User code may have returned them with a fixed shape.
 func (r *Reader) makePaddedListsRagged() {
 	for i, c := range r.Columns {
 		padsColumn := func(t *table) bool {
@@ -66,13 +68,13 @@ func (r *Reader) makePaddedListsRagged() {
 			return ok
 		}
 		if isList(c) && slices.ContainsFunc(r.tables, padsColumn) {
-			r.Columns[i].Shape = withLength(c.Shape, -1)
+			r.Columns[i].Shape = withLength(c.Shape, -1) // -1 means a variable length
 		}
 	}
 }
 
 // attentionMaskSource returns the column whose lengths the attention mask follows. That is the bucketed column or,
-// if the user supplies the lengths, input_ids. If there is no such list either, it returns givenLengthsMarker.
+// if the user supplies the lengths, input_ids. If neither is available, it returns givenLengthsMarker.
 func (r *Reader) attentionMaskSource() string {
 	if r.Tokens != givenLengthsMarker {
 		return r.Tokens
@@ -83,8 +85,8 @@ func (r *Reader) attentionMaskSource() string {
 	return givenLengthsMarker
 }
 
-// addAttentionMask appends a mask column that is mapped to each table's tokens. Reader.merge writes a 1 in place of
-// each token.
+// addAttentionMask appends an attention mask to r.Columns. The tables have no such column, so each provides its tokens
+// instead, and Reader.merge writes a 1 in place of each token.
 func (r *Reader) addAttentionMask(tokenColumn string) {
 	r.Columns = append(r.Columns, int64Lists(attentionMask))
 	for _, t := range r.tables {

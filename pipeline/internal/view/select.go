@@ -11,7 +11,7 @@ import (
 // This file implements selections: sets that map each of their samples to one sample of a child set.
 //
 // A selection needs a child whose samples are the same in every epoch. A weighted or mixed set draws different ones
-// each time, so one of its draws is frozen first.
+// in each epoch, so selecting from it first freezes one epoch's draw: see Fixed.
 
 // Select returns the samples with these numbers, in this order. The caller must not change rows.
 func (s *Set) Select(rows []int) (*Set, error) {
@@ -26,7 +26,7 @@ func (s *Set) Select(rows []int) (*Set, error) {
 	return subset, nil
 }
 
-// Pick is like Select, but does not validate rows, and the selection is not recorded in cursors.
+// Pick is like Select, but does not validate rows, and does not record the selection for saved states (addFact).
 func (s *Set) Pick(rows []int) *Set { return pickRows(s, rows) }
 
 // pickRows implements Pick. It also accepts int32 row numbers, which take less memory.
@@ -36,7 +36,7 @@ func pickRows[T int | int32](s *Set, rows []T) *Set {
 	if !slices.IsSorted(rows) {
 		// Neighboring samples may now lie in different shards, so the shard boundaries are lost.
 		subset.sizes = oneShard(len(rows))
-		subset.sorted = false
+		subset.sorted = false // if the samples are buckets, neighbors no longer have similar lengths
 		subset.scatteredBy = "selecting rows in non-ascending order"
 		return subset
 	}

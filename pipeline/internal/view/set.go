@@ -10,12 +10,13 @@ import (
 )
 
 // Set is a view of a dataset: it numbers samples from 0, and maps each number to stored data. Sets form a tree with
-// four kinds of node: leaves, selections, groupings and joins. See the package comment.
+// four kinds of node: leaves, selections, groupings and joins. A sample is a row, a packed row (the tokens of several
+// documents) or a bucket (a group of rows of similar length).
 type Set struct {
-	n     int // the samples are numbered from 0 to n-1
-	sizes Sizes
+	n     int   // the samples are numbered from 0 to n-1
+	sizes Sizes // the number of samples in each shard
 
-	// Each node sets exactly one of table, pick, plan and children.
+	// Exactly one of table, pick, plan and children is set, depending on the kind of node.
 	table       *table        // for a leaf, the data
 	pick        func(int) int // for a selection, maps each sample to a sample of child
 	plan        *groups.Plan  // for a grouping, combines the rows of child into packed rows or buckets
@@ -23,13 +24,13 @@ type Set struct {
 	children    []*Set        // for a join (Concat or Mix), the inputs, numbered end to end
 	childStarts []int         // the first sample of each child
 
-	// source tells which child of the outermost join this set lies in, or is noSource: see batch.Batch.Sources.
+	// source is the index of the outermost join's child that contains this set, or noSource.
 	source int
 
 	// draw is set after Weighted or Mix. It returns an order that draws random samples in each epoch, instead of
 	// reading each sample once.
 	draw func(Orderer) (sampler.Order, error)
-	// length is the number of samples per epoch if the set has draw or streams.
+	// length is the number of samples per epoch, if draw is set or the set contains a stream. Other sets use n.
 	length int
 	// drawableSamples is set after Weighted. It tells which samples have a weight above 0.
 	drawableSamples *sampler.Allowed
@@ -59,7 +60,7 @@ type properties struct {
 	buckets      bool     // whether samples are buckets
 	sorted       bool     // whether neighbouring buckets have similar lengths
 	streams      bool     // whether the set is a stream, or a mixture that contains one
-	scatteredBy  string   // the operation that has destroyed shard locality, or ""
+	scatteredBy  string   // the operation after which consecutive samples no longer share a shard, or ""
 }
 
 // addFact appends a fact, formatted as by fmt.Sprintf.
@@ -85,7 +86,7 @@ func (s *Set) errorf(format string, args ...any) error {
 	return fmt.Errorf("pipeline: %s: %w", s.name, fmt.Errorf(format, args...))
 }
 
-// warn passes a message to the user. The set must have files.
+// warn passes a message to the user, through the Options.Warn of the set's first table.
 func (s *Set) warn(message string) { s.tables()[0].opts.Warn(message) }
 
 // isWeightedOrMixed reports whether the set has a draw function, which chooses different samples in each epoch.
@@ -113,8 +114,8 @@ func (s *Set) checkRange(samples []int) error {
 	return nil
 }
 
-// Orderer returns the order that the user has chosen, such as a shuffle, for a set that is not weighted or mixed. A
-// mixture calls it for each source.
+// An Orderer builds the order that the user has chosen, such as a shuffle, over all samples of a set. A mixture calls
+// the Orderer once for each source.
 type Orderer func(*Set) (sampler.Order, error)
 
 // Order returns the order of an epoch.
@@ -125,5 +126,5 @@ func (s *Set) Order(orderer Orderer) (sampler.Order, error) {
 	return orderer(s)
 }
 
-// Scattered names an operation that makes a rank read from all shards, or is "".
+// Scattered returns the operation that has scattered consecutive samples over the shards, or "" if there is none.
 func (s *Set) Scattered() string { return s.scatteredBy }

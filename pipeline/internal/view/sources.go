@@ -34,10 +34,10 @@ func (s *Set) Sources() (sources []Source) {
 	return sources
 }
 
-// GivenLength returns the length that a mixture was made with, which may be 0.
+// GivenLength returns the epoch length that was passed to Mix, or 0 if none was specified.
 func (s *Set) GivenLength() int { return s.givenLength }
 
-// Sizes returns the sizes of the shards that the set's samples lie in.
+// Sizes returns the number of the set's samples in each shard.
 func (s *Set) Sizes() Sizes { return s.sizes }
 
 // Rows returns the number of distinct samples. It equals Len unless the set is weighted or mixed.
@@ -50,6 +50,7 @@ func (s *Set) Between(first, end int) *Set {
 	if s.table == nil || !inBounds {
 		return nil
 	}
+	// rowsInRangeBefore counts the rows from first to end-1 that come before a given row.
 	rowsInRangeBefore := func(row int) int { return max(0, min(row, end)-first) }
 	sizes := s.sizes.afterSelection(rowsInRangeBefore)
 	return &Set{table: s.table, n: end - first, sizes: sizes, properties: s.properties}
@@ -61,14 +62,16 @@ type OrderedSet struct {
 	Share float64 // the fraction of all samples that come from this set
 }
 
-// OrderedSets returns the sets that Order passes to its Orderer: s itself or, for a mixture, its sources,
-// recursively. It omits weighted sets, and concatenations of weighted or mixed sets, because their orders ignore
-// shard boundaries.
+// OrderedSets returns the parts of s that are read in the order that the user has chosen, such as a shuffle:
+//   - A plain set returns itself.
+//   - A mixture returns the OrderedSets of its sources.
+//   - A weighted set returns nothing, because its order ignores shard boundaries. The same goes for a concatenation
+//     that contains a weighted or mixed set.
 func (s *Set) OrderedSets() (sets []OrderedSet) {
 	if !s.isWeightedOrMixed() {
 		return []OrderedSet{{Set: s, Share: 1}}
 	}
-	for i, share := range s.shares { // only a mixture has shares
+	for i, share := range s.shares { // only a mixture has shares; other sets return nothing
 		for _, inner := range s.children[i].OrderedSets() {
 			sets = append(sets, OrderedSet{Set: inner.Set, Share: inner.Share * share})
 		}
@@ -76,7 +79,7 @@ func (s *Set) OrderedSets() (sets []OrderedSet) {
 	return sets
 }
 
-// UnitBytes returns the stored size of each unit (a group of shards that are fetched together).
+// UnitBytes returns the stored size of each unit. A unit is the data that is downloaded at once.
 func (s *Set) UnitBytes() (sizes []int64) {
 	for _, t := range s.Tables() {
 		sizes = append(sizes, unitBytes(t)...)
@@ -84,8 +87,7 @@ func (s *Set) UnitBytes() (sizes []int64) {
 	return sizes
 }
 
-// unitBytes implements UnitBytes for one table. If its units are not its files, it divides the total size of the
-// files among the units in proportion to their rows.
+// unitBytes implements UnitBytes for one table.
 func unitBytes(t *shards.Table) []int64 {
 	var fileSizes []int64
 	var totalBytes float64
@@ -94,9 +96,10 @@ func unitBytes(t *shards.Table) []int64 {
 		totalBytes += float64(size)
 	}
 	unitRows := t.Units()
-	if len(unitRows) == len(fileSizes) {
+	if len(unitRows) == len(fileSizes) { // one file per unit
 		return fileSizes
 	}
+	// Divide the total size among the units in proportion to their rows.
 	var estimates []int64
 	for _, rows := range unitRows {
 		estimates = append(estimates, int64(totalBytes*float64(rows)/float64(max(1, t.Len()))))

@@ -22,10 +22,10 @@ import (
 const endlessLength = sampler.LaneRows
 
 // OpenStream returns a set with the rows of a stream. length is the number of rows per epoch, or 0 for an
-// endless epoch. The caller closes the topmost set.
+// endless epoch. The caller must close the result, or the final set that it builds from the result.
 func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 	if use == Direct {
-		use = Copied // a Reader always copies a stream's rows into the batches
+		use = Copied // a stream cannot build the final batches itself, so a Reader copies its rows
 	}
 	t := newFileTable(cfg.Path, cfg.Options, use)
 	cfg.Options = streamFileOptions(cfg, use)
@@ -40,9 +40,9 @@ func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 		length:     cmp.Or(length, endlessLength),
 		properties: properties{name: t.name, streams: true},
 	}
-	// Record the stream for saved cursors, so that resuming can detect a different dataset.
+	// Describe the stream for saved states, so that resuming can detect a different dataset.
 	s.addFact("a stream")
-	if cfg.Window > 0 {
+	if cfg.Window > 0 { // the user has chosen the size of the shuffle windows
 		s.addFact("windows of %d rows", cfg.Window)
 	}
 	return s, nil
@@ -59,13 +59,13 @@ func streamFileOptions(cfg stream.Config, use Use) shards.Options {
 	// Without a transform, the user's column names refer to the stored columns.
 	if cfg.Transform == nil {
 		if use.packs() {
-			// These columns mark image tokens, so text-only files may not have them.
+			// The token type columns mark image tokens, so text-only files may lack them.
 			opts.Optional = slices.Concat(opts.Optional, keep.TokenTypes)
 		} else {
-			opts.Lists = withPadded(cfg.Options)
+			opts.Lists = withPadded(cfg.Options) // read the columns of Options.Pad as variable-length lists
 		}
-		if use == Kept {
-			opts.Nulls = true // a column of Packing.Keep is null in documents without values
+		if use == Kept { // packing with Packing.Keep
+			opts.Nulls = true // a kept column is null in documents without values
 		}
 	}
 	// A foreign transform runs in another process, and always receives encoded values with their nulls.
@@ -111,7 +111,8 @@ func (s *Set) RefuseStreams(operation, advice string) error {
 		s.name, operation, advice)
 }
 
-// mixStreams completes a mixture that has streams. Its order comes from package streamstate.
+// mixStreams validates a mixture that contains streams, and sets its shares and its epoch length. If length is 0, the
+// sources' lengths are added up.
 func (s *Set) mixStreams(shares []float64, length int) error {
 	// Each stream takes bookmark.Samples sample numbers, and their total must fit in an int.
 	if limit := math.MaxInt / bookmark.Samples; len(s.children) >= limit {
@@ -130,8 +131,8 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 	return nil
 }
 
-// TokenCounts returns the index of the source that has a sample, in a set with streams. For a row of a
-// packed stream, it also returns how many of its values are tokens, and how many are padding.
+// TokenCounts returns the source that a sample comes from, and how many of the sample's values are tokens and padding.
+// The two counts are known only for rows of packed streams, and are 0 otherwise. The set must contain streams.
 func (s *Set) TokenCounts(ctx context.Context, sample int) (source, tokens, padding int, err error) {
 	if s.children != nil {
 		source = intervalIndex(s.childStarts, sample)

@@ -9,10 +9,10 @@ import (
 )
 
 // This file has the methods of Reader for sets that contain streams. A stream produces its rows in the background, in
-// several parallel lanes, so a reader must wait for them.
+// parallel lanes (sequences of files), so a Reader must wait for the rows.
 
-// Describe finds the columns of the streams, and then those of the batches. NewReader leaves that to
-// the caller if there are streams, since it may call their transforms.
+// Describe finds the columns of the streams, and then those of the batches. Call it after NewReader. It is a separate
+// step because it may run the user's transforms.
 func (r *Reader) Describe(ctx context.Context) error {
 	err := parallel.For(ctx, len(r.tables), parallel.Requests, func(ctx context.Context, i int) error {
 		if s := r.tables[i].stream; s != nil {
@@ -23,8 +23,9 @@ func (r *Reader) Describe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Clear the partial results of any earlier call that failed.
 	r.Columns = nil
-	for _, t := range r.tables { // an earlier call may have failed halfway
+	for _, t := range r.tables {
 		t.columnMap, t.emptyColumns, t.masks = nil, nil, nil
 	}
 	return r.describe(ctx)
@@ -71,8 +72,8 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 	return nil
 }
 
-// awaitResumeChecks waits until every stream has checked whether its data has changed since the state was saved. That
-// includes streams that the current step does not read from.
+// awaitResumeChecks waits until each stream of a resumed run has compared its data with the saved state. It waits for
+// all streams, including those that the current step does not read from.
 func (r *Reader) awaitResumeChecks(ctx context.Context) error {
 	for _, t := range r.tables {
 		if t.stream == nil {

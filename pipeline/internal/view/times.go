@@ -63,7 +63,7 @@ func (r *Reader) chooseTimeScale(column string, source, finest timeSource) error
 	unit, finestUnit := source.units[column], finest.units[column]
 	switch {
 	case unit == finestUnit || !source.reads(column): // nothing to convert
-	case unit <= 0:
+	case unit <= 0: // not a time column in this source
 		r.set.warn(fmt.Sprintf("column %q contains times in units of %v in source %d (%s), "+
 			"but plain numbers in source %d (%s); the numbers are not rescaled, so make sure they use the same unit",
 			column, finestUnit, finest.number, finest.name, source.number, source.name))
@@ -87,16 +87,16 @@ func (t *table) reads(column string) bool {
 // inMatrix reports whether a stored column is stacked with others into a matrix.
 func (t *table) inMatrix(column string) bool {
 	for _, members := range t.opts.Matrices {
-		// A matrix without a list of members absorbs columns, which then no longer appear by themselves.
-		isAbsorbed := len(members) == 0 && columnIndex(t.Columns(), column) < 0
-		if isAbsorbed || slices.Contains(members, column) {
+		// An empty list of members stands for all stored columns that the table does not return separately.
+		isImpliedMember := len(members) == 0 && columnIndex(t.Columns(), column) < 0
+		if isImpliedMember || slices.Contains(members, column) {
 			return true
 		}
 	}
 	return false
 }
 
-// canScale reports whether a column stands alone and contains integers that fit in an int64.
+// canScale reports whether a column is outside any matrix and contains integers that fit in an int64.
 func (t *table) canScale(column string) bool {
 	if t.inMatrix(column) {
 		return false
@@ -112,7 +112,7 @@ func (t *table) scaleTimes(c batch.Column) (_ batch.Column, badRow int, err erro
 	if factor == 0 { // the column needs no conversion
 		return c, 0, nil
 	}
-	fill, _ := t.fillOf(c.Name)
+	fill, _ := t.fillOf(c.Name) // the number that has replaced nulls, or 0 if there is none
 	times := make([]int64, 0, len(c.Data)/c.Type.Size())
 	for row := range c.Rows {
 		rowStart := len(times)
@@ -122,7 +122,8 @@ func (t *table) scaleTimes(c batch.Column) (_ batch.Column, badRow int, err erro
 				return c, row, fmt.Errorf("a time value in column %q is out of range for int64 after conversion to "+
 					"the common time unit of the sources; store all sources in the same unit", c.Name)
 			}
-			// Real times must be scaled, but filled nulls must not. Only a fill value of 0 is the same either way.
+			// A value equal to fill may be a real time, which must be scaled, or a replaced null, which must not.
+			// That is harmless only for 0, which scaling does not change.
 			if fill != 0 && float64(times[i]) == fill {
 				return c, row, fmt.Errorf("cannot convert column %q to a common time unit because fill value %v for nulls is "+
 					"indistinguishable from a real time value; use 0 as the fill value", c.Name, fill)

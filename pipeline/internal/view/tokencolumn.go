@@ -30,6 +30,7 @@ func (t *table) chooseTokens(requested string, columns []shards.Column, isCandid
 	if slices.Contains(candidates, requested) {
 		return nil
 	}
+	// Before guessing, fail if the expected column is unusable, or if there is nothing to choose from.
 	expected := cmp.Or(requested, inputIDs)
 	switch {
 	case slices.Contains(descriptions, expected+" binary"):
@@ -69,13 +70,15 @@ func guessTokenColumn(candidates []string) (name string, ok bool) {
 	return remaining[0], true
 }
 
-// hasTensors calls shards.Table.HasTensors if the table has files, and otherwise returns false.
+// hasTensors reports whether a column contains arrays whose shapes differ beyond the first dimension. Only tables of
+// files can detect that.
 func (t *table) hasTensors(column string) bool {
 	files, ok := t.Table.(interface{ HasTensors(string) bool })
 	return ok && files.HasTensors(column)
 }
 
-// chooseBucketColumn is chooseTokens for bucketing. It also makes sure that t.lengths can measure the column.
+// chooseBucketColumn is chooseTokens for bucketing. It also prepares t.lengths, the reader that measures the rows.
+// Options.Whole may hide lists behind a generic encoded type, and t.lengths then has to be opened separately.
 func (t *table) chooseBucketColumn(requested string) error {
 	columns := t.measurableColumns()
 	isCandidate := isList
@@ -83,7 +86,7 @@ func (t *table) chooseBucketColumn(requested string) error {
 		isCandidate = isRagged
 	}
 	if err := t.chooseTokens(requested, columns, isCandidate); err != nil {
-		if t.mayBeEncodedList(requested) {
+		if t.mayBeEncodedList(requested) { // the generic type may have caused the error, so try reading lists
 			return t.openForMeasuring(requested)
 		}
 		return err
@@ -95,9 +98,9 @@ func (t *table) chooseBucketColumn(requested string) error {
 	return nil
 }
 
-// measurableColumns returns a copy of the table's columns for chooseTokens, with two kinds changed:
-//   - A generic value that is known to be a fixed-length list becomes "number", the kind of a token list.
-//   - Text in custom data becomes "binary", so that choosing it fails with the error about bytes.
+// measurableColumns returns a copy of the table's columns for chooseTokens. It changes Kind in two cases:
+//   - "value" (the generic encoded type) becomes "number", as for token lists, if the column has lists of one length.
+//   - Text in the user's own pipeline.Data becomes "binary", so that chooseTokens reports that it contains bytes.
 func (t *table) measurableColumns() []shards.Column {
 	columns := slices.Clone(t.Columns())
 	files, hasFiles := t.Table.(*shards.Table)

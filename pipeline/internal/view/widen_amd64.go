@@ -9,8 +9,9 @@ import (
 // widenVectors converts values of a common token type to int64 with AVX2. It returns false, without writing
 // anything, if the CPU or the type is unsupported, or if there are fewer than 8 values.
 func widenVectors(to, values []byte, fromType batch.Type) bool {
-	switch count := len(to) / 8; {
-	case !cpu.X86.HasAVX2 || count < 8:
+	const int64Bytes, minCount = 8, 8
+	switch count := len(to) / int64Bytes; {
+	case !cpu.X86.HasAVX2 || count < minCount:
 		return false
 	case fromType == batch.Int32:
 		widenInt32(to, values[:4*count])
