@@ -90,7 +90,7 @@ func (b *Batch) Bytes() int { return b.Layout.Size() }
 
 // Retain keeps the batch valid until another call of Release.
 func (b *Batch) Retain() {
-	if b.refs.Add(1) <= 1 {
+	if b.refs.Add(1) <= 1 { // the count was not positive, which is also the case for a batch in device memory
 		panic("batch: Retain called on a batch that was already released or is in device memory")
 	}
 }
@@ -115,9 +115,9 @@ func (b *Batch) Release() {
 //
 // A pipeline calls Move on the batches that user code returns.
 //
-// The prepare function of loader.Map may also call Move on its input batch, even though loader.Map
-// releases that batch afterwards: a batch that Move has copied tolerates one extra Release. However, Move may
-// free the slab, so call Retain first if the iterator that yielded the batch will use it again.
+// After Move has copied b, one extra Release of b is allowed. So the prepare function of loader.Map may call
+// Move on its input batch, even though loader.Map releases that batch afterwards. Move may free b's slab,
+// so call Retain first if the iterator that yielded b will use it again.
 func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	refs := b.refs.Load()
 	if refs < 1 {

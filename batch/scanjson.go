@@ -55,8 +55,8 @@ func (p *parser) decodeValue(dst reflect.Value) error {
 		return p.decodeValue(pointToNew(dst))
 	case first != '[' && first != '{':
 		return p.decodeScalar(dst)
-	case hasOwnEncoding(t) && !p.decodesByItem(t, first):
-		return unmarshal(dst, p.Raw()) // leave the value to t's Unmarshal methods
+	case hasOwnEncoding(t) && p.keepsUnmarshalMethods(t, first): // t has its own JSON or text form, which applies here
+		return unmarshal(dst, p.Raw())
 	case first == '[' && isList(dst):
 		return p.decodeList(dst)
 	case first == '[' && t.Kind() == reflect.Map:
@@ -69,18 +69,19 @@ func (p *parser) decodeValue(dst reflect.Value) error {
 	return unmarshal(dst, p.Raw()) // encoding/json decodes the rest, such as interfaces, or reports the mismatch
 }
 
-// decodesByItem reports whether to bypass t's Unmarshal methods and decode a list or object item by item.
-// first is the opening bracket.
-func (p *parser) decodesByItem(t reflect.Type, first byte) bool {
+// keepsUnmarshalMethods reports whether to leave a list or object to t's Unmarshal methods, instead of decoding it
+// item by item. first is the opening bracket.
+func (p *parser) keepsUnmarshalMethods(t reflect.Type, first byte) bool {
 	if decodingOf(t, p.format) != byIgnoringMethods {
-		return false
+		return true
 	}
+	// Formats such as Parquet ignore the methods, except where the value cannot be decoded item by item.
 	if t.Kind() == reflect.Struct {
 		_, err := objectTreeOf(t)
-		hasUsableFields := err == nil
-		return first == '{' && hasUsableFields
+		lacksUsableFields := err != nil
+		return first != '{' || lacksUsableFields
 	}
-	return !isByteList(t) // a byte list receives the JSON text itself, as json.RawMessage does
+	return isByteList(t) // a byte list receives the JSON text itself, as json.RawMessage does
 }
 
 // decodeList decodes a JSON array into a slice or an array.
@@ -103,7 +104,7 @@ func (p *parser) decodeList(dst reflect.Value) error {
 		return fmt.Errorf("cannot store a list of %d items in an array of a different length (type %v)", n, dst.Type())
 	}
 	if n == 0 && dst.Kind() == reflect.Slice {
-		dst.Set(reflect.MakeSlice(dst.Type(), 0, 0))
+		dst.Set(reflect.MakeSlice(dst.Type(), 0, 0)) // an empty list gives an empty slice; only null gives nil
 	}
 	return nil
 }

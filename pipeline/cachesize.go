@@ -22,11 +22,11 @@ import (
 //
 // There are two checks:
 //
-//  1. The cache must be able to hold the first steps of each source, or this is an error. Config.Select and the order
-//     "sequential" are typical of a test set, so with them it is only a warning, and the tables do not prefetch.
-//  2. The cache should suffice for all sources and local ranks together. Otherwise there is a warning.
+//  1. The cache must be able to hold the first steps of each source, or this is an error. If the data may be a test
+//     set, it is only a warning, and the tables do not prefetch.
+//  2. The cache should suffice for all sources and all ranks on this machine together, or there is a warning.
 func (d *openData) schedulePrefetch(p *plan) error {
-	d.warnOfOrder(p)
+	d.warnOfOrder(p) // warns if the sampling order wastes downloads or padding
 	advisor := newCacheAdvisor(d, p)
 	for _, table := range advisor.cached {
 		table.OnShortage(advisor.warnOfShortage)
@@ -98,14 +98,16 @@ func (a *cacheAdvisor) warnIfTooSmall() {
 	}
 }
 
-// warnOfShortage reports that a table has run out of cache space while reading. It repeats the warning of
-// warnIfTooSmall only if the demand has since grown by more than 25%.
+// warnOfShortage warns that a table has run out of cache space while reading. problem describes the effect.
+//
+// One such problem, footprint.Slow ("reading is slow"), may have been predicted by warnIfTooSmall. It is reported
+// again only if the measured demand exceeds that estimate by more than 25%.
 func (a *cacheAdvisor) warnOfShortage(problem string) {
-	first := a.firstShortage()
+	measured := a.firstShortage()
 	warnedPeak := a.warnedPeak.Load()
-	alreadyWarned := problem == footprint.Slow && first.peak <= warnedPeak+warnedPeak/4
+	alreadyWarned := problem == footprint.Slow && measured.peak <= warnedPeak+warnedPeak/4
 	if !alreadyWarned {
-		a.data.cfg.Warn(problem + ": " + first.explanation)
+		a.data.cfg.Warn(problem + ": " + measured.explanation)
 	}
 }
 

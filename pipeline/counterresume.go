@@ -10,7 +10,8 @@ import (
 // reads the counts and may fail, and commit applies them.
 //
 // Saved counts are "stale" if they are older than the cursor's position. For example, a cursor at step 12 may have
-// the counts as of step 10. Steps 10 and 11 are then a backlog, which the counter counts again if it can.
+// the counts as of step 10. Steps 10 and 11 are then a backlog. The counter can count them after the resume if the
+// cursor is this rank's own, and the plan still has the same steps.
 
 // resumedCounts is the result of counter.prepareResume.
 type resumedCounts struct {
@@ -45,8 +46,8 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, at sampler.Cur
 		r.asOf = nextCounter.history.Position(staleSince.Epoch, staleSince.Step)
 		r.backlog = &stepRange{start: r.asOf, end: resumeAt}
 	} else {
-		// Usually the counts are up to date, and CatchUp does nothing. For stale counts, it computes the row totals of
-		// the whole run from the saved position, and marks the per-rank counts as incomplete.
+		// Usually the counts are up to date, and CatchUp does nothing. If they are stale, it derives the rows of all
+		// ranks together from the saved position, and marks each rank's own counts as incomplete.
 		run.counts.CatchUp(run.at, run.taken)
 	}
 	r.counts = run.counts.ShareOf(rank, world)
@@ -72,6 +73,6 @@ func (p *plan) hasStepsOf(saved sampler.Cursor) bool {
 func (r resumedCounts) commit() *counter {
 	r.counter.history.Resume(r.asOf, r.counts)
 	r.counter.backlog.Store(r.backlog)
-	r.counter.steps.loaderPlan.Store(r.plan)
+	r.counter.steps.loaderPlan.Store(r.plan) // a kept counter must get its recent steps from the new plan
 	return r.counter
 }

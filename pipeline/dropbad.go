@@ -12,11 +12,11 @@ import (
 )
 
 // This file implements Config.DropBad, which removes unreadable samples from a batch instead of replacing them.
-// It reuses the evaluation mode of batch.ReplaceBadFrom (skipping.WithEachOnce), which also drops samples.
+// It uses batch.ReplaceBadFrom with a context from skipping.WithEachOnce, which makes that function drop bad samples.
 //
-// The two differ when all samples of a step are bad. Evaluation adds a padding row, but DropBad returns an empty
-// batch. Searching for a good padding row might fail, and would count the bad samples of other steps against
-// Options.SkipBad.
+// If all samples of a step are bad, ReplaceBadFrom asks for a padding row, so that the batch is not empty. DropBad
+// returns an empty batch instead, because the search for a readable padding row might fail, and would count the
+// bad samples of other steps against the limit Options.SkipBad.
 
 // checkDropBad fails if Config.DropBad is set for data that doesn't support it.
 func (d *openData) checkDropBad() error {
@@ -53,7 +53,7 @@ func (s *skipper) readDropping(ctx context.Context, step batch.Step, losses *vie
 		}
 		return s.tryRead(ctx, kept, losses)
 	}
-	causes := map[int]error{}
+	causes := map[int]error{} // why each dropped sample could not be read
 	report := func(bad *batch.SampleError) error {
 		causes[bad.Sample] = s.failures.causeOf(bad)
 		return s.failures.addBad(bad) // fails if Options.SkipBad is exceeded
@@ -61,7 +61,7 @@ func (s *skipper) readDropping(ctx context.Context, step batch.Step, losses *vie
 	readWithoutBad := batch.ReplaceBadFrom(readKept, paddingRows, report)
 	b, err := readWithoutBad(skipping.WithEachOnce(ctx), step)
 	if err != nil {
-		return nil, unwrapNotBadSample(err)
+		return nil, unwrapNotBadSample(err) // errors that must not drop a sample were wrapped to hide them
 	}
 	for _, sample := range step.Samples[:step.Rows()] { // padding rows are not reported
 		if cause, ok := causes[sample]; ok {

@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file computes how much a run with streams has consumed, from its cursor alone. A stream is read in lanes,
-// which are parallel sequences of files. Each rank saves two things in its cursor: a bookmark (file position) for
-// each of its lanes, and the counts of the rows and tokens that it has delivered.
+// This file computes how much a run with streams has consumed, from its cursor (saved state) alone. A stream is read
+// in lanes, which are parallel sequences of files. Each rank saves two things in cursor.Bookmarks: a bookmark (file
+// position) for each of its lanes, and the counts of the rows and tokens that it has delivered.
 
 // savedStreamRun is the parsed cursor of a run with streams.
 type savedStreamRun struct {
@@ -48,7 +48,8 @@ func parseStreamRun(c sampler.Cursor) (r savedStreamRun, err error) {
 // taken returns the number of rows drawn from each source before a position. An optimizer step that has begun counts
 // in full.
 func (r savedStreamRun) taken(at tally.Position) []int {
-	return r.order.Taken(at.Epoch, intmath.CeilDiv(at.Step, r.optimizer.shape.Batches))
+	batchesPerOptimizerStep := r.optimizer.shape.Batches
+	return r.order.Taken(at.Epoch, intmath.CeilDiv(at.Step, batchesPerOptimizerStep))
 }
 
 // wasSavedOnlyBy reports whether the cursor has the counts of the given rank, and of no other.
@@ -59,7 +60,8 @@ func (r savedStreamRun) wasSavedOnlyBy(rank, world int) bool {
 	return r.counts[0].Rank == rank && r.counts[0].World == world
 }
 
-// checkRanks verifies that there is exactly one set of counts per rank. A run without any counts is also valid.
+// checkRanks verifies that there is exactly one set of counts per rank. Cursors from earlier releases have no counts,
+// which is also valid.
 func (r savedStreamRun) checkRanks() error {
 	if len(r.counts) == 0 {
 		return nil
@@ -115,11 +117,11 @@ func (r savedStreamRun) totalCounts() tally.Counts {
 
 // rowsAndTokens returns a Consumption with only the Rows, Tokens and Padding of a source.
 func (r savedStreamRun) rowsAndTokens(count tally.Count) Consumption {
-	if isComplete := !count.Lost; isComplete {
+	if !count.Lost { // the usual case: every batch was counted
 		return Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
 	}
-	// Fall back to count.All, the row count that follows from the position.
-	if r.optimizer.extraBatches > 0 { // count.All would include the undelivered rest of the optimizer step
+	// Fall back to count.All, the row count that follows from the position. It is exact only between optimizer steps.
+	if isMidStep := r.optimizer.extraBatches > 0; isMidStep {
 		return Consumption{Rows: unknown, Tokens: unknown, Padding: unknown}
 	}
 	return Consumption{Rows: count.All, Tokens: unknown, Padding: unknown}

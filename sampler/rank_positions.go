@@ -30,6 +30,7 @@ func (d Distributed) rankPositions() rankPositions {
 	n, stepSize, world := d.Order.Len(), d.stepSize(), d.world()
 	shortSize := n % stepSize // size of the short step, over all ranks
 	full, short := d.shareOfStep(stepSize), d.shareOfStep(shortSize)
+	// d.Tail says what to do if the short step does not divide evenly among the ranks.
 	if d.Tail == Drop {
 		short.count = shortSize / world // every rank keeps only as many positions as the rank with the fewest
 	}
@@ -48,7 +49,7 @@ func (d Distributed) rankPositions() rankPositions {
 	if d.Tail == Pad && short.count < paddedBatchSize {
 		own.paddingCount = 1
 		if d.Contiguous() && own.regularCount > 0 {
-			// Repeat the rank's own last position, to avoid downloading another rank's shard.
+			// In a streaming order, repeat the rank's own last position, to avoid downloading another rank's shard.
 			own.paddingPosition = own.position(own.regularCount - 1)
 		} else {
 			// Continue past the end of the order, and wrap around to its start.
@@ -63,7 +64,7 @@ type stepShare struct{ offset, stride, count int }
 
 // shareOfStep returns this rank's part of a step with the given number of positions.
 func (d Distributed) shareOfStep(size int) stepShare {
-	if d.Contiguous() { // a streaming order
+	if d.Contiguous() { // a streaming order gives each rank a contiguous range
 		start, end := d.rangeStart(size, d.Rank), d.rangeStart(size, d.Rank+1)
 		return stepShare{offset: start, stride: 1, count: end - start}
 	}
@@ -78,7 +79,7 @@ func (d Distributed) rangeStart(size, rank int) int {
 		// Spread out the remainder: 4 ranks divide 6 positions as 2 1 2 1.
 		return mulDivCeil(rank, size, world) // rank*size/world, rounded up
 	}
-	// Give the remainder to the first ranks, which have the larger batch size: 2 2 1 1.
+	// The first ranks have a larger batch size, so they get the remainder: 4 ranks divide 6 positions as 2 2 1 1.
 	return size/world*rank + min(rank, size%world)
 }
 

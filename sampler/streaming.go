@@ -17,8 +17,8 @@ import (
 // a contiguous range of slots. In each epoch, a lane reads its shards one at a time in a new order, and
 // shuffles the rows within each shard.
 //
-// lanes limits the number of lanes, and so the number of shards that all ranks together read at a time;
-// 0 means 1,024. If the global batch is larger, each lane supplies 2, 4, 8 or more adjacent slots.
+// The argument lanes limits the number of lanes, and so the number of shards that all ranks together read at a time;
+// 0 means 1,024. If there are more slots than that, each lane supplies 2, 4, 8 or more adjacent slots.
 // If those slots belong to two ranks, both ranks read the lane's shards.
 //
 // Streaming panics if a number is negative or global is 0.
@@ -38,8 +38,8 @@ func Streaming(rows []int, global, lanes int) Order {
 // ranks, no two ranks share a lane.
 // A pipeline uses it for the order "streaming:auto".
 //
-// In a [Mixture], no sample of this order is repeated until all have been read. To guarantee that, the
-// last few samples of its epoch may move to an adjacent rank.
+// A [Mixture] reads all samples of this order before it repeats any. To make that possible, a rank may read the
+// last few samples of an adjacent rank's lanes.
 func StreamingEvenly(rows []int, global, lanes int) Order {
 	checkLanes(global, lanes)
 	lanes = max(1, min(lanes, global))
@@ -92,7 +92,7 @@ func (o *streaming) firstSlot(lane int) int {
 	return min(lane*o.slotsPerLane, o.global)
 }
 
-// layout says which slot reads each position. Unless the order is part of a mixture, that is the same in all epochs.
+// layout says which slot reads each position (index into an epoch's order). Epoch and Inverse use it for all epochs.
 func (o *streaming) layout() slotLayout { return slotLayout{length: o.Len(), slots: o.global} }
 
 func (o *streaming) Epoch(seed uint64, epoch int) func(pos int) int {

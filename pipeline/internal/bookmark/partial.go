@@ -9,11 +9,11 @@ import "math"
 // For example, a row gave the documents A, B and C. A and the first 100 tokens of B were delivered. WholeDocuments
 // then has C, and Pieces has the rest of B.
 //
-// If the run resumes with a change, the row is transformed again. Documents may now be missing, added or different,
+// A resumed run transforms the row again. If the transform has changed, documents may be missing, added or different,
 // so B and C are looked up by their fingerprints. A document that cannot be identified is skipped, rather than risk
 // repeating one.
 type PartialInput struct {
-	Positions    IntSet   // the indexes of the input rows in their shuffled window
+	Positions    IntSet   // the indexes of the input rows in their window (the rows that are shuffled together)
 	Fingerprints []uint32 // a hash of each document, in order
 	Bits         int      // how many of the lowest bits of each fingerprint are kept
 
@@ -53,8 +53,9 @@ const (
 	minMatchBits        = 32 // how many bits of such a sequence must agree before its documents count as identified
 )
 
-// shortened returns a copy with truncated fingerprints, to make the saved state smaller. It aims for a total
-// of just over twice minMatchBits. For example, 10 documents keep 7 bits each.
+// shortened returns a copy with truncated fingerprints, to make the saved state smaller. It aims for a total of
+// just over twice minMatchBits, so that a match is still possible if some documents change. For example, 10 documents
+// keep 7 bits each.
 func (p PartialInput) shortened() PartialInput {
 	bitsEach := 2*minMatchBits/len(p.Fingerprints) + 1
 	p.Bits = min(p.Bits, max(minFingerprintBits, bitsEach))

@@ -6,9 +6,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Each opens a group of data sources in parallel. This file makes their hooks (callbacks for warnings and progress)
-// run in source order anyway. A source's turn begins when all earlier sources of its group are open. Until then,
-// its hook calls are queued. group.current is the first source that is not open yet.
+// The function Each opens a group of data sources in parallel. This file makes their hooks (callbacks for warnings and
+// progress) run in source order anyway. A source's turn begins when all earlier sources of its group are open. Until
+// then, its hook calls are queued. group.current is the index of the first source that is not open yet.
 //
 // A source may itself consist of a group of sources. A call then travels outward: it waits for its turn in the inner
 // group, and then for the turn of the enclosing source (group.parent).
@@ -60,7 +60,7 @@ func (source *sourceState) submit(c call) {
 	}
 	defer g.mu.Unlock()
 	if source.number <= g.current { // the turn has begun
-		g.passOutward(c)
+		g.passOutward(c) // under the lock, so that the group's calls run one at a time
 		return
 	}
 	last := len(source.queue) - 1

@@ -8,7 +8,8 @@ import (
 
 // Order is the parsed name of a sampling order (a sampler.Order.String), such as
 // "streaming/1(900 in 3 shards 5d0c…, 2 lanes, global batch 8)".
-// It is zero for a source that was never read. An Order keeps its original text, and is saved as that text again.
+// Lanes are the parts of the data that such an order reads in parallel. A mixture's name has other names nested in it.
+// An Order is zero for a source that was never read. It keeps its original text, and is saved as that text again.
 //
 // "streaming-evenly" is the variant of "streaming" that is used if the number of lanes is chosen automatically.
 // Family and equalExceptLanes treat the two as the same order.
@@ -22,7 +23,7 @@ type Order struct {
 
 var (
 	orderName  = lazy.Regexp(`([a-z-]+)/(\d+)\((\d*)`)             // captures the name, the version and the samples
-	orderBatch = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`) // only streaming orders have lanes
+	orderBatch = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`) // captures the lanes, if any, and the global batch size
 )
 
 // parseOrder parses the name of an order, which may contain nested orders.
@@ -57,14 +58,14 @@ func samplesOf(name, text string) int {
 func streamingBatchOf(text string) (global int) {
 	for _, match := range orderBatch().FindAllStringSubmatch(text, -1) {
 		hasLanes, digits := match[1] != "", match[2]
-		if hasLanes && global == 0 {
+		if hasLanes && global == 0 { // an order that states a global batch but no lanes is not a streaming order
 			global = parseNumber(digits)
 		}
 	}
 	return global
 }
 
-// streams reports whether o is a streaming order. Global is set only for those.
+// streams reports whether o is or contains a streaming order.
 func (o Order) streams() bool { return o.Global > 0 }
 
 // streamsEvenly reports whether o uses sampler.StreamingEvenly.

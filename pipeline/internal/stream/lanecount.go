@@ -10,14 +10,14 @@ import (
 // files at a time, so the groups should be about equally large. Otherwise, the lane with the smallest group moves on
 // early, and repeats rows before other rows have been read at all.
 
-// minEvenness is the lowest Evenness that counts as balanced.
+// minEvenness defines a balanced number of lanes: the smallest group has at least this percentage of the mean size.
 const minEvenness = 85
 
 // ChooseLanes returns a number of lanes, up to limit, among which the files can be divided evenly. slots is the
 // number of parts that the global batch is divided into.
 //
-// It first finds the largest balanced number of lanes. It then gives up at most half of these lanes for a balanced
-// number that divides slots, so that each part of the batch reads one lane.
+// It prefers the largest balanced number that divides slots, so that each part of the batch reads one lane. If that
+// would cost more than half of the lanes, it returns the largest balanced number instead.
 //
 // For example, with 64 slots and at most 40 balanced lanes, it returns 32 if that is balanced too. Otherwise it returns
 // 40, because the next divisor, 16, is less than half of 40.
@@ -47,10 +47,11 @@ func Evenness(files []shards.StreamFile, lanes int) int {
 
 // evenness is Evenness for file sizes in descending order.
 func evenness(sizes []int64, lanes int) int {
-	sums := assignToSmallest(sizes, lanes, func(int, int) {})
-	var all int64
-	for _, sum := range sums {
-		all += sum
+	ignoreAssignment := func(_, _ int) {}
+	groupSizes := assignToSmallest(sizes, lanes, ignoreAssignment) // each file joins the smallest group so far
+	var total int64
+	for _, size := range groupSizes {
+		total += size
 	}
-	return int(100 * slices.Min(sums) * int64(lanes) / all) // the mean is all/lanes
+	return int(100 * slices.Min(groupSizes) * int64(lanes) / total) // the mean is total/lanes
 }

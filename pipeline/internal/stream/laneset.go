@@ -38,8 +38,8 @@ func (o Order) equal(other Order) bool {
 
 // Pace controls buffering and concurrency. It does not affect which rows the lanes produce.
 type Pace struct {
-	// Slack is the number of rows of a lane between the oldest and the newest step that may be read at
-	// the same time. A lane keeps that many rows behind the highest one that was requested.
+	// Slack is the number of rows that a lane keeps behind the highest row requested so far. Several batches are
+	// read at the same time, so requests for these rows may still arrive.
 	Slack int
 	// Workers limits the number of concurrent transform calls. The streams of a pipeline share it.
 	Workers *semaphore.Weighted
@@ -60,7 +60,7 @@ type laneSet struct {
 	yields        groupYields      // row counts, for the warning about unevenly divided files
 
 	// These fields describe the last resume: see resume.go.
-	hasChanged         atomic.Bool                 // whether the transform or a file, say, has changed during the run
+	hasChanged         atomic.Bool                 // whether the stream (its transform or a file, say) changed during the run
 	loadedAllBookmarks atomic.Bool                 // whether the loaded state has the current read positions of all ranks
 	check              atomic.Pointer[changeCheck] // the unfinished check for such a change, or nil
 	checkMu            sync.Mutex                  // held while starting, replacing or applying that check
@@ -92,10 +92,10 @@ func (s *Stream) Retry() {
 	for _, l := range set.lanes {
 		l.forgetFailure()
 	}
-	set.retryCheck()
+	set.retryCheck() // set.check may have failed too
 }
 
-// laneOf returns the lane of a sample, and its row there.
+// laneOf splits a sample index, which is lane*sampler.LaneRows + row, into the lane and the row.
 func (s *Stream) laneOf(sample int) (*lane, int, error) {
 	lanes := s.laneSet.Load().lanes
 	number := sample / sampler.LaneRows

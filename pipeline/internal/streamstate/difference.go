@@ -16,7 +16,7 @@ import (
 type difference struct {
 	removed     []shards.StreamFile
 	resized     []resizedFile
-	unsupported []string // descriptions of new files, and of changes that could not be decoded
+	unsupported []string // describes the changes that prevent a resume: new files, or too many changes to decode
 }
 
 // resizedFile is a file whose size has changed.
@@ -49,7 +49,7 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 			d.removed = append(d.removed, f)
 		}
 	}
-	// Undoing the changes must give the saved number of files. Check that before add merges them into resized files.
+	// If all changes were decoded, undoing them gives the saved number of files. Count now, since d.add alters d.removed.
 	countsMatch := len(files)-len(added)+len(d.removed) == l.Files
 	hasUndecodedCells := slices.ContainsFunc(cells, func(cell []byte) bool { return len(cell) > 0 })
 	for _, f := range added {
@@ -62,7 +62,7 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 	return d
 }
 
-// add records a file that is not in the listing. If a removed file has the same name, it was resized instead.
+// add records a file that is not in the listing. It counts as resized if d.removed has its name, and otherwise as new.
 func (d *difference) add(f shards.StreamFile) {
 	i := slices.IndexFunc(d.removed, func(old shards.StreamFile) bool { return old.Name == f.Name })
 	if i < 0 {

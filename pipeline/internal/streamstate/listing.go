@@ -26,7 +26,8 @@ type listing struct {
 }
 
 // cellsFor returns the number of cells per listing in a run with the given number of sources. A cell takes
-// about 50 bytes. With many sources, a listing gets a single cell, which can still detect a change.
+// about 50 bytes, so the sources share a budget of cells to keep the state small. If that leaves too few for
+// decoding, a listing gets a single cell, which can still detect a change.
 func cellsFor(sources int) int {
 	const totalCells, minCells, maxCells = 96, 6, 36
 	cells := min(maxCells, totalCells/sources)
@@ -54,8 +55,8 @@ func (l *listing) has(files []shards.StreamFile) bool {
 // toggle adds a file to the table, or removes it if it is present. The table is divided into three parts, and
 // one byte of the file's checksum selects a cell in each.
 func toggle(cells [][]byte, f shards.StreamFile) {
-	encoded := record(f)
-	parts := min(3, len(cells))
+	encoded := record(f)        // begins with the checksum
+	parts := min(3, len(cells)) // a table with a single cell has one part
 	cellsPerPart := len(cells) / parts
 	for part := range parts {
 		checksumByte := int(encoded[part])
@@ -90,7 +91,7 @@ func xor(a, b []byte) []byte {
 // peel decodes the XOR of two listings. As long as some cell has the record of a single file, it removes that file
 // from all its cells, which may leave a single record in others. It returns the removed files, sorted by name.
 func peel(cells [][]byte) (files []shards.StreamFile) {
-	for len(files) < len(cells) {
+	for len(files) < len(cells) { // each file empties a cell, so the limit only stops a corrupt table from looping
 		f, ok := findSingleRecord(cells)
 		if !ok {
 			break

@@ -1,8 +1,8 @@
 """Work around two limitations of the state_dict of a Hugging Face IterableDataset.
 
-Such a dataset keeps a loaded state in its attribute _starting_state_dict, and would start every later iteration there.
-LoadedDatasets resets that attribute once the state has been used. The state also omits the shuffle buffer, so it cannot
-restore a dataset that has one.
+1. The dataset keeps a loaded state in its attribute _starting_state_dict, and would start every later iteration there.
+   LoadedDatasets resets that attribute once the state has been used.
+2. The state omits the shuffle buffer, so it cannot restore a dataset that has one. has_shuffle_buffer detects these.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ class LoadedDatasets:
         """List the Hugging Face datasets that a load may change: the Dataset itself, and any that it refers to."""
         candidates = reachable([self._dataset]) if "datasets" in sys.modules else ()
         for dataset in filter(is_huggingface, candidates):
-            # The Dataset itself is reset to None, its first row. An inner dataset gets its current value back,
-            # since the wrapper may have chosen that starting point.
+            # The loader's own Dataset will be reset to None, so that it starts at its first row. An inner (wrapped)
+            # dataset will get its current value back, since the wrapper may have chosen that starting point.
             is_inner = dataset is not self._dataset
             reset_value = getattr(dataset, "_starting_state_dict", None) if is_inner else None
             self._loaded.append(_LoadedDataset(dataset, reset_value, getattr(dataset, "_state_dict", None)))
@@ -44,7 +44,8 @@ class LoadedDatasets:
     def reset_started(self) -> None:
         """Reset the Hugging Face datasets that have started iterating from their loaded states.
 
-        This is called after each batch, because a wrapper may start its inner datasets at different times.
+        This is called after each batch. The loader's own Dataset has started by then, but a wrapper may start its inner
+        datasets later.
         """
         waiting = []
         for loaded in self._loaded:

@@ -1,5 +1,7 @@
 """The tasks that the main process sends to the reader of an IterableDataset, and the problems that it may report.
 
+A reader runs in each worker, or in the main process if there are no workers.
+
 A Mark is a position in one worker's copy of the Dataset: the number of batches read so far, and their checksum.
 """
 
@@ -21,7 +23,7 @@ UNCHECKED = (
 class ReadTask(NamedTuple):
     """The task of reading the next batch."""
 
-    rows: list[None] | None  # a list as long as the batch, or None for one sample
+    rows: list[None] | None  # the stand-in indices for PyTorch's fetcher, one per row; None if batch_size is None
     key: str  # the text from which seeds for albumentations are derived
 
     def describe(self) -> str:
@@ -32,13 +34,13 @@ class ReadTask(NamedTuple):
 class BeginTask(NamedTuple):
     """The task of starting or resuming an iteration. It is optional for a new worker that starts at the first row."""
 
-    read: ReadTask
-    shared_seed: int | None
+    read: ReadTask  # used to read batches while resuming
+    shared_seed: int | None  # PyTorch's seed for DataPipes, which all ranks share
     previous: Mark | None = None  # the last mark of the previous iteration, which is restored first
     mark: Mark | None = None  # the position to resume from
     now: States | None = None  # without workers, the global RNG states when the state was saved
     ahead: int = 0  # without workers, the number of batches that had been read beyond the mark
-    from_start: bool = False  # after ResumeProblem.WRONG: read all batches up to the mark
+    from_start: bool = False  # whether to reach the mark by reading all earlier batches, instead of by loading a state
 
     def describe(self) -> str:
         """Name the task, for an error."""

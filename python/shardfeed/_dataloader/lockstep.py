@@ -39,8 +39,8 @@ class Lockstep:
     """Counts the calls to iter(sampler) while resuming, and pads them if the samplers might use collective calls.
 
     `saved` is the record from the checkpoint, and `record` describes the new iteration on this rank. saved.start has
-    the generator states from before iter(sampler). saved.first has those from before the first next(), or is None if
-    the saved run had not called next() yet.
+    the states of the random number generators from before iter(sampler). saved.first has those from before the first
+    next(), or is None if the saved run had not called next() yet.
     """
 
     def __init__(self, samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
@@ -63,7 +63,8 @@ class Lockstep:
             same_world_size=saved.world_size == record.world_size,
             shares_differ=shares.saved_share(saved, record) is not None,
         )
-        if not owns_generators():  # outside the main thread, each replay may need a second attempt
+        # Normally only the main thread may set the global generators. Elsewhere, each replay may need a second attempt.
+        if not owns_generators():
             for stage in _REPLAYS:
                 if stage in self._calls_left:
                     self._calls_left[stage] *= 2
@@ -91,8 +92,8 @@ class Lockstep:
     def finish(self, indices: Iterator[Index], starts_now: bool) -> Iterator[Index]:
         """Make all remaining padding calls, and return an iterator over `indices`, this rank's remaining batches.
 
-        The last stage, CONTINUE, has at most one call. Its first next() waits until the result is first advanced,
-        unless `starts_now` is set.
+        The last stage, CONTINUE, needs at most one padding call, which consists of iter(sampler) and one next(). With
+        `starts_now`, both happen now. Otherwise the next() is delayed until the returned iterator is first advanced.
         """
         self.enter(Stage.CONTINUE)
         needs_padding = self._calls_left.pop(Stage.CONTINUE, 0) > 0
@@ -131,9 +132,9 @@ class Lockstep:
         """Make one padding call. With `is_replay`, make the same calls to next() and len() that start a replay."""
         with self.temporarily_reset():
             padding = self._begin_padding()
-            # A replay omits next() if the saved run had not called it yet.
-            omits_next = is_replay and self._saved.first is None
-            if not omits_next:
+            # A replay calls next() only if the saved run had called it. All other stages always do.
+            calls_next = not is_replay or self._saved.first is not None
+            if calls_next:
                 self._take_first(padding)
             del padding  # close the generator here, where its side effects are undone
             if is_replay:  # a replay also calls len(sampler), which may be a collective call too
@@ -157,7 +158,7 @@ class Lockstep:
         states = sampler_states.take(samplers)
         present = Backup(samplers, earlier=backup)  # also covers every object that backup.restore() may overwrite
         try:
-            with samplers.undoing_draws(), keeping_seeds():
+            with samplers.undoing_draws(), keeping_seeds():  # these restore the random number generators afterwards
                 backup.restore()
                 yield
         finally:

@@ -2,7 +2,8 @@
 
 MapIteration draws (takes) batches of indices from the sampler, and turns each into a task for a worker. It tracks its
 progress in a Record, which is what state_dict saves: record.drawn counts the batches taken from the sampler, and
-record.given those delivered to the training loop. map_resume.py resumes from such a record.
+record.given those delivered to the training loop. map_resume.py resumes from such a record by "replaying" the
+iteration: it draws the saved run's batches from the sampler again, without delivering them twice.
 
 Each task has a key, "ROOT EPOCH REPEAT SHARD BATCH", from which the batch's random seed is derived. ROOT is the run's
 seed, REPEAT counts the immediately preceding iterations with the same EPOCH, SHARD identifies this rank's data, and
@@ -76,11 +77,14 @@ class MapIteration:
         self._batches_per_epoch = samplers.length(record.start, loader) if overrides_len else None
 
     def begin(self, fetcher: Fetcher, owner: TorchIterator, is_resumed: bool) -> None:
-        """Send the fetcher its first tasks. From now on, indices come from owner._next_index, as in PyTorch."""
+        """Send the first tasks to the fetcher, which runs them.
+
+        owner is the iterator that iter(loader) returned. From now on, indices come from its _next_index, as in PyTorch.
+        """
         # owner._next_index reads from owner._sampler_iter. After resuming, that must be the replayed iterator.
         if is_resumed:
             owner._sampler_iter = iter(()) if self.record.exhausted else self._indices
-        elif self._samplers.skip:
+        elif self._samplers.skip:  # Accelerate's skip_first_batches is in use
             owner._sampler_iter = _lazily(self._samplers.outer)
         self._indices = indices_of(owner)
         self._is_running = True
@@ -100,8 +104,9 @@ class MapIteration:
             return self._draw()
 
     def note(self, task: BatchTask, worker: int, result: Result) -> bool:
-        """Record that a batch is being delivered to the training loop, and return True, since all batches are.
+        """Record that a batch is being delivered to the training loop. Return True, which means "deliver it".
 
+        `given` counts the batches that were delivered without a gap, and `early` has the numbers of the other ones.
         With in_order=False, batches may arrive out of order. After batches 0, 1 and 3, `given` is 2 and `early` is {3}.
         When batch 2 arrives, `given` becomes 4 and `early` becomes empty.
         """
@@ -126,13 +131,13 @@ class MapIteration:
         if record.first is None:  # next() has not been called on the sampler's iterator yet
             self._snapshot_before_first_batch()
             self._last_epoch = record.epoch
-        # Like PyTorch, a running iteration calls next() even on an exhausted iterator. A replay stops at the end.
+        # A replay stops once the sampler is exhausted. A running iteration still calls next(), as PyTorch does.
         while self._is_running or not record.exhausted:
             indices = self._next_indices()  # updates record.exhausted
             if indices is END:
                 break
             task = self._add_task(indices)
-            if task.number == 0:
+            if task.number == 0:  # the first batch also serves to detect epochs that repeat the same order
                 self._position.history.note_first_batch()
                 self._position.repeated_epochs.add(record, task.checksum)
             if task.number >= record.progress.given:  # earlier batches count as delivered, so they are skipped
@@ -145,7 +150,7 @@ class MapIteration:
         record.first = self._samplers.snapshot()
         if record.sampler_states is not None:
             states = sampler_states.take(self._samplers)
-            if states != record.sampler_states.start:
+            if states != record.sampler_states.start:  # to save space, store them only if they have changed
                 record.sampler_states = record.sampler_states._replace(first=states)
         return record.first
 
@@ -167,6 +172,7 @@ class MapIteration:
         self._position.times.pacer.latest.sampling += perf_counter() - began
 
         is_after_the_end = self.record.exhausted and self._is_running
+        # Warn only if there are workers, because prefetching for them calls next() after the end on its own.
         if is_after_the_end and indices is not END and self.record.workers:
             self._position.warn_once(_AFTER_THE_END)
         self.record.exhausted = indices is END
@@ -221,7 +227,7 @@ def _has_many_rows(samplers: SamplerStack) -> bool:
 
 
 def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:
-    """Iterate as Accelerate's SkipBatchSampler does, which calls iter only for the first batch."""
+    """Delay iter(sampler) until the first batch is requested, as Accelerate's SkipBatchSampler does."""
     yield from sampler
 
 
@@ -231,7 +237,9 @@ def _shard(loader: TorchLoader, samplers: SamplerStack, global_rank: int) -> str
     Ranks with the same data get the same seeds, as tensor parallelism requires.
     """
     rank = samplers.rank()
-    if rank is None:  # programs use worker_init_fn to seed each rank differently
+    if rank is None:
+        # The sampler has no rank. If a worker_init_fn runs, use the global rank, because such a function commonly
+        # seeds each rank differently. Otherwise all ranks get the same seeds.
         rank = global_rank if loader.num_workers and loader.worker_init_fn else 0
     if isinstance(loader.dataset, Subset):  # each rank may have a different Subset; 4 indices identify it
         return f"{rank}/{fingerprint(list(itertools.islice(loader.dataset.indices, 4)))}"

@@ -64,7 +64,7 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     """
     check(loader)
     workers = loader.num_workers
-    fixed = Settings(int(workers), loader.prefetch_factor or 0)
+    fixed = Settings(workers=int(workers), factor=loader.prefetch_factor or 0)  # the settings without automatic workers
     env_setting = os.environ.get("SHARDFEED_WORKERS", "")
     if env_setting not in ("", "auto"):
         raise ValueError(f"SHARDFEED_WORKERS must be 'auto' or unset, but got {env_setting!r}.")
@@ -87,14 +87,14 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
         grows = workers.grows
     else:
         grows = fixed.factor == 2  # PyTorch replaces an unset prefetch_factor with 2
-    # has_sampler caps the prefetch depth at sampler_ahead(), the number of batches read ahead from the sampler.
+    # Every map-style DataLoader has a sampler. has_sampler tells the Pacer to limit how far it reads ahead from it.
     settings = fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
 
     stateful_samplers = (member for member in samplers.members if callable(getattr(type(member), "state_dict", None)))
     stateful_sampler = next(stateful_samplers, None)
     if program_wants_auto or stateful_sampler is None:
         return settings
-    # The program was written for a fixed number of workers, and may save its sampler's state itself. Resuming from that
+    # The program did not ask for automatic workers, and it may save its sampler's state itself. Resuming from that
     # state skips the batches that were read ahead, so read no further ahead than the fixed settings would. For example,
     # 4 workers with prefetch_factor=2 read 8 batches ahead, which is enough work for at most 8 workers.
     depth = fixed.sampler_ahead()
@@ -126,18 +126,18 @@ def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
     setup.has_custom_dataset = not isinstance(loader.dataset, IterableDataset) and has_custom_dataset(loader.dataset)
     if _why_not_auto(loader):
         setup.for_waiting = "increase num_workers, even beyond the number of CPU cores"
-    elif not is_of_our_class(loader):  # PyTorch's class takes only numbers
+    elif not is_of_our_class(loader):  # PyTorch's DataLoader does not accept num_workers="auto"
         setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers set to at least 1"
     return setup
 
 
 def _cores() -> float:
     """Return this rank's share of the CPU cores. Request.cores in the Go package feed uses the same formula."""
-    local = local_ranks()
+    ranks_on_machine = local_ranks()
     cores = len(os.sched_getaffinity(0)) if is_linux() else os.cpu_count() or 1
     gomaxprocs = os.environ.get("GOMAXPROCS", "")
     if gomaxprocs.isdecimal():
         cores = int(gomaxprocs)
-    share_of_cores = cores / ranks_on_my_cores(local)
-    share_of_quota = cpu_quota() / local  # a container's CPU limit applies to all of its ranks together
+    share_of_cores = cores / ranks_on_my_cores(ranks_on_machine)
+    share_of_quota = cpu_quota() / ranks_on_machine  # a container's CPU limit applies to all of its ranks together
     return max(1, min(share_of_cores, share_of_quota))

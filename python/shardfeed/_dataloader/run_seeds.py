@@ -42,13 +42,13 @@ class RunSeeds:
     """The seeds of one loader."""
 
     def __init__(self) -> None:
-        self._roots: dict[int, int] = {}  # maps this process's seed to the saved run's seed
+        self._roots: dict[int, int] = {}  # after a resume, maps torch's global seed to the saved run's ROOT
         # Only torch's generators remember their seeds. For the others, a checksum of the first state that we saw takes
         # the seed's place. The key is the generator's index in samplers.generators().
         self._first_states: dict[int, int] = {}
 
     def root(self, samplers: SamplerStack) -> int:
-        """Return the ROOT seed: the program's seed, or the saved run's if this rank has loaded its own state."""
+        """Return ROOT, which is the program's seed, unless restore_root has replaced it with the saved run's."""
         seed: int = (samplers.generator or torch).initial_seed()
         return self._roots.get(seed, seed)
 
@@ -58,10 +58,10 @@ class RunSeeds:
         if not root_is_global_seed or saved.rank != rank:
             return
         if saved.key is not None:
-            # root() looks up torch's seed, so enter both possible seeds: the current one, and the saved one, in case
-            # the program restores torch's global generator after this call.
+            # root() will look up torch's global seed. That is either its current value or, if the program restores
+            # torch's generator after this call, its saved value. Map both to the saved ROOT.
             saved_root, _, _ = saved.key
-            saved_torch_seed = saved.seeds[0]
+            saved_torch_seed = saved.seeds[0]  # saved.seeds comes from identify()
             self._roots = {torch.initial_seed(): saved_root, saved_torch_seed: saved_root}
 
     def identify(self, samplers: SamplerStack) -> list[int]:

@@ -1,7 +1,10 @@
 """Open and decode image files with Pillow, in the way that a Dataset's rows show them.
 
 Images are usually rotated upright according to their orientation, an EXIF value from 1 to 8, and may be converted to
-RGB. "Info" means Image.info, Pillow's metadata dict. The parameter `where` describes the file for error messages.
+RGB. A Dataset decodes most RGB images in Go, and the rest with Pillow. The two differ slightly, so read_header
+predicts which of them is used.
+
+"Info" means Image.info, Pillow's metadata dict. The parameter `where` describes the file for error messages.
 """
 
 from __future__ import annotations
@@ -68,7 +71,7 @@ def opened(file: bytes | memoryview, where: str) -> ImageFile:
     pil = pillow()
     try:
         image: ImageFile = pil.Image.open(io.BytesIO(file))
-        if image.format == "EPS":  # Pillow would run it with Ghostscript
+        if image.format == "EPS":  # reject it, because Pillow would execute the file with Ghostscript
             raise pil.UnidentifiedImageError
     except pil.UnidentifiedImageError:
         raise OSError(f"{where}: The file is corrupt or is not in a supported image format.") from None
@@ -111,19 +114,20 @@ def read_header(file: bytes, where: str, rgb: bool, turning: Turning) -> Header:
     image = opened_with_metadata(file, where)
     mode = "RGB" if rgb else image.mode
     # Go and Pillow read the orientation differently, so work out which of them a Dataset would use.
-    within_go_limit = image.width * image.height <= _GO_PIXELS or image.format not in (*_JPEG, "PNG")
-    is_from_go = turning is Turning.AS_ROWS and rgb and within_go_limit
+    is_too_large_for_go = image.width * image.height > _GO_PIXELS and image.format in (*_JPEG, "PNG")
+    is_from_go = turning is Turning.AS_ROWS and rgb and not is_too_large_for_go
     if turning is Turning.NEVER:
         orientation = 1
         info = dict(image.info)
     else:
         orientation = image_info.go_orientation(image.info) if is_from_go else image_info.orientation_of(image)
         info = image_info.info_for_transform(image, orientation, mode)
-    if mode != image.mode:
+    if mode != image.mode:  # the transparent color is expressed in the old mode
         info.pop("transparency", None)
     size = (image.height, image.width) if orientation in _SIDEWAYS else image.size
     needs_conversion = orientation != 1 or mode != image.mode
-    return Header(image.format, mode, size, orientation, info, is_as_opened=not needs_conversion and not is_from_go)
+    is_as_opened = not needs_conversion and not is_from_go  # Image.open would decode with Pillow instead of Go
+    return Header(image.format, mode, size, orientation, info, is_as_opened)
 
 
 def _as_in_rows(file: bytes) -> Header:

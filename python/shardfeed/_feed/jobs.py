@@ -22,14 +22,14 @@ class Job(NamedTuple):
     """Some rows that Go asks a worker to transform."""
 
     transform: int  # the index of the transform to run
-    packed: bool  # whether Go will pack the results
+    packed: bool  # whether Go will pack the tokens of the output rows (documents) into sequences
     per_token: list[str] | None  # the per-token columns to pack, or None if they are not known yet
     keep: list[str]  # the columns listed in pack(keep=...)
     tokens: str  # the token column from pack(column=...), or "" for the default
     seeds: list[int]  # the random seed of each row
     payload: memoryview | bytearray  # the encoded rows, which rows.decode reads
     is_trial: bool = False  # whether the job only serves to discover the output columns
-    origins: bool = False  # whether origins are recorded, so an output's __input__ (its input row) must be valid
+    origins: bool = False  # whether an invalid __input__, the key by which an output names its input row, is an error
     optional: Sequence[str] = ()  # the token columns that a document may lack
 
 
@@ -90,5 +90,6 @@ def receive(calls: Calls) -> Job:
 
 def _split_first(message: memoryview) -> tuple[memoryview, memoryview]:
     """Return the first size-prefixed part of a message, and the remainder after that part's padding."""
-    end = 8 + _SIZE.unpack_from(message)[0]
-    return message[8:end], message[end + -end % 8 :]
+    end = 8 + _SIZE.unpack_from(message)[0]  # the size itself takes 8 bytes
+    padding = -end % 8
+    return message[8:end], message[end + padding :]

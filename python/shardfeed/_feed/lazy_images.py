@@ -81,10 +81,10 @@ def lazy(content: Content) -> Any:
 
     This relies on Pillow's internals, so with an unknown version of Pillow, the image is decoded now.
     """
-    empty = pillow().Image.Image()
+    empty = pillow().Image.Image()  # comes first because knows_version requires Pillow to be imported
     if not lazy_pixels.knows_version():
         return content.image()
-    image = empty._new(content)
+    image = empty._new(content)  # takes the mode and size from content
     lazy_pixels.make_lazy(image, content)
     return image
 
@@ -94,7 +94,7 @@ def content_of(value: Any) -> Content | None:
     content = lazy_pixels.promise_of(value) if type(value).__module__ == "PIL.Image" else None
     if type(content) is not Content:
         return None
-    if value.info != {} or value.palette is not None:
+    if value.info != {} or value.palette is not None:  # user code has added metadata or a palette
         return None
     return content if (value.mode, value.size) == (content.mode, content.size) else None
 

@@ -1,6 +1,7 @@
 """Implement Loader.__repr__, Loader.stats and Loader.close.
 
-A closed Loader still reports its statistics and state, so Loader.close calls last_answers before close.
+A closed Loader still reports its statistics and state. Loader.close therefore fetches them with last_answers, and
+only then ends the reader process, which is the Go process that reads the files.
 
 The functions receive the parts of a Loader. The Reader manages the reader process, and its `table` describes the data.
 The Runner runs the user's code, if there is any. Times accumulates the timings of the training loop.
@@ -25,12 +26,13 @@ _NO_ANSWER = f"Cannot get statistics, because shardfeed's reader process did not
 
 
 def of_loader(loader: object, batch_size: int | None, reader: Reader, position: Position) -> Iterator[str]:
-    """Yield the parts of a Loader's repr: its data, settings and position."""
+    """Yield the parts of a Loader's repr: its data, settings and position. The caller omits empty parts."""
     yield f"{type(loader).__name__} of {name_of(reader.source.dataset)}"
     unit = "bucket" if reader.table["buckets"] else "row"
     # counted formats a number with its unit, as in "3 rows".
     yield "endless" if is_endless(reader) else counted(reader.table["rows"], unit)
-    yield "batch_sampler" if "batch_sampler" in vars(loader) else f"batch_size={batch_size}"
+    has_custom_batch_sampler = "batch_sampler" in vars(loader)
+    yield "batch_sampler" if has_custom_batch_sampler else f"batch_size={batch_size}"
     yield f"rank {reader.place.rank} of {reader.place.world_size}"
     yield "at epoch {}, batch {}".format(*position.epoch_and_batch())
     yield "closed" if reader.lifetime.closed else ""
@@ -60,6 +62,7 @@ def _advice_for_epoch_gaps(reader: Reader, runner: Runner | None) -> str:
     """Return what the user can do if training waits for data between epochs."""
     if reader.request["OwnSampler"]:
         return "remove the custom sampler and set overlap_epochs=True"
+    # runner.overlaps is the option overlap_epochs, with which workers begin the next epoch before the current one ends.
     if runner is not None and not runner.overlaps and not has_streams(reader):
         return "set overlap_epochs=True and use persistent workers"
     return "make epochs longer"
@@ -73,7 +76,7 @@ def last_answers(reader: Reader, runner: Runner | None, position: Position, time
     if feed.forked or feed.broken:  # the connection belongs to the parent of this fork, or no longer works
         return None
     stats = None
-    with suppress(RuntimeError, OSError, ValueError):
+    with suppress(RuntimeError, OSError, ValueError):  # closing must succeed even if the reader process fails to answer
         stats = stats_of(reader, runner, times)
         if has_streams(reader):
             position.state(reader)  # this caches the Stream's file positions for later state_dict calls

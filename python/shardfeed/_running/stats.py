@@ -106,10 +106,11 @@ class Times:
         self._after_a_minute: weakref.ref[Callable[[str], None]] | None = None
 
     def __getstate__(self) -> dict[str, object]:
-        return {"batches": 0}  # pickle no other classes, which users would have to allowlist for torch.load
+        # Pickle only a placeholder. Users would have to allowlist the classes of the real attributes for torch.load.
+        return {"batches": 0}  # not empty, because pickle may skip __setstate__ for an empty state
 
     def __setstate__(self, attributes: dict[str, object]) -> None:
-        Times.__init__(self)  # a copy starts anew
+        Times.__init__(self)  # a copy starts with all times at zero
 
     def call(self, function: Callable[[object], object], batch: object) -> object:
         """Call collate_fn in the main process, and measure its time."""
@@ -175,7 +176,7 @@ class Times:
             wait += go_stats["opening"]  # the time that it took to open the data
         return Stats(
             batches=self.batches,
-            wait_share=wait / (wait + self.work or 1),
+            wait_share=wait / ((wait + self.work) or 1),
             workers=diagnosis.report.workers,
             prefetch=diagnosis.report.prefetch,
             recent_wait_share=diagnosis.report.wait,
@@ -188,7 +189,11 @@ class Times:
         )
 
     def _ongoing_stall(self) -> Sums:
-        """Return the wait that is in progress, if any. The workers have not reported yet, so sample their CPU use."""
+        """Return the times of the wait that is in progress, or zeros if there is none.
+
+        The workers report their times only with the batch. Until then, attribute the whole wait to slow loading, and
+        estimate the CPU-bound part by briefly measuring this process and its children.
+        """
         asked = self._asked
         if asked is None or perf_counter() - asked < _STALL:
             return Sums()
@@ -222,7 +227,7 @@ class Times:
 
         def report(after: str) -> None:
             with suppress(RuntimeError, OSError):  # the reader process may have died
-                if os.getpid() == pid:
+                if os.getpid() == pid:  # a forked child inherits the finalizers, but must not print the report
                     self.show(loader, after, stats)
 
         # The reference is weak because stats may refer to the workers, which must not outlive owner.

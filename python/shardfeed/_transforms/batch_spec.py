@@ -45,6 +45,8 @@ class BatchSpec:
         code = code_of(self.source)  # the Dataset, transform and collator
         generators = GeneratorWatch(code, in_loop=False)  # detects unseeded random number generators
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.serial)
+        # The generators that worker_init_fn seeds get new seeds for each batch with num_workers="auto", and otherwise
+        # once after a resume. In all other cases, to_reseed is None.
         to_reseed = self.reseeding.generators_of(self.init, [*code, self.source.dataset])
         prepare_worker(
             context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors, to_reseed=to_reseed
@@ -56,11 +58,12 @@ class BatchSpec:
 
     def _build_with_reseeding(self, builder: BatchBuilder, to_reseed: InitGenerators, step: Step) -> Result | None:
         """Build a batch in a worker whose worker_init_fn has seeded generators that must be reseeded."""
-        to_reseed.begin_batch(f"{self.seed} {step.epoch} {self.rank} {step.number}")
+        batch_key = f"{self.seed} {step.epoch} {self.rank} {step.number}"  # the same in every worker
+        to_reseed.begin_batch(batch_key)
         result = builder.build(step)
-        if result is None:  # the builder needs more information, and will get this step again
+        if result is None:  # a bad row must be replaced; this step will be sent again, with the rows to choose from
             return None
         used_new_seeds = to_reseed.end_batch()
-        if used_new_seeds:
+        if used_new_seeds:  # the training process then warns that the resumed run differs from an uninterrupted one
             return result._replace(used_new_seeds=True)
         return result

@@ -4,6 +4,9 @@ The reader process sends a "job": a group of rows, a seed for each, and the inde
 has the transformed rows as columns, and a JSON description of errors, warnings and timing.
 cmd/shardfeed/internal/feed/jobs defines the protocol.
 
+An Attempt (attempt.py) is one run of the transform on a job. In a "packed" Stream, the output rows are documents,
+whose tokens Go then packs into sequences of a fixed length.
+
 The first jobs are "trials", whose only purpose is to detect the transform's output columns. They normally run in a
 throwaway process, so that they don't affect a stateful transform (stream_trials.py).
 """
@@ -98,7 +101,7 @@ class Transformer:
         attempt = runner.run(job)
         self.generators.look()  # updates self.generators.unseeded
         keys = sorted(map(str, runner.output_keys))
-        if not attempt.has_failed():
+        if not attempt.has_failed():  # check that the output has the same keys as in the trial
             if (mismatch := self._trials.verify_keys(job.transform, keys)) is not None:
                 attempt.fail(ALL_ROWS, mismatch)
         columns = [] if attempt.has_failed() else attempt.output.columns()
@@ -107,7 +110,7 @@ class Transformer:
         description = self._describe_rows(job, attempt, keys)
         description["Seconds"] = cost.seconds
         busy_fraction = min(1, cost.computing)  # cost.computing is the average number of cores needed
-        description["Computing"] = cost.seconds * busy_fraction
+        description["Computing"] = cost.seconds * busy_fraction  # the seconds in which the job needed a core
         runner.input_rows += len(job.seeds)
         description["Defer"] = runner.should_defer_decoding()
         if self.generators.unseeded:
@@ -123,7 +126,8 @@ class Transformer:
             description["Keys"] = output_keys  # for StreamTrials
         if isinstance(attempt.output, Tokens):
             description["LeftOut"] = attempt.output.omitted.keys  # the keys whose arrays are omitted by packing
-        # A trial omits leading empty documents, so its output rows don't line up with attempt.inputs.
+        # "Inputs" has the index of the input row behind each output row. A trial can't provide that, because it drops
+        # any empty documents at the start of its output.
         if not attempt.has_failed() and not job.is_trial:
             description["Inputs"] = b64encode(array("i", attempt.inputs)).decode()
         return description
@@ -193,15 +197,18 @@ class _TransformRunner:
 
 def _single_core_decoder() -> ImageDecoder:
     """Return an image decoder that uses one core, which is enough because a transform decodes one image at a time."""
-    # A NativeRunner runs the Go process that decodes images, and divides the cores among the workers. Claiming one
-    # worker per core leaves it a single core.
+    # A NativeRunner runs the Go process that decodes images. It uses cores / workers cores, so to get a single core,
+    # pretend that there are as many workers as cores.
     workers = os.cpu_count() or 1
-    settings = Settings(obstacle="", local_ranks=1, ranks_on_cores=1, verdicts={})
+    settings = Settings(obstacle="", local_ranks=1, ranks_on_cores=1, verdicts={})  # no obstacle, so Go is enabled
     return ImageDecoder(NativeRunner(settings, OwnMemory, workers))
 
 
 class FailureLog:
-    """Encodes the failures of rows for Go, and keeps the latest ones, because pickling loses their tracebacks."""
+    """Pickles the failures of rows for Go, which sends a failure back to the training process to be raised.
+
+    Pickling loses the traceback object, so the log also keeps the latest original failures.
+    """
 
     def __init__(self, capacity: int) -> None:
         self._capacity = capacity

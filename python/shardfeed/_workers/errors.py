@@ -40,15 +40,16 @@ class Failure(Exception):
         error = self.error
         original_args = error.args
         note = self.note() + advice + (f" Worker traceback:\n{self.trace}" if self.trace else "")
-        # First try to extend the message. An OSError builds it from strerror, and most other types from args.
+        # Most exceptions build their message from args, so put the note there. An OSError builds it from strerror,
+        # which gets only the location.
         if isinstance(error, OSError) and error.strerror:
             error.strerror += f" (in {self.where})"
         else:
             error.args = (_Text(f"{error}\n{note}"),)
-        with suppress(Exception):
+        with suppress(Exception):  # a custom __str__ may fail with the new args
             if note in str(error):
                 return error
-        # The message does not show the whole note, as with an OSError, so attach the note as the cause instead.
+        # The message lacks the note, because this is an OSError or has a custom __str__. Attach the note as the cause.
         error.args = original_args
         cause = RuntimeError(note)
         cause.__cause__ = error.__cause__
@@ -85,9 +86,9 @@ class _PickledError(NamedTuple):
 
     def restore(self) -> BaseException:
         """Return the exception, or a substitute of the closest class that exists in this process."""
-        with suppress(Exception):
+        with suppress(Exception):  # if an attempt fails, try the next one
             error: BaseException = pickle.loads(self.whole)
-            if str(error) == self.text:
+            if str(error) == self.text:  # unpickling calls the constructor again, which may garble the message
                 return error
         for kind in self._candidate_classes():
             with suppress(Exception):
@@ -108,7 +109,7 @@ class _PickledError(NamedTuple):
         error = kind.__new__(kind)
         error.args = (_Text(self.text),)
         for name, value in self.attributes.items():
-            with suppress(Exception):
+            with suppress(Exception):  # omit an attribute that can't be restored
                 setattr(error, name, pickle.loads(value))
         str(error)  # raises if the class's __str__ needs an attribute that couldn't be restored
         return error
