@@ -1,6 +1,7 @@
 """The recipes of `shardfeed bench --recipes=waits`. Grain runs only if it is installed."""
 
 import dataclasses
+import importlib.util
 import os
 import shutil
 import signal
@@ -50,6 +51,8 @@ def test_the_peers_of_read_ahead_do_the_work(job, request, recipe, peer):
     if recipe.name.endswith("sshfs"):
         request.getfixturevalue("may_mount")
     (system,) = (system for system in recipe.systems if system.name == peer)
+    if peer == "Grain" and importlib.util.find_spec("grain") is None:  # in CI, importorskip would fail
+        pytest.skip("Grain is not among the tests' requirements; bench/peers/setup installs it")
     pytest.importorskip(system.module)
     untuned = dataclasses.replace(system, settings=system.settings[:1])
     result = contest.measure(dataclasses.replace(recipe, systems=[untuned]), job, 1, {})
