@@ -26,9 +26,9 @@ func (c *cells) row(k int) (data []byte, items int) {
 	return c.Data[first*c.itemBytes : end*c.itemBytes], end - first
 }
 
-// repeat fills to with copies of value. It doubles the filled part in each iteration.
-func repeat(to, value []byte) {
-	for filled := copy(to, value); filled < len(to); filled *= 2 {
-		copy(to[filled:], to[:filled])
+// repeat fills dst with copies of value. It doubles the filled part in each iteration.
+func repeat(dst, value []byte) {
+	for filled := copy(dst, value); filled < len(dst); filled *= 2 {
+		copy(dst[filled:], dst[:filled])
 	}
 }

@@ -21,10 +21,10 @@ type columnMismatch struct {
 
 func (c columnMismatch) Unwrap() error { return c.error }
 
-// matchColumns fails if the tables have incompatible columns. Otherwise, it appends the common columns to r.Columns,
-// and their indices in each table to that table's columnMap. It ignores the columns for which skip returns true.
+// matchColumns appends the columns that the tables have in common to r.Columns, and records in each table's columnMap
+// where it has them. It ignores the columns for which skip returns true, and fails if any others are incompatible.
 func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
-	tables := r.typedTables()
+	tables := r.typedTables() // all but streams of opaque bytes, which have no columns
 	m := columnMatcher{
 		reader:           r,
 		skip:             skip,
@@ -49,7 +49,7 @@ type columnMatcher struct {
 	skip             func(t *table, name string) bool
 	reference        *table
 	referencePaths   map[string][]string // for each column that is a field of a struct, its path in the reference
-	firstWithClasses map[string]*table   // for each column, the first table that has class names for it
+	firstWithClasses map[string]*table   // for each label column, the first table that names its classes
 }
 
 // matchTable checks that t has the same columns as the reference, in any order.
@@ -85,17 +85,18 @@ func (m *columnMatcher) matchTable(t *table) error {
 	return nil
 }
 
-// matchColumn maps the Reader's next column to column i of t, and widens its type to hold that column's values.
-// want is the same column in the reference.
+// matchColumn merges column i of t into the corresponding entry of r.Columns, and widens the type of that entry if
+// necessary. want is the same column in the reference.
 func (m *columnMatcher) matchColumn(t *table, i int, want shards.Column) error {
 	r := m.reader
 	c := t.effectiveColumns()[i]
 	if r.set.packing != nil {
-		c = asNumbers(c)
+		c = asNumbers(c) // packing treats bytes as lists of uint8
 	}
-	commonIndex := len(t.columnMap) // the index of the column in r.Columns
+	// t.columnMap is parallel to r.Columns, so its length is the index of the next entry.
+	commonIndex := len(t.columnMap)
 	t.columnMap = append(t.columnMap, i)
-	if t == m.reference {
+	if t == m.reference { // the reference comes first, and creates the entries
 		r.Columns = append(r.Columns, c)
 	}
 	common, ok := r.reconcileColumn(t, c, commonIndex)
@@ -118,29 +119,32 @@ func (m *columnMatcher) checkClasses(t *table, c shards.Column, commonIndex int)
 		return nil
 	}
 	firstClasses := first.mappedColumn(commonIndex).Classes
-	if !bothSetAndDifferent(c.Classes, firstClasses) {
-		return nil
+	if bothSetAndDifferent(c.Classes, firstClasses) {
+		shortened := func(classes []string) []string { return classes[:min(20, len(classes))] }
+		got := fmt.Sprintf("the classes %q in column %q", shortened(c.Classes), c.Name)
+		return m.differenceError(t, got, first, fmt.Sprintf("%q", shortened(firstClasses)))
 	}
-	shortened := func(classes []string) []string { return classes[:min(20, len(classes))] }
-	got := fmt.Sprintf("the classes %q in column %q", shortened(c.Classes), c.Name)
-	return m.differenceError(t, got, first, fmt.Sprintf("%q", shortened(firstClasses)))
+	return nil
 }
 
-// checkPath fails if a column is a different struct field in t than in the reference. That matters only for unpacked
-// rows with Options.Whole, because those are rebuilt into the structs of the reference.
+// checkPath fails if a column is a different struct field in t than in the reference. For example, the column "a.b" may
+// have the path [a, b] or [a.b].
 func (m *columnMatcher) checkPath(t *table, column string, path []string) error {
+	// Paths matter only for unpacked rows with Options.Whole, which are rebuilt into the structs of the reference.
 	rebuildsStructs := m.reader.whole && m.reader.set.packing == nil
 	wantPath := m.referencePaths[column]
-	if !rebuildsStructs || !bothSetAndDifferent(path, wantPath) {
-		return nil
+	if rebuildsStructs && bothSetAndDifferent(path, wantPath) {
+		got := fmt.Sprintf("column %q at field path %q", column, path)
+		return m.mismatchError(column, t, got, fmt.Sprintf("that column at field path %q", wantPath))
 	}
-	got := fmt.Sprintf("column %q at field path %q", column, path)
-	return m.mismatchError(column, t, got, fmt.Sprintf("that column at field path %q", wantPath))
+	return nil
 }
 
-// checkCategories fails if the rows are not packed, and t has different categories than the reference.
+// checkCategories checks that the categorical columns of t have the same categories as in the reference. Packed rows
+// are exempt.
 func (m *columnMatcher) checkCategories(t *table) error {
-	if m.reader.set.packing != nil || maps.EqualFunc(t.Categories(), m.reference.Categories(), slices.Equal) {
+	rowsArePacked := m.reader.set.packing != nil
+	if rowsArePacked || maps.EqualFunc(t.Categories(), m.reference.Categories(), slices.Equal) {
 		return nil
 	}
 	return fault.Optionf("pipeline: the categorical columns of source %d (%s) and source 0 (%s) have different categories; "+
@@ -157,7 +161,7 @@ func (m *columnMatcher) differenceError(a *table, aHas string, b *table, bHas st
 	advice := "select matching columns with Options.Columns, or convert one of the sources"
 	if m.reader.set.packing != nil {
 		advice += "; " + keep.FillAdvice
-	} else if hasColumn(m.reference.effectiveColumns(), inputIDs) {
+	} else if hasColumn(m.reference.effectiveColumns(), inputIDs) { // tokenized data, which the user may pack later
 		advice += "; if you intend to pack the sources, pack each one before combining them"
 	}
 	return fault.Optionf("pipeline: the columns of the sources differ: source %d (%s) has %s, but source %d (%s) has %s; "+advice,

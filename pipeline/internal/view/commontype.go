@@ -20,7 +20,8 @@ func (r *Reader) reconcileColumn(t *table, c shards.Column, commonIndex int) (sh
 	return r.reconcileEmptyLists(t, c, commonIndex) // succeeds if one side has only empty lists, which suit any type
 }
 
-// commonType returns a column that can hold the rows of both a and b, if there is one.
+// commonType returns a column that can hold the rows of both a and b, if there is one. A column has a Type, such as
+// int32, and a Kind that tells how to interpret it, such as "number", "image", or the generic "value".
 func (r *Reader) commonType(a, b shards.Column) (_ shards.Column, ok bool) {
 	if r.whole { // with Options.Whole, each cell is an encoded value that carries its own type
 		if isNested(a) && isNested(b) {
@@ -42,14 +43,15 @@ func (r *Reader) commonType(a, b shards.Column) (_ shards.Column, ok bool) {
 		return a, true
 	}
 	differOnlyInLength := isList(a) && isList(b) && a.Item().Equal(b.Item())
-	if !differOnlyInLength || !r.expectsVaryingLengths(a, b) {
-		return a, false
+	if differOnlyInLength && r.expectsVaryingLengths(a, b) {
+		a.Shape = withLength(a.Shape, -1) // -1 means that the length varies
+		return a, true
 	}
-	a.Shape = withLength(a.Shape, -1)
-	return a, true
+	return a, false
 }
 
-// isImageAndValue reports whether a contains images and b generic values: see Options.ImageNames.
+// isImageAndValue reports whether a contains images and b generic values. The latter may be images too, since
+// Options.ImageNames reads them as values that include their file names.
 func isImageAndValue(a, b shards.Column) bool { return a.Kind == "image" && b.Kind == "value" }
 
 // needsInt64 reports whether two columns are scalars or flat lists of different integer types, which int64 can hold.
@@ -58,9 +60,9 @@ func (r *Reader) needsInt64(a, b shards.Column) bool {
 		isNumeric := c.Kind == "number" || r.set.packing != nil // packing also treats booleans as numbers
 		return isNumeric && c.Type < batch.Uint64               // the types before Uint64 are the other integers
 	}
-	isScalarOrFlatList := len(a.Shape) < 2
+	isScalarOrFlatList := len(a.Shape) < 2 // checking a is enough, because commonType compares the shapes afterwards
 	bothFit := fitsInt64(a) && fitsInt64(b)
-	typesDiffer := a.Type != b.Type || a.Kind != b.Kind
+	typesDiffer := a.Type != b.Type || a.Kind != b.Kind // booleans and uint8 differ only in their Kind
 	return isScalarOrFlatList && bothFit && typesDiffer
 }
 
@@ -68,6 +70,6 @@ func (r *Reader) needsInt64(a, b shards.Column) bool {
 func (r *Reader) expectsVaryingLengths(a, b shards.Column) bool {
 	eitherRagged := a.Ragged() || b.Ragged()
 	packedOrBucketed := r.set.packing != nil || r.set.buckets
-	tokensReadByRow := r.whole && hasTokens(a)
+	tokensReadByRow := r.whole && hasTokens(a) // Options.Whole returns individual rows, which need not stack
 	return eitherRagged || packedOrBucketed || tokensReadByRow
 }

@@ -12,11 +12,13 @@ import (
 )
 
 // This file determines the columns of custom data (a user's implementation of pipeline.Data). Custom data has no
-// schema, so its columns are those of the first row that can be read.
+// schema, so its columns are those of the first row that can be read. A column consists of a field (its name, type and
+// shape) and a kind, such as "string" or "json", which tells how to interpret its values.
 
-// discoverCustomColumns determines the columns of all custom data in the set, unless they are already known. It is
-// deferred until an operation needs the columns, so that it can read selected rows. Unselected rows may not be
-// readable.
+// discoverCustomColumns determines the columns of all custom data in the set, unless they are already known.
+//
+// It runs when an operation first needs the columns, rather than when the data is opened. By then it is known which
+// rows the user has selected, and only those are expected to be readable.
 func (s *Set) discoverCustomColumns() error {
 	var pending []*table
 	for _, t := range s.tables() {
@@ -27,7 +29,7 @@ func (s *Set) discoverCustomColumns() error {
 	if len(pending) == 0 {
 		return nil
 	}
-	if s.children != nil { // handle the children of a join in parallel
+	if s.children != nil { // a mixture or concatenation: handle its sources in parallel
 		return orderedopen.Each(context.Background(), len(s.children), func(_ context.Context, i int) error {
 			return s.children[i].discoverCustomColumns()
 		})
@@ -37,7 +39,7 @@ func (s *Set) discoverCustomColumns() error {
 		if err := t.customSource().findFields(t.opts); err != nil {
 			return err
 		}
-		withColumns, err := t.open(t.opts)
+		withColumns, err := t.open(t.opts) // reopen the table, now that its fields are known
 		if err != nil {
 			return err
 		}
@@ -46,8 +48,8 @@ func (s *Set) discoverCustomColumns() error {
 	return nil
 }
 
-// recordFirstRows appends the first rows that s selects to the firstRows of their custom data, up to
-// maxInspectedRows each. It stops early once tableCount tables have reached that limit.
+// recordFirstRows records which rows to inspect. For each table of custom data, it appends the first rows that s selects
+// to customSource.firstRows, up to maxInspectedRows. It stops early once tableCount tables have reached that limit.
 func (s *Set) recordFirstRows(tableCount int) {
 	selected := s.Fixed() // s itself or, if s is weighted, the samples that it draws for one epoch
 	// A weighted epoch (selected.n samples) may be far longer than the data (s.n rows), so look only at its start.
@@ -70,7 +72,7 @@ func (s *Set) recordFirstRows(tableCount int) {
 func (s *customSource) findFields(opts shards.Options) error {
 	attempts := s.readAttempts(opts.SkipBad)
 	if len(s.firstRows) == 0 {
-		// No row is selected. Later comparisons with the other sources still need rows to inspect, so use the first ones.
+		// No row of this data is selected. Checks that run after findFields also read firstRows, so give them some rows.
 		s.firstRows = rowRange(0, min(s.rows, 1024))
 	}
 	var firstErr error
@@ -102,22 +104,26 @@ func (s *customSource) readAttempts(skipBad int) [][]int {
 	return slices.Collect(slices.Chunk(rows, 1))
 }
 
-// recordFields stores the fields, kinds and traits of b as those of all batches.
+// recordFields stores the fields, kinds and traits of b as those of all batches. Traits are facts about the origin of
+// the rows, such as their file format.
 func (s *customSource) recordFields(b *batch.Batch, opts shards.Options) {
 	s.fields = append([]batch.Field{}, b.Layout.Fields()...) // never nil, which would mean "not known yet"
 	for _, f := range s.fields {
 		kind := b.Kinds[f.Name]
-		if b.Column(f.Name).Bool {
+		switch {
+		case b.Column(f.Name).Bool:
 			kind = "bool"
-		} else if s.isPacked || kind == "image" {
-			kind = "" // treat as plain bytes: packing reads no text, and only a *shards.Table can have images
+		case s.isPacked: // packing treats text as plain bytes, which have no kind
+			kind = ""
+		case kind == "image": // only a *shards.Table can have images, and customSource.column marks those
+			kind = ""
 		}
 		s.kinds = append(s.kinds, kind)
 	}
 	s.traits = b.Traits
-	s.traits.Unnumbered = false // s.check verifies the sample numbers of every batch
+	s.traits.Unnumbered = false // every batch has real sample numbers, because s.read rejects any others
 	if len(opts.Columns) > 0 {
-		// HasKey assumes that every non-empty JSON key has a column, which a selection of columns breaks.
+		// HasKey may be set only if every JSON key with values has a column. Options.Columns may have removed some.
 		s.traits.HasKey = nil
 	}
 }
@@ -135,13 +141,14 @@ func (r *Reader) inferCustomKinds() {
 	}
 }
 
-// copyKindsFrom gives the uint8 columns of custom data the kind that they have in other. If other is custom data
-// too, it copies only kinds that are more specific.
+// copyKindsFrom gives the uint8 columns of t, which is custom data, the kind that they have in other. A kind from files
+// is always copied. A kind from other custom data is copied if it is more specific than the current one.
 func (t *table) copyKindsFrom(other *table) {
 	columns := t.Columns() // modified in place
 	for _, c := range other.Columns() {
 		i := columnIndex(columns, c.Name)
-		if i < 0 || c.Type != batch.Uint8 || !c.Equal(columns[i].Field) {
+		isSameUint8Field := i >= 0 && c.Type == batch.Uint8 && c.Equal(columns[i].Field)
+		if !isSameUint8Field {
 			continue
 		}
 		if !other.isCustom() || isMoreSpecificKind(c.Kind, columns[i].Kind) {
@@ -153,9 +160,9 @@ func (t *table) copyKindsFrom(other *table) {
 // isMoreSpecificKind reports whether kind should replace the current kind of a uint8 column.
 func isMoreSpecificKind(kind, current string) bool {
 	switch current {
-	case "binary": // the default for bytes
+	case "binary": // the default for bytes; a bool column would have been recognized by its Bool flag
 		return kind != "bool"
-	case "json":
+	case "json": // JSON is text, so the column can be read as strings
 		return kind == "string"
 	}
 	return false

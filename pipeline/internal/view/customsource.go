@@ -21,14 +21,14 @@ type customSource struct {
 	data        Data
 	shardsTable *shards.Table // data itself if it is a *shards.Table, and otherwise nil
 	rows        int
-	isPacked    bool         // whether the data is packed; text is then treated as plain bytes
+	isPacked    bool         // whether the rows will be packed; text is then treated as plain bytes
 	reading     timing.Clock // the time that batches have spent in Data.Read
 
 	// Set.discoverCustomColumns sets these fields.
-	fields    []batch.Field // the fields that every batch must have; nil until they are known
-	kinds     []string      // the kind of each field, such as "string", or "" if unknown
-	traits    rowtraits.Traits
-	firstRows []int // the first selected rows, which are read to inspect the columns
+	fields    []batch.Field    // the fields that every batch must have; nil until they are known
+	kinds     []string         // the kind of each field, such as "string", or "" if unknown
+	traits    rowtraits.Traits // facts about the origin of the rows, such as their file format
+	firstRows []int            // the first selected rows, which are read to inspect the columns
 
 	// Packing and bucketing set these fields (customlengths.go).
 	bucketedBy string       // the column of lists or numbers that Bucket has measured, or ""
@@ -38,7 +38,8 @@ type customSource struct {
 
 // read returns a batch with exactly the samples of the step, and the same columns as all others.
 func (s *customSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
-	defer func() { // the user could not recover from a panic on one of our goroutines
+	// Turn a panic in user code into an error. It happens on one of our goroutines, where the user cannot recover it.
+	defer func() {
 		if p := recover(); p != nil {
 			b = nil
 			err = fmt.Errorf("pipeline: %s: Data.Read panicked: %v\n%s", s.describeRows(step.Samples...), p, debug.Stack())
@@ -62,7 +63,9 @@ func (s *customSource) read(ctx context.Context, step batch.Step) (b *batch.Batc
 
 // wrapReadError adds the name of the data and the affected rows to an error from Data.Read.
 func (s *customSource) wrapReadError(ctx context.Context, step batch.Step, err error) error {
-	if isLostFile(err) { // hide the LostError, whose table and row numbers are unknown to the Reader
+	if isLostFile(err) {
+		// The user's data has read a missing or corrupt file. Hide the error's type from errors.As, because callers
+		// would take its row numbers for those of their own tables.
 		return fmt.Errorf("pipeline: %s: %w", s.name, fault.Opaque(err))
 	}
 	if rowErr, ok := errors.AsType[*batch.SampleError](err); ok {
@@ -73,7 +76,7 @@ func (s *customSource) wrapReadError(ctx context.Context, step batch.Step, err e
 		// Put the row number in the message, because callers replace Sample with their own numbering.
 		return &batch.SampleError{Sample: rowErr.Sample, Err: fmt.Errorf("%s: %w", s.describeRows(rowErr.Sample), cause)}
 	}
-	if err == ctx.Err() {
+	if err == ctx.Err() { // a cancellation is not about any row
 		return err
 	}
 	return fmt.Errorf("pipeline: failed to read %s: %w", s.describeRows(step.Samples...), err)

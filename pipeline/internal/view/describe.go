@@ -18,10 +18,10 @@ import (
 // namesSeparator separates the facts from the names of the sources in a description.
 const namesSeparator = "; the sources "
 
-// Describe returns the text for sampler.Distributed.Data: the facts, and the names of the sources if there
-// are several. It is "" for a table without operations.
+// Describe returns the set's description, which a cursor stores in sampler.Distributed.Data. It is "" for a single
+// table to which no operation has been applied.
 func (s *Set) Describe() string {
-	if len(s.facts) < 2 { // a table starts with one fact, its number of rows
+	if len(s.facts) < 2 { // a table starts with one fact, its number of rows, and each operation adds more
 		return ""
 	}
 	names := s.Paths()
@@ -33,7 +33,7 @@ func (s *Set) Describe() string {
 
 // Facts returns the texts that identify the set in a cursor, one or more for each operation.
 func (s *Set) Facts() []string {
-	if s.facts == nil { // a set from Own records no facts
+	if s.facts == nil { // the user's data in pipeline.New records no facts
 		return []string{fmt.Sprintf("%d rows", s.n)}
 	}
 	return s.facts
@@ -82,12 +82,13 @@ func parseDescription(text string) description {
 	return description{facts: facts, names: names}
 }
 
-// Compare returns an error if the set differs from savedText, an earlier result of Describe. If only the names of
-// the sources differ, it just warns, because the files may have been moved.
+// Compare checks the set against savedText, an earlier result of Describe. It fails if the sources have been reordered,
+// or if the facts differ. If the sources have only been renamed, it warns, because the files may just have been moved.
 func (s *Set) Compare(savedText string, warn func(string)) error {
 	saved, current := parseDescription(savedText), parseDescription(s.Describe())
 	namesChanged := saved.names != current.names
-	if namesChanged && sameNames(strings.Split(saved.names, ", "), strings.Split(current.names, ", ")) {
+	reordered := namesChanged && sameNames(strings.Split(saved.names, ", "), strings.Split(current.names, ", "))
+	if reordered {
 		return differentDatasetError("the sources "+saved.names, "the same sources in the order "+current.names)
 	}
 	if saved.facts != current.facts {
@@ -115,7 +116,8 @@ func (d description) differenceFrom(other description) string {
 	return difference
 }
 
-// factsMissingFrom returns up to 8 of the facts that are not in other. If there are none, it returns all facts.
+// factsMissingFrom returns up to 8 of the facts that are not in other. If other has all of them, it returns facts
+// unchanged, so that the error message is not empty.
 func factsMissingFrom(facts, other string) string {
 	if facts == "" { // Describe's result for a table without operations
 		return "all rows of one source"
@@ -132,7 +134,7 @@ func factsMissingFrom(facts, other string) string {
 func (s *Set) Version() string {
 	text := s.Describe()
 	for _, t := range s.tables() {
-		if t.Table != nil {
+		if t.Table != nil { // nil for the user's data in pipeline.New, which has no version
 			text += t.Version() + t.lossMask + strings.Join(t.keep, " ")
 		}
 	}

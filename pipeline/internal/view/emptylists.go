@@ -9,13 +9,12 @@ import (
 
 // This file handles a list column that is empty in every row of one source. Its element type cannot be inferred,
 // so that source reports a placeholder type (int64 or JSON). When sources are combined, the column takes the
-// type that it has in the other sources.
+// type that it has in the other sources. This applies only to rows that are not packed.
 
 const emptyJSON = "[]"
 
 // reconcileEmptyLists compares column c of table t with r.Columns[commonIndex], the same column in the earlier
-// tables. If one side contains only empty lists, it returns the type of the other side. It also adds commonIndex to
-// the emptyColumns of the tables with the empty lists, so that retypeEmptyLists converts their rows.
+// tables. If one side contains only empty lists, it returns the type of the other side.
 func (r *Reader) reconcileEmptyLists(t *table, c shards.Column, commonIndex int) (common shards.Column, ok bool) {
 	if r.set.packing != nil {
 		return c, false
@@ -30,10 +29,10 @@ func (r *Reader) reconcileEmptyLists(t *table, c shards.Column, commonIndex int)
 	default:
 		return c, false
 	}
-	for _, empty := range emptyTables {
+	for _, empty := range emptyTables { // tell retypeEmptyLists to convert their rows
 		empty.emptyColumns = append(empty.emptyColumns, commonIndex)
 	}
-	common.Shape = withLength(common.Shape, -1)
+	common.Shape = withLength(common.Shape, -1) // the lists now vary in length, since some are empty
 	return common, true
 }
 
@@ -52,16 +51,19 @@ func allAreEmpty(tables []*table, column string) bool {
 
 // firstRowsAreEmpty reports whether the first rows of a column are all empty lists. Checking every row would
 // download the whole table, so retypeEmptyLists checks the remaining rows as they are read.
+//
+// It returns false if the rows cannot be read. The types of the column then count as incompatible.
 func (t *table) firstRowsAreEmpty(column string) bool {
 	reopened, err := t.openLists(column) // has only this column
 	if err != nil {
 		return false
 	}
 	defer reopened.Close()
-	if columnIndex(reopened.Columns(), column) != 0 || !canHoldLists(reopened.Columns()[0]) {
+	isListColumn := columnIndex(reopened.Columns(), column) == 0 && canHoldLists(reopened.Columns()[0])
+	if !isListColumn {
 		return false
 	}
-	inspected := tableToInspect(reopened)
+	inspected := tableToInspect(reopened) // for a user's pipeline.Data, this has only selected rows
 	rows := rowRange(0, min(inspected.Len(), 1024))
 	b, err := inspected.Read(t.opts.Context, batch.Step{Samples: rows})
 	if err != nil {
@@ -88,7 +90,7 @@ func isEmptyList(lists *cells, c shards.Column, row int) bool {
 // step. byTable has their data in that column for each table, and is updated in place. It fails if a list turns out
 // not to be empty.
 func (r *Reader) retypeEmptyLists(g *gather, commonIndex int, byTable []cells) error {
-	if r.whole { // with Options.Whole, each value carries its own type
+	if r.whole { // with Options.Whole, each value carries its own type, so the types need not agree
 		return nil
 	}
 	common := r.Columns[commonIndex]

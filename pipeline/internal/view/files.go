@@ -12,23 +12,23 @@ import (
 // This file opens tables of files, and reopens them with fewer columns for packing and bucketing.
 //
 // The options for opening a table depend on its Use. A Direct table builds the final batches itself. With any other
-// Use, a Reader copies the table's rows into the batches, and may bucket or pack them.
+// Use, a Reader builds them from the table's rows, which it copies (Copied), buckets (Bucketed) or packs (Use.packs).
 
-// Files opens a table. The caller closes the topmost set.
+// Files opens the files at path as a set. The caller must close that set, or the last one that it derives from it.
 func Files(path string, opts shards.Options, use Use) (*Set, error) {
-	// Options.Lists names the columns to read as variable-length lists. "*" means all list columns.
+	// Options.Lists names the columns to read as variable-length lists, even if their rows are equally long.
 	if use == Copied || use == Bucketed {
 		opts.Lists = withPadded(opts)
 	}
 	if use == Bucketed {
-		opts.Lists = append(opts.Lists, "*")
+		opts.Lists = append(opts.Lists, "*") // all columns that were written as variable-length lists
 	}
 	t := newFileTable(path, opts, use)
 	files, err := t.openForUse()
 	if err != nil {
 		return nil, err
 	}
-	t.Table, t.lengths = files, files
+	t.Table, t.lengths = files, files                  // the same files provide the rows and their lengths
 	t.opts.Snapshot = files.(*shards.Table).Snapshot() // so that reopening the table finds the same files
 	return t.set(), nil
 }
@@ -41,13 +41,14 @@ func withPadded(opts shards.Options) []string {
 
 // newFileTable returns a table for the files at path, without opening them.
 func newFileTable(path string, opts shards.Options, use Use) *table {
-	if opts.Whole && !use.packs() { // with Options.Whole, rows are read individually and not padded
+	// With Options.Whole, rows are read individually. Unpacked rows then need no padding.
+	if opts.Whole && !use.packs() {
 		opts.Pad = nil
 	}
 	open := func(opts shards.Options) (Table, error) {
 		files, err := shards.Open(path, opts)
 		if err != nil {
-			return nil, err
+			return nil, err // not files, because a nil *shards.Table would become a non-nil Table
 		}
 		return files, nil
 	}
@@ -64,24 +65,25 @@ func (t *table) openForUse() (Table, error) {
 	if !t.use.packs() {
 		return t.open(opts)
 	}
-	// Pack will reopen the table with fewer columns, so for now, accept nulls in any column.
-	opts.Nulls = true
+	// Packing uses this table only to choose its columns, and then reopens it with just those. So be lenient for now.
+	opts.Nulls = true // accept nulls in any column
 	opts.Whole = false
 	opts.LooseFill = true // Fill may name columns that these files lack; the Reader checks the names later
 	return t.openWithoutCountingNulls(opts)
 }
 
-// openWithoutCountingNulls is like t.open, but tries filling nulls with 0 instead of using Options.Nulls. That option
-// would download all of a small dataset to count the nulls.
+// openWithoutCountingNulls is like t.open, but avoids Options.Nulls where it can. That option accepts nulls, but also
+// counts them, which downloads all of a small dataset. Filling the nulls with 0 accepts them without the download.
 func (t *table) openWithoutCountingNulls(opts shards.Options) (Table, error) {
 	if opts.Nulls {
 		filling := opts
 		filling.Nulls = false
 		filling.Fill = map[string]float64{"*": 0}
 		maps.Copy(filling.Fill, opts.Fill)
-		if files, err := t.open(filling); err == nil { // fails if a null cannot be filled, such as a missing image
+		if files, err := t.open(filling); err == nil {
 			return files, nil
 		}
+		// Some nulls cannot be filled, such as missing images. Fall back to Options.Nulls.
 	}
 	return t.open(opts)
 }
@@ -112,10 +114,11 @@ func (t *table) openLists(columns ...string) (Table, error) {
 		return nil, errors.New("cannot reopen a stream with different columns")
 	}
 	opts := t.optionsForColumns(columns)
-	// The files need not have the columns that packing can replace with a fill value.
+	// A row may lack the columns in t.fills, because packing substitutes their fill values.
 	opts.Optional = slices.AppendSeq(slices.Clone(opts.Optional), maps.Keys(t.fills))
 	if slices.ContainsFunc(columns, t.keeps) {
-		opts.Nulls = true // in a column of Packing.Keep, a null marks a document without values, so it must not be filled
+		// In a column of Packing.Keep, a null marks a document without values. Filling it with 0 would hide that.
+		opts.Nulls = true
 		return t.open(opts)
 	}
 	return t.openWithoutCountingNulls(opts)

@@ -11,8 +11,11 @@ import (
 
 // This file translates the upcoming steps into rows of each table, so that the tables can prefetch their shards.
 
-// Follow tells each table which of its rows the steps will need: see shards.Table.Follow. It calls
-// steps often, for a few steps each time. It may be called again while the tables are read.
+// Follow tells each table which of its rows will be needed: see shards.Table.Follow. Follow may be called again while
+// the tables are being read.
+//
+// steps yields the steps of an epoch, omitting the first skip steps. It should be cheap to start, because it is called
+// often, for a few steps each time.
 func (r *Reader) Follow(steps func(epoch, skip int) iter.Seq[batch.Step]) (err error) {
 	if t := r.set.table; t != nil { // the samples are already rows of the only table
 		return t.Follow(steps)
@@ -36,12 +39,12 @@ type forecast struct {
 }
 
 const (
-	// A span ends at the next multiple of spanSteps, so that tables share spans wherever they start. It ends earlier
-	// if it has more than spanRows rows.
+	// A span ends when the step index reaches a multiple of spanSteps. Tables that start at different steps can therefore
+	// share the later spans. A span ends earlier once it has more than spanRows rows.
 	spanSteps = 64
 	spanRows  = 1 << 16
 
-	// These limit the cache. For small steps, they cover slightly more than a table prefetches.
+	// These limit the cache. If steps have few rows, the cached spans reach slightly further than a table looks ahead.
 	maxCachedSpans = 300
 	maxCachedRows  = 1 << 22
 )
@@ -76,7 +79,7 @@ func (f *forecast) stepsOf(t *table) func(epoch, skip int) iter.Seq[batch.Step] 
 	}
 }
 
-// yieldSteps yields the steps of stepsOf, from the given index to the end of the epoch.
+// yieldSteps yields the rows that t needs in each step, from the step with the given index to the end of the epoch.
 func (f *forecast) yieldSteps(t *table, epoch, index int, yield func(batch.Step) bool) {
 	for {
 		span := f.spanWith(epoch, index)

@@ -18,7 +18,8 @@ const givenLengthsMarker = "*"
 
 // bucketByLengths returns buckets for the lengths in b.Lengths, or in a column of numbers.
 func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
-	rows := s.freezeDrawFor("bucket") // the plan requires the same rows in every epoch, even if s is weighted
+	// The plan of the buckets requires the same rows in every epoch. If s draws them by weight, use the draw of one epoch.
+	rows := s.freezeDrawFor("bucket")
 	if rows.n > math.MaxInt32 {
 		return nil, rows.errorf("cannot bucket %d rows: the maximum is %d; bucket smaller subsets and then mix them",
 			rows.n, math.MaxInt32)
@@ -46,6 +47,7 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Record the buckets for saved cursors, so that resuming detects a change.
 	buckets.addFact("%d buckets of size %v by given lengths (%08x)", buckets.n, b.Size, buckets.plan.Checksum())
 	return buckets, nil
 }
@@ -53,10 +55,12 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 // hasNumberColumn reports whether the files have a column with one number for each row. That may be a
 // field of a struct, or a column that batches leave out.
 func (t *table) hasNumberColumn(column string) bool {
-	if i := columnIndex(t.Columns(), column); i >= 0 && t.Columns()[i].Kind != "value" {
+	// The type is known if the table reads the column, unless Options.Whole hides it behind the generic kind "value".
+	i := columnIndex(t.Columns(), column)
+	if isTypeKnown := i >= 0 && t.Columns()[i].Kind != "value"; isTypeKnown {
 		return isNumber(t.Columns()[i])
 	}
-	// The column is not selected, or Options.Whole hides its type. Find out by opening it separately.
+	// Otherwise open the column separately, which succeeds only if it has suitable numbers.
 	lengthTable, err := t.openLengthColumn(column)
 	if err != nil {
 		return false
@@ -69,7 +73,7 @@ func (t *table) hasNumberColumn(column string) bool {
 func (t *table) openLengthColumn(column string) (Table, error) {
 	opts := t.optionsForColumns([]string{column})
 	opts.Nulls = true
-	opts.MaxLength = 0
+	opts.MaxLength = 0 // this option is an error without a list column to truncate
 	lengthTable, err := t.open(opts)
 	if err != nil {
 		return nil, err
@@ -132,7 +136,7 @@ func (s *Set) readLengthColumn(ctx context.Context, column string) ([]float64, e
 }
 
 // rowsOfOneTable maps samples first to end-1 to table rows, and stops at the first sample that is in a different
-// table. For custom data, it returns at most customChunkRows rows.
+// table. For custom data (a user's pipeline.Data), it returns at most customChunkRows rows, the limit for one read.
 func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 	for sample := first; sample < end; sample++ {
 		leaf, row := s.find(sample)
@@ -150,7 +154,8 @@ func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 // readLengthsInto stores the value of rows[i] in lengths[i]. lengthTable comes from t.openLengthColumn.
 func (t *table) readLengthsInto(ctx context.Context, lengths []float64, lengthTable Table, rows []int) error {
 	if custom, ok := lengthTable.(*customTable); ok {
-		// Custom data may have bad rows, which count against Options.SkipBad, and are left out of the batch.
+		// Custom data may have unreadable rows, which count against Options.SkipBad. Their lengths stay 0, and b has only
+		// the other rows: its row k is rows[goodIndexes[k]].
 		return custom.readGoodRows(ctx, rows, t.countUnmeasuredRow, func(b *batch.Batch, goodIndexes []int) {
 			for k, length := range t.lengthValues(b, nil) {
 				lengths[goodIndexes[k]] = length

@@ -23,13 +23,14 @@ type histogramFunc = func(shard int) (map[int]int, error)
 // results in the same way.
 func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	results := make([]*Set, len(s.children))
-	// Package orderedopen delivers the warnings of parallel operations in the order of the children. To do so, it stores
-	// each child's turn in its context. Remove the turn left from opening the tables, and give them a new one.
+	// The children run in parallel, but their warnings should appear in order. Package orderedopen ensures that by
+	// storing each child's turn in a context. The tables' contexts still have the turns from when they were opened, so
+	// start from a context without one.
 	ctx := orderedopen.WithoutTurn(s.tables()[0].opts.Context)
 	err := orderedopen.Each(ctx, len(results), func(ctx context.Context, i int) (err error) {
 		for _, t := range s.children[i].tables() {
 			t.opts.Context = ctx
-			t.opts = orderedopen.Hooks(t.opts)
+			t.opts = orderedopen.Hooks(t.opts) // makes callbacks such as Warn wait for the turn in ctx
 		}
 		results[i], err = operation(s.children[i])
 		return err
@@ -62,8 +63,9 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 		Lengths:  s.newRowMeasurer().lengthsIn,
 		Stored:   func() (histogramFunc, error) { return s.storedLengths(strategy) },
 	}
-	// An array of equally long rows is fetched in slices (units) that are smaller than its shards. Plan it slice by
-	// slice. Stored lengths describe whole shards, so they do not apply.
+	// A unit is the data that is fetched at once: normally one or more shards, but for a large array file, a slice of a
+	// shard. If the set is a single such table, plan it slice by slice. Stored lengths describe whole shards, so they
+	// then do not apply.
 	if fetchedInSlices := len(s.sizes.Units) > len(s.sizes.Shards); fetchedInSlices && len(tables) == 1 {
 		cfg.Shards = s.sizes.Units
 		cfg.Stored = nil
@@ -71,8 +73,9 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 	return cfg
 }
 
-// storedLengths returns the stored lengths if they exist and are worth using. Otherwise it returns nil, which makes
-// the plan measure all rows now, and warns if that downloads data.
+// storedLengths returns the stored lengths if they exist, s is a whole table that is being packed, and lazy planning is
+// worthwhile. Otherwise it returns nil, so that the plan measures all rows now. If the files are remote, it then warns
+// of the download.
 func (s *Set) storedLengths(strategy groups.Strategy) (histogramFunc, error) {
 	t := s.tables()[0]
 	var advice string
@@ -85,7 +88,7 @@ func (s *Set) storedLengths(strategy groups.Strategy) (histogramFunc, error) {
 			return histogramOf, err
 		}
 		advice = fmt.Sprintf("to avoid the download, use an index created with shardfeed index --lengths %q", t.tokenColumn)
-	default:
+	default: // s is a selection, or has local files and so gets no warning
 		advice = "to avoid the download, call pack before select, or write the selected rows to a new dataset"
 	}
 	if s.hasRemoteFiles() {
@@ -95,8 +98,8 @@ func (s *Set) storedLengths(strategy groups.Strategy) (histogramFunc, error) {
 	return nil, nil
 }
 
-// prefersLazyPlanning reports whether the set has remote files, very many rows, or small shards. For a few large
-// local shards, lazy planning would only delay the first batches.
+// prefersLazyPlanning reports whether lazy planning is worthwhile: if the set has remote files, very many rows, or small
+// shards. With a few large local shards, planning each on its first read would only delay the first batches.
 func (s *Set) prefersLazyPlanning() bool {
 	const manyRows, largeShardRows = 1 << 27, 1 << 17
 	hasSmallShards := s.n < largeShardRows*len(s.sizes.Shards)
@@ -109,16 +112,17 @@ func (s *Set) planGroups(cfg groups.Config) (_ *Set, err error) {
 		cfg.InMemory = true // without modification times, a cached plan might be stale
 	}
 	if slices.ContainsFunc(s.tables(), (*table).isCustom) {
+		// The rows of a user's pipeline.Data may change. Measure them all now, so that a change can be detected later.
 		if cfg, err = s.preloadLengths(cfg); err != nil {
 			return nil, err
 		}
 	}
 	plan, err := groups.Open(cfg.Options.Context, cfg)
-	if isLostFile(err) {
+	if isLostFile(err) { // a file is missing or corrupt
 		plan, err = s.planDespiteLostFile(cfg, err)
 	}
 	if err != nil {
-		return nil, s.locateInvalidLength(err, cfg)
+		return nil, s.locateInvalidLength(err, cfg) // adds the row's location if err is about an invalid length
 	}
 	sizes := Sizes{Shards: plan.Groups, Units: plan.Units(s.sizes.Units)}
 	return &Set{child: s, plan: plan, n: intmath.Sum(plan.Groups), sizes: sizes, properties: s.properties}, nil

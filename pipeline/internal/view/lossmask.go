@@ -14,8 +14,8 @@ import (
 // This file applies Packing.LossMask to packed labels, and warns if the data seems to have a loss mask that the
 // user has not specified.
 //
-// The labels of a batch are called targets here. They are processed by segment: the part of a document that lies in
-// one packed row.
+// The labels of a batch are called targets here, and those equal to ignoredLabel don't count for the loss. They are
+// processed by segment: the part of a document that lies in one packed row.
 
 // lossMask is a column of a table that has 0 for the tokens that shouldn't count for the loss.
 type lossMask struct {
@@ -41,7 +41,8 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 	return nil
 }
 
-// findLossMasks sets t.masks to the specified loss mask or, without one, to the columns that look like one.
+// findLossMasks sets t.masks. If the user has set Packing.LossMask (t.lossMask), that column is the only mask. Otherwise
+// t.masks lists the columns that look like a loss mask.
 func (t *table) findLossMasks() {
 	for i, c := range t.effectiveColumns() {
 		applied := c.Name == t.lossMask
@@ -62,9 +63,9 @@ func looksLikeLossMask(c shards.Column) bool {
 	return strings.Contains(name, "mask") && !otherMask().MatchString(name) && len(c.Shape) == 1
 }
 
-// isOmittedLossMask reports whether a column is a loss mask that must be omitted from the batches. This is the
-// case if it is attention_mask, which a model must not receive with packed rows, or if some source does not have
-// it.
+// isOmittedLossMask reports whether a column is the loss mask of t, and must be omitted from the batches. A loss mask
+// is omitted in two cases: if it is attention_mask, which a model must not receive with packed rows, or if some source
+// lacks the column.
 func (r *Reader) isOmittedLossMask(t *table, name string) bool {
 	if name != t.lossMask {
 		return false
@@ -74,7 +75,7 @@ func (r *Reader) isOmittedLossMask(t *table, name string) bool {
 }
 
 // maskLabels sets the labels to ignoredLabel where Packing.LossMask is 0. It warns if a column that only
-// looks like a loss mask would exclude some labels.
+// looks like a loss mask would exclude some labels. g has the documents of the segments.
 func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) error {
 	for _, s := range segments {
 		segmentTargets := targets[:s.length]
@@ -137,7 +138,7 @@ func (r *Reader) checkSuspectedMask(m lossMask, targets []int64, g *gather, s se
 	}
 	// If the data has its own labels and the mask would exclude all of them, the mask must mean something else.
 	t := g.tables[s.table]
-	if !keepsSome && hasColumn(t.Columns(), labels) {
+	if wouldExcludeAll := !keepsSome; wouldExcludeAll && hasColumn(t.Columns(), labels) {
 		return nil
 	}
 	r.warnOfUnappliedMask(t, column.Name)

@@ -23,7 +23,9 @@ func (r *Reader) warnOfMatrixMismatch() {
 	}
 }
 
-// compareMatrix warns if two tables have different members for a matrix, or the same ones in a different order.
+// compareMatrix warns if two tables have a matrix's members in a different order. It also warns if the members
+// themselves differ by accident. That can happen with an empty list in Options.Matrices, which selects all of a
+// table's remaining columns.
 func (r *Reader) compareMatrix(matrix string, a, b *table) {
 	aMembers, bMembers := a.fileTraits().Members[matrix], b.fileTraits().Members[matrix]
 	if slices.Equal(aMembers, bMembers) {

@@ -21,7 +21,7 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 	if err := checkMixSources(children, names, weights); err != nil {
 		return nil, err
 	}
-	s, err := join(children)
+	s, err := join(children) // numbers the samples of the children end to end
 	if err != nil {
 		return nil, err
 	}
@@ -33,8 +33,9 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 	}
 	s.names = names
 	shares := normalized(weights)
+	// Facts are saved with a checkpoint, so that resuming detects a change.
 	s.addFact("mixture weights %.6g", shares)
-	if s.packing != nil {
+	if s.packing != nil { // convert shares of tokens to shares of packed rows
 		shares = rowShares(children, shares)
 	}
 	if s.streams {
@@ -72,7 +73,7 @@ func checkMixSources(children []*Set, names []string, weights []float64) error {
 func (s *Set) makeMixture(shares []float64, length int) error {
 	s.setShares(shares)
 	s.draw = func(orderer Orderer) (sampler.Order, error) { return s.newMixtureOrder(orderer, length) }
-	// Build the order once, to validate it and to learn the epoch length if length is 0.
+	// Build one order now, without shuffling, to validate it and to learn the epoch length if length is 0.
 	order, err := s.draw(sequential)
 	if err != nil {
 		return err
@@ -80,9 +81,9 @@ func (s *Set) makeMixture(shares []float64, length int) error {
 	s.givenLength = length
 	s.length = order.Len()
 	s.addFact("an epoch length of %d", s.length)
-	// For packed sources, compute the average number of tokens per row. The conversion prevents a fused multiply-add,
-	// so that all CPUs round alike.
+	// Average the children's tokens per packed row. If they are not packed, this is 0.
 	for i, child := range s.children {
+		// The explicit float64 prevents a fused multiply-add, so that all CPUs round alike.
 		s.tokensPerRow += float64(shares[i] * child.tokensPerRow)
 	}
 	return nil
@@ -116,13 +117,14 @@ func (s *Set) setShares(shares []float64) {
 	}
 }
 
-// remix returns a mixture of grouped, which has the packed rows or buckets of each source of s. It converts the
-// weights and the length, so that each source keeps its share of the documents.
+// remix rebuilds the mixture s after its sources have been packed or bucketed. grouped[i] has the resulting groups
+// (packed rows or buckets) of source i. The shares and the epoch length of s count documents, so remix converts them to
+// count groups. Each source thus keeps its share of the documents.
 //
 // For example, two sources have equal shares, and pack 2 and 8 documents into a row. Per document of the mixture,
 // they then contribute 1/4 and 1/16 of a row, so their shares of the packed rows are 0.8 and 0.2.
 func (s *Set) remix(grouped []*Set) (*Set, error) {
-	contributions := make([]float64, len(grouped)) // each source's packed rows or buckets, per document of the mixture
+	contributions := make([]float64, len(grouped)) // each source's groups per document of the mixture
 	groupsPerDocument := 0.0
 	for i := range grouped {
 		groupCount, documentCount := float64(grouped[i].Len()), float64(s.children[i].Len())

@@ -25,7 +25,7 @@ func normalized(weights []float64) []float64 {
 
 // rowShares converts shares of tokens to shares of packed rows, which differ since sources have different
 // amounts of padding. For example, equal shares of tokens from sources with 100 and 50 tokens per row require
-// 1/3 and 2/3 of the rows. If the difference is negligible for every source, it returns tokenShares unchanged.
+// 1/3 and 2/3 of the rows.
 func rowShares(children []*Set, tokenShares []float64) []float64 {
 	rowWeights := make([]float64, len(children))
 	for i, child := range children {
@@ -33,12 +33,12 @@ func rowShares(children []*Set, tokenShares []float64) []float64 {
 	}
 	shares := normalized(rowWeights)
 	if slices.EqualFunc(shares, tokenShares, differsNegligibly) {
-		return tokenShares
+		return tokenShares // keep the user's exact ratios
 	}
 	return shares
 }
 
-// differsNegligibly reports whether the difference is below 0.005, and also below 5% of tokenShare.
+// differsNegligibly reports whether two shares differ by less than 0.005, and also by less than 5% of tokenShare.
 func differsNegligibly(rowShare, tokenShare float64) bool {
 	const epsilon = 1e-12 // so that two shares of 0 count as equal
 	return math.Abs(rowShare-tokenShare) < min(0.005, tokenShare/20+epsilon)
@@ -57,7 +57,7 @@ func integerWeights(shares []float64) []int {
 	weights := make([]int, len(shares))
 	for scale := 1.0; bestError > exactEnough; scale++ {
 		for i, share := range shares {
-			atLeast := math.Ceil(share) // 1 for a positive share, and otherwise 0
+			atLeast := math.Ceil(share) // 1 for any positive share, so that its source is never rounded away
 			weights[i] = int(max(atLeast, math.Round(share*scale)))
 		}
 		sum := intmath.Sum(weights)

@@ -7,7 +7,8 @@ import (
 )
 
 // Neighbours is a sampling order that keeps consecutive samples in the same step, and shuffles the steps.
-// Consecutive buckets have similar lengths, so a step then needs little padding, and takes equally long on all ranks.
+// It is meant for samples that are sorted by length, such as buckets. A step then needs little padding, and takes
+// equally long on all ranks.
 type Neighbours struct {
 	N      int // the number of samples
 	Global int // the global batch size
@@ -23,9 +24,10 @@ func (o Neighbours) String() string {
 
 // Epoch implements sampler.Order.
 //
-// It divides the samples into consecutive full blocks of Global samples, with one short block for the remainder at a
-// random place among them. Each step reads one block: first the full blocks in random order, and then the short one.
-// For example, with N = 10, Global = 4 and one full block before the short one, the blocks are 0-3, 4-5 and 6-9.
+// It cuts the samples into full blocks of Global samples, and one short block for the remainder. The short block lies
+// at a random place among the others. For example, with N = 10 and Global = 4, the blocks may be 0-3, 4-5 and 6-9.
+//
+// Each step reads one block: first the full blocks in random order, and last the short one.
 func (o Neighbours) Epoch(seed uint64, epoch int) func(pos int) int {
 	fullBlocks, shortSize := o.N/o.Global, o.N%o.Global
 	fullBlockOfStep := sampler.Shuffled(fullBlocks).Epoch(seed, epoch)
@@ -38,7 +40,7 @@ func (o Neighbours) Epoch(seed uint64, epoch int) func(pos int) int {
 		if block < blocksBeforeShort {
 			return block * o.Global
 		}
-		return block*o.Global + shortSize
+		return block*o.Global + shortSize // the block lies after the short one
 	}
 	return func(pos int) int {
 		step, indexInStep := pos/o.Global, pos%o.Global

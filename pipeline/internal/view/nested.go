@@ -33,7 +33,8 @@ func (r *Reader) markForNesting(column string) (changed bool) {
 	return changed
 }
 
-// topLevelColumn returns the top-level column that a flat one may lie in.
+// topLevelColumn returns the top-level column that contains a flat column. It uses the path in the schema of some table.
+// If no schema has one, it guesses from the part of the name before the first dot.
 func topLevelColumn(tables []*table, column string) string {
 	for _, t := range tables {
 		if path := t.Paths()[column]; path != nil {
@@ -44,20 +45,23 @@ func topLevelColumn(tables []*table, column string) string {
 	return top
 }
 
-// rebuildableFields returns the fields of top in each table. ok is false if some table cannot rebuild the column, or
-// if it is an ordinary column in every table.
+// rebuildableFields returns the fields of top in each table. ok is true if top is nested in at least one table, and
+// every table can rebuild it.
 func (r *Reader) rebuildableFields(tables []*table, top string) (fieldsByTable [][]flatField, ok bool) {
 	classes := map[string][]string{} // the class names seen so far, by flat column
 	isNestedAnywhere := false
 	for _, t := range tables {
 		fields := t.fieldsOf(top)
-		alreadyMarked := t.nested[top] != nil
-		if fields == nil || alreadyMarked {
+		if fields == nil { // the fields are unknown, or the user has selected some of them by name
+			return nil, false
+		}
+		if t.nested[top] != nil { // top is rebuilt already, and the sources still do not match
 			return nil, false
 		}
 		for _, f := range fields {
 			c := t.Columns()[f.column]
-			if c.Kind == "image" && !r.whole { // the rebuilt column is JSON, in which images cannot be decoded
+			rebuildsAsJSON := !r.whole               // with Options.Whole, the rebuilt column has a binary encoding instead
+			if c.Kind == "image" && rebuildsAsJSON { // images in JSON could not be decoded
 				return nil, false
 			}
 			if bothSetAndDifferent(classes[c.Name], c.Classes) { // one label would have different meanings
@@ -66,7 +70,7 @@ func (r *Reader) rebuildableFields(tables []*table, top string) (fieldsByTable [
 			if c.Classes != nil {
 				classes[c.Name] = c.Classes
 			}
-			if len(f.path) > 0 || isNested(c) {
+			if isInsideTop := len(f.path) > 0; isInsideTop || isNested(c) {
 				isNestedAnywhere = true
 			}
 		}
@@ -88,9 +92,10 @@ func (t *table) storesFlattened(top string, fields []flatField) bool {
 
 // isPartOfRebuiltColumn reports whether a column that was read from the table goes into a rebuilt nested column.
 func (t *table) isPartOfRebuiltColumn(name string) bool {
-	if t.adapted == nil { // nothing is rebuilt
+	if t.adapted == nil { // t.adapted lists the columns after rebuilding, and is nil if none have changed
 		return false
 	}
-	wasAbsorbed := !hasColumn(t.adapted, name)
-	return wasAbsorbed || t.nested[name] != nil
+	isFieldOfTop := !hasColumn(t.adapted, name) // top has replaced it
+	isTop := t.nested[name] != nil
+	return isFieldOfTop || isTop
 }

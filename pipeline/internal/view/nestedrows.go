@@ -11,6 +11,8 @@ import (
 
 // This file rebuilds the values of a nested column, such as messages, from the flat columns of a batch, such as
 // messages.role and messages.content. nested.go explains when that is necessary.
+//
+// Each row is built as an encoded value: bytes in the format of package value, which records the type with the data.
 
 // flatBatch holds the rows that were read from a table, before any column is rebuilt.
 type flatBatch struct {
@@ -51,7 +53,8 @@ func (b flatBatch) appendNestedValue(data []byte, fields []flatField, row int) (
 	return value.AppendJSON(data, v)
 }
 
-// joinFields combines the fields of one row into an encoded value.
+// joinFields combines the fields of one row into an encoded value. It skips absent fields, which are those that the
+// row's file does not have. If all are absent, so is the result.
 func (b flatBatch) joinFields(fields []flatField, row int) (v value.Buffer, err error) {
 	var joined value.Joined
 	allAbsent := true
@@ -86,6 +89,7 @@ func (b flatBatch) encodedCell(column, row int) (v value.Buffer) {
 	case null.Row: // the whole cell is null
 		v.Null(kind)
 	default: // some of the cell's values are null
+		// Row asks about each number and each inner list, as a range of n values. It encodes a null if allNull is true.
 		allNull := func(first, n int) bool { return !slices.Contains(null.Values[first:first+n], false) }
 		v.Row(c, kind, row, allNull)
 	}

@@ -28,7 +28,7 @@ func optionalFills(requested map[string]float64, kept []string) map[string]float
 		fills[name] = 0
 	}
 	maps.Copy(fills, requested)
-	// "*" is Fill's wildcard rather than a column. Packing has separate rules for the other names here.
+	// "*" is the wildcard of Options.Fill, not a column. The other names have their own rules in packing.
 	neverOptional := append([]string{"*", inputIDs, attentionMask, positionIDs}, kept...)
 	for _, name := range neverOptional {
 		delete(fills, name)
@@ -42,26 +42,27 @@ func (t *table) isOptional(column string) bool {
 	return ok
 }
 
-// findFillColumns checks that the names in t's Options.Fill and Options.FillText match a column. This was not
-// checked when t was opened, because an optional column may exist only in a different source, or only in the later
-// documents of a stream.
+// findFillColumns checks that the names in t's Options.Fill and Options.FillText match a column. This was not checked
+// when t was opened, because an optional column may exist only in a different source, or only in the later documents of
+// a stream.
 func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
-		if t.isOrdinaryFill(name) {
+		if t.isOrdinaryFill(name) { // only replaces nulls
 			continue
 		}
 		if r.anySourcePacks(name) { // already found
 			continue
 		}
 		isStored := hasColumn(t.storedColumns, name)
-		if !isStored && slices.Contains(keep.TokenTypes, name) { // the type of these columns is known without a search
+		if !isStored && slices.Contains(keep.TokenTypes, name) {
+			// A token type column always contains integers, so it can be added without finding it in the data.
 			t.addOptional(int64Lists(name))
 		}
 		if err := r.searchStreams(ctx, name); err != nil {
 			return err
 		}
-		if !isStored && !r.anySourcePacks(name) {
+		if found := isStored || r.anySourcePacks(name); !found {
 			return fault.Optionf("pipeline: column %q in Options.Fill was not found among the per-token columns of %s "+
 				"(in a stream, only the first documents are searched); correct the name, or remove its fill value", name, t.name)
 		}
@@ -69,8 +70,8 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	return nil
 }
 
-// isOrdinaryFill reports whether an entry of Options.Fill may just replace nulls, rather than declare an optional
-// column.
+// isOrdinaryFill reports whether an entry of Options.Fill is taken to just replace nulls. The other entries declare an
+// optional column: they name either a stored list column, or a column that the table certainly lacks.
 func (t *table) isOrdinaryFill(name string) bool {
 	if i := columnIndex(t.storedColumns, name); i >= 0 && isList(t.storedColumns[i]) {
 		return false
@@ -78,11 +79,14 @@ func (t *table) isOrdinaryFill(name string) bool {
 	if name == "*" {
 		return true
 	}
-	// A name need not be stored if LooseFill allows unknown names, if the table is custom data, or if
-	// Options.Matrices may have combined the column with others under a new name.
-	namesAreUnchecked := t.opts.LooseFill || t.isCustom() || len(t.opts.Matrices) > 0
-	isColumnOrParent := func(c shards.Column) bool { return name == c.Name || strings.HasPrefix(name, c.Name+".") }
-	return namesAreUnchecked || slices.ContainsFunc(t.storedColumns, isColumnOrParent)
+	// Accept any other name if it cannot be checked. That is so if Options.LooseFill allows unknown names, if the table
+	// is a user's pipeline.Data, or if Options.Matrices may have combined the column with others under a new name.
+	if t.opts.LooseFill || t.isCustom() || len(t.opts.Matrices) > 0 {
+		return true
+	}
+	// Otherwise the name must be a stored column, or a field within one, such as "meta.score" within "meta".
+	coversName := func(c shards.Column) bool { return name == c.Name || strings.HasPrefix(name, c.Name+".") }
+	return slices.ContainsFunc(t.storedColumns, coversName)
 }
 
 // anySourcePacks reports whether some source provides a column for packing.
@@ -90,7 +94,8 @@ func (r *Reader) anySourcePacks(name string) bool {
 	return slices.ContainsFunc(r.tables, func(t *table) bool { return hasColumn(t.effectiveColumns(), name) })
 }
 
-// searchStreams reads ahead in one stream after another, until one of them finds an optional column.
+// searchStreams looks for an optional column in the streams that have a fill value for it. It reads ahead in one after
+// another, and stops once some source provides the column. Not finding it is not an error.
 func (r *Reader) searchStreams(ctx context.Context, name string) error {
 	for _, t := range r.tables {
 		if t.stream == nil || !t.isOptional(name) {
@@ -109,22 +114,22 @@ func (r *Reader) searchStreams(ctx context.Context, name string) error {
 // addOptionalFromOthers adds to t the optional columns that only other sources have.
 func (r *Reader) addOptionalFromOthers(t *table) error {
 	for _, other := range r.tables {
-		for _, c := range other.effectiveColumns()[1:] { // the tokens come first
+		for _, c := range other.effectiveColumns()[1:] { // skip the tokens, which come first
 			if !r.needsColumnOf(t, other, c.Name) {
 				continue
 			}
 			if fill, ok := r.agreedFill(other, c.Name); ok {
-				t.fills[c.Name] = fill // makes the column optional in t
+				t.fills[c.Name] = fill // t adopts the fill value of other, which makes the column optional in t
 			}
 			if !t.isOptional(c.Name) {
-				continue // matchColumns reports the missing column
+				continue // without a fill value, the column is simply missing, which matchColumns reports later
 			}
-			if t.hasUnpackable(c.Name) {
+			if t.hasUnpackable(c.Name) { // treating the column as missing would silently discard its values
 				return fault.Optionf("pipeline: source %s has per-token column %q, "+
 					"but in source %s that column is not a list with one number per token; "+
 					"fix the column in that source, or exclude it with Options.Columns", other.name, c.Name, t.name)
 			}
-			t.addOptional(asNumbers(c))
+			t.addOptional(asNumbers(c)) // a column of bytes is packed as lists of uint8
 		}
 	}
 	return nil
@@ -135,35 +140,36 @@ func (r *Reader) needsColumnOf(t, other *table, name string) bool {
 	switch {
 	case name == labels: // a table without labels uses its tokens
 		return false
-	case r.isOmittedLossMask(other, name) && name != t.lossMask: // it only masks other's labels
-		return false
+	case r.isOmittedLossMask(other, name) && name != t.lossMask:
+		return false // the column is only the other table's loss mask, and does not appear in the batches
 	case slices.Contains(r.keptColumns(), name): // any source may omit a column of Packing.Keep
 		return false
 	}
 	return !hasColumn(t.effectiveColumns(), name)
 }
 
-// agreedFill returns the fill value that t has for a column. ok is false if it has none, or if another source has
-// a different one.
-func (r *Reader) agreedFill(t *table, name string) (fill float64, ok bool) {
-	fill, ok = t.fills[name]
+// agreedFill returns the fill value that source has for a column. ok is true if it has one, and no other source has a
+// different one.
+func (r *Reader) agreedFill(source *table, name string) (fill float64, ok bool) {
+	fill, ok = source.fills[name]
 	disagrees := func(other *table) bool { return other.isOptional(name) && other.fills[name] != fill }
 	return fill, ok && !slices.ContainsFunc(r.tables, disagrees)
 }
 
-// hasUnpackable reports whether a column that the table does not pack is stored in a form that cannot be packed.
-// Treating that column as missing would silently discard its values.
+// hasUnpackable reports whether the table stores a column in a form that cannot be packed. The column must not be among
+// t.effectiveColumns().
 func (t *table) hasUnpackable(name string) bool {
 	i := columnIndex(t.storedColumns, name)
 	if i < 0 {
 		return false
 	}
-	// A table that is not a stream already packs every column that it can.
 	if t.stream == nil {
-		return true
+		return true // if the column could be packed, it would be among t.effectiveColumns()
 	}
-	// A stream checks list columns and the output of its transform itself, for each document.
-	return t.stream.Transform == nil && !isList(t.storedColumns[i])
+	// In a stream, a list may yet prove packable, and a transform may change any column. The stream checks those cases
+	// itself, for each document.
+	mayBePackable := t.stream.Transform != nil || isList(t.storedColumns[i])
+	return !mayBePackable
 }
 
 // addOptional adds a column that has not been seen in the table. In a stream, later documents may still have it.

@@ -52,7 +52,8 @@ func (r *Reader) File(sample int) string {
 	return node.table.File(row)
 }
 
-// ValueFile calls shards.Table.ValueFile for a sample. It returns "" if the sample is not a row of such a table.
+// ValueFile returns the name of the media file, such as an image, that a sample has in a column. It returns "" if there
+// is none: see shards.Table.ValueFile.
 func (r *Reader) ValueFile(column string, sample int) string {
 	if !r.rows.inRange(sample) {
 		return ""
@@ -64,7 +65,8 @@ func (r *Reader) ValueFile(column string, sample int) string {
 	return node.table.ValueFile(column, row)
 }
 
-// hasNamedFiles reports whether s has a table that can name the file of a row. The data of pipeline.New cannot.
+// hasNamedFiles reports whether s has a table that can name the file of a row. Every table can, except one that just
+// passes through the batches of the user's data (pipeline.New).
 func (s *Set) hasNamedFiles() bool { return s.table != nil && s.table.passthrough == nil }
 
 // Origins returns, for each sample, the source, file and row that it comes from: see batch.Batch.Origins. A
@@ -129,7 +131,7 @@ func (r *Reader) originAt(leaf *Set, file string, row int) batch.Origin {
 
 // sourceNames returns the source names of the outermost mixture, or nil if it has none.
 func (s *Set) sourceNames() []string {
-	for s.children == nil && s.child != nil {
+	for s.children == nil && s.child != nil { // descend to the first set that has several children
 		s = s.child
 	}
 	return s.names
@@ -137,11 +139,13 @@ func (s *Set) sourceNames() []string {
 
 // publicName returns a file name that is absolute and free of credentials, so that it can be logged.
 func (r *Reader) publicName(file string) string {
+	isURL := strings.Contains(file, "://")
 	switch {
-	case strings.Contains(file, "://") && strings.ContainsAny(file, "@?#"):
+	case isURL && strings.ContainsAny(file, "@?#"): // a user name, query or fragment may contain credentials
 		return redact.Path(file)
-	case file == "" || strings.Contains(file, "://") || filepath.IsAbs(file):
+	case file == "" || isURL || filepath.IsAbs(file):
 		return file
 	}
-	return r.dir + string(filepath.Separator) + file // filepath.Join would clean "symlink/..", changing its meaning
+	// The path is relative to the working directory, r.dir. filepath.Join would clean "symlink/..", changing its meaning.
+	return r.dir + string(filepath.Separator) + file
 }

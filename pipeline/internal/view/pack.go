@@ -13,7 +13,7 @@ import (
 // This file sets up packing, which joins documents into rows of a fixed length. It validates the options, and plans
 // which documents go in each row. packinputs.go chooses the columns to read, and packedbatch.go builds the batches.
 
-// Packing is pipeline.Packing.
+// Packing has the options of Pack. It mirrors pipeline.Packing, which documents the fields.
 type Packing struct {
 	Length           int
 	Column, Strategy string
@@ -24,7 +24,7 @@ type Packing struct {
 	TooLong          string
 }
 
-// drop is the value of Packing.TooLong that leaves out documents.
+// drop is the value of Packing.TooLong that leaves out documents longer than a row, instead of splitting them.
 const drop = "drop"
 
 // Pack returns rows that are packed from the documents of the set.
@@ -36,7 +36,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	if s.streams {
 		return s.packStream(p, strategy)
 	}
-	if s.children != nil { // pack each source separately
+	if s.children != nil { // a mixture or concatenation: pack each source separately
 		return s.mapChildren(func(child *Set) (*Set, error) { return child.Pack(p) })
 	}
 	documents, err := s.openForPacking(p)
@@ -65,8 +65,8 @@ func (s *Set) checkPacking(p Packing, strategy groups.Strategy) error {
 	return s.checkKeep(p, strategy)
 }
 
-// openForPacking reopens the tables with the columns that packing needs. It returns the set of documents to pack,
-// which is s unless splitDocumentsAt has renumbered them.
+// openForPacking reopens the tables with the columns that packing needs. It returns the set of documents to pack. That
+// is normally s, but a new set for raw token files whose long documents had to be split at a different length.
 func (s *Set) openForPacking(p Packing) (*Set, error) {
 	if err := s.discoverCustomColumns(); err != nil {
 		return nil, err
@@ -96,15 +96,17 @@ func (t *table) splitsAtDefaultLength() bool {
 }
 
 // splitDocumentsAt reopens a table of token files so that long documents are split at the packed length instead
-// of the default length. This renumbers the rows, so it returns a new set. If a selection or an index depends on the
-// row numbers, it warns and returns s unchanged.
+// of the default length. This renumbers the rows, so it returns a new set.
+//
+// Renumbering is impossible if s is a selection of the rows, or if the files have an index (from shardfeed index) that
+// fixes the length. It then warns, and returns s unchanged.
 func (s *Set) splitDocumentsAt(t *table, length int) *Set {
-	if s.table == t { // no selection lies between the set and the table
+	if isWholeTable := s.table == t; isWholeTable {
 		t.opts.Tokens = length
 		if err := t.reopenWithColumns(columnNames(t.Columns())); err == nil {
 			return t.set()
 		}
-		t.opts.Tokens = 0
+		t.opts.Tokens = 0 // reopening has failed, as it does with an index, so keep the table that is open
 	}
 	t.opts.Warn(fmt.Sprintf("%s: long documents are split at the default length instead of the packed length, "+
 		"which may add unnecessary splits; set Options.Tokens to %d, and use the same value if you run shardfeed index",
@@ -114,12 +116,13 @@ func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 
 // packDocuments returns the packed rows of a set whose tables are ready for packing.
 func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
-	documents := s.freezeDrawFor("pack") // the plan requires the same rows in every epoch, even if s is weighted
+	// The plan requires the same documents in every epoch. If s draws them by weight, use the draw of one epoch.
+	documents := s.freezeDrawFor("pack")
 	packed, err := documents.planGroups(documents.packingConfig(p, strategy))
 	if err != nil {
 		return nil, err
 	}
-	dropped := packed.plan.TooLong
+	dropped := packed.plan.TooLong // the number of documents that Packing.TooLong has left out
 	if packed.n == 0 {
 		packed.plan.Close()
 		if dropped > 0 {
@@ -160,8 +163,8 @@ func (s *Set) packingConfig(p Packing, strategy groups.Strategy) groups.Config {
 			leaf, row := s.find(document)
 			return leaf.table.checkSplittable(ctx, row, tokens, p.Length)
 		}
-		// Stored lengths let the plan postpone reading documents. If all files are local, ignore them and plan
-		// everything now, so that a document that is too long fails before training.
+		// cfg.Stored provides document lengths that were saved with the dataset, which let the plan postpone reading the
+		// documents. For local files, read them all now instead, so that a forbidden split fails before training.
 		if !s.hasRemoteFiles() {
 			cfg.Stored = nil
 		}

@@ -25,6 +25,7 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 			"reduce the batch size", tokens)
 	}
 	const documentsPerRow = 32 // an estimate, used only to preallocate memory
+	// g collects the documents of the step from all tables.
 	g := r.newGather(documentsPerRow * len(step.Samples))
 	defer g.release()
 	segments, err := r.readSegments(ctx, step, g)
@@ -44,7 +45,7 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 		return nil, err
 	}
 	r.warnOfPadding(ctx, g) // warns if the tokenizer had already padded the documents
-	if r.whole {
+	if r.whole {            // Options.Whole asks for an encoded copy instead of b
 		defer b.Release()
 		return r.encodeCells(b)
 	}
@@ -58,14 +59,16 @@ func (r *Reader) newPackedBatch(step batch.Step, segmentCount int, kept map[stri
 	for i, c := range r.Columns {
 		fields[i] = c.Field
 		if c.Kind == keep.Kind {
-			fields[i], _ = r.keptFields.Of(c.Name) // these documents may be the first to reveal the type and shape
+			// A kept column has a placeholder type until a document has values in it. That may have happened only in
+			// this batch, so look up the current type, whether it is known or still the placeholder.
+			fields[i], _ = r.keptFields.Of(c.Name)
 		}
 		if !c.Ragged() {
 			continue
 		}
 		if values, isKept := kept[c.Name]; isKept {
 			raggedItems = append(raggedItems, totalItems(values))
-		} else { // cu_seq_lens_q and cu_seq_lens_k
+		} else { // cu_seq_lens_q and cu_seq_lens_k have the start of each segment, and the end of the last one
 			raggedItems = append(raggedItems, segmentCount+1)
 		}
 	}
@@ -74,8 +77,8 @@ func (r *Reader) newPackedBatch(step batch.Step, segmentCount int, kept map[stri
 
 // fillPackedBatch writes all columns of b, and then applies the loss mask to its labels.
 func (r *Reader) fillPackedBatch(b *batch.Batch, g *gather, segments []segment, kept map[string][]keptValues) error {
-	for i, pad := range r.pads { // r.pads has an entry for each per-token column
-		if i == positionsColumn { // markBoundaries generates the positions
+	for i, pad := range r.pads { // r.pads has the padding value of each per-token column
+		if i == positionsColumn { // generated below
 			continue
 		}
 		column := cellsOf(b.Layout.At(b.Slab, i))
@@ -83,7 +86,7 @@ func (r *Reader) fillPackedBatch(b *batch.Batch, g *gather, segments []segment, 
 			return err
 		}
 	}
-	r.markBoundaries(b, segments)
+	r.markBoundaries(b, segments) // writes the positions and the boundary columns
 	for name, values := range kept {
 		if name == positionIDs { // overwrite the generated positions
 			copyPositions(b.Column(name), values, segments, r.set.packing.Length)
@@ -116,8 +119,8 @@ func (g *gather) copySegments(to cells, byTable []cells, segments []segment, pad
 	return nil
 }
 
-// valuesOf returns a column's values for the tokens of a segment. If the document omits an optional column, it
-// returns the fill value for each token.
+// valuesOf returns a column's values for the tokens of a segment. A document may omit an optional column, which is one
+// that has a fill value. The result then repeats that value for each token.
 func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 	values, n := c.row(s.row)
 	if t := g.tables[s.table]; n == 0 && t.isOptional(c.Name) {
@@ -126,7 +129,8 @@ func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 			return nil, fault.Optionf("pipeline: invalid Options.Fill for column %q: value %v cannot be represented as %v",
 				c.Name, t.fills[c.Name], c.Type)
 		}
-		return bytes.Repeat(fill, s.length*c.itemBytes/len(fill)), nil
+		segmentBytes := s.length * c.itemBytes
+		return bytes.Repeat(fill, segmentBytes/len(fill)), nil
 	}
 	if n != s.documentLength {
 		return nil, g.errorAt(s.rowRef, "column %q has %d values for %d tokens; "+
@@ -154,7 +158,7 @@ func (r *Reader) encodeCells(b *batch.Batch) (*batch.Batch, error) {
 	return batch.From(b.Step, columns...)
 }
 
-// encodeKept adds the items of a packed row as one tensor, or a null if there are none.
+// encodeKept encodes the items that a packed row has in a kept column: as one tensor, or as a null if there are none.
 func encodeKept(to *value.Buffer, items batch.Column) {
 	if items.Rows == 0 {
 		to.Add(value.Null, nil)

@@ -15,8 +15,8 @@ import (
 // This file chooses the padding value of each column, and validates the options for padding. Options.Pad has the
 // values, and Options.PadMultiple rounds the padded length of a batch up to a multiple.
 
-// setPads sets r.pads to the padding value of each column. The tables' Options.Pad take precedence over defaults.
-// It fails if a column has a padding value, but does not satisfy canPad.
+// setPads sets r.pads to the padding value of each column, encoded in the column's type. A column's value comes from
+// Options.Pad, or else from defaults. Every column that has a value must satisfy canPad.
 func (r *Reader) setPads(defaults map[string]float64, canPad func(shards.Column) bool) error {
 	requested, err := r.requestedPads()
 	if err != nil {
@@ -66,7 +66,8 @@ func (r *Reader) padMultiple() int { return r.tables[0].opts.PadMultiple }
 // checkPadMultiple fails if Options.PadMultiple differs between sources, has no effect, or cannot be satisfied.
 func (r *Reader) checkPadMultiple() error {
 	multiple := r.padMultiple()
-	hasPadding := r.set.buckets || r.set.packing != nil || r.whole // with Options.Whole, the caller does the padding
+	// Buckets and packed rows are always padded. With Options.Whole (r.whole), the caller may pad the rows itself.
+	hasPadding := r.set.buckets || r.set.packing != nil || r.whole
 	for _, t := range r.tables {
 		if t.opts.PadMultiple != multiple {
 			return fault.Optionf("pipeline: Options.PadMultiple is %d for source %d (%s), but %d for source 0; "+
@@ -78,20 +79,22 @@ func (r *Reader) checkPadMultiple() error {
 		return fault.Optionf("pipeline: Options.PadMultiple has no effect because no column is padded; " +
 			"set a padding value in Options.Pad")
 	}
+	// Packed rows have a fixed length, so rounding it up to the multiple must not change it.
 	if p := r.set.packing; p != nil && padding.Length(p.Length, multiple) != p.Length {
 		return fault.Optionf("pipeline: Options.PadMultiple %d does not divide the packed length %d; "+
 			"omit the option, or change the packed length", multiple, p.Length)
 	}
-	return padding.Check(multiple)
+	return padding.Check(multiple) // fails if it is negative or too large
 }
 
-// checkTokensArePadded fails if Options.PadMultiple is set and the named token column has a fixed shape. Such a column is not
-// padded, so the attention mask that bucketing adds would be longer than the tokens.
-func (r *Reader) checkTokensArePadded(tokens string) error {
-	i := columnIndex(r.Columns, tokens)
-	if r.padMultiple() > 0 && i >= 0 && !r.Columns[i].Ragged() {
+// checkTokensArePadded checks that Options.PadMultiple can lengthen the token column of bucketed batches. It lengthens
+// their attention mask, so it must do the same to the tokens, but a column with a fixed shape is never padded.
+func (r *Reader) checkTokensArePadded(tokenColumn string) error {
+	i := columnIndex(r.Columns, tokenColumn)
+	hasFixedShape := i >= 0 && !r.Columns[i].Ragged()
+	if r.padMultiple() > 0 && hasFixedShape {
 		return fault.Optionf("pipeline: Options.PadMultiple is set, but column %q has a fixed shape and is not padded automatically; "+
-			"add this column and all other per-token columns to Options.Pad", tokens)
+			"add this column and all other per-token columns to Options.Pad", tokenColumn)
 	}
 	return nil
 }

@@ -21,7 +21,8 @@ type Reader struct {
 	// instead of a column, it is givenLengthsMarker.
 	Tokens string
 
-	// These two sets differ only with buckets, where a step lists buckets, but its batch lists the rows in them.
+	// These two sets are normally the same. They differ if the rows are grouped into buckets of similar length: a step
+	// then lists buckets, but its batch lists the rows in those buckets.
 	set  *Set // defines the sample numbers in steps
 	rows *Set // defines the sample numbers in batches
 
@@ -37,14 +38,15 @@ type Reader struct {
 	keptState // the columns of Packing.Keep
 }
 
-// NewReader checks that the tables of a set are compatible. If there are streams, call Describe next.
+// NewReader returns a Reader for s, after checking that its tables have compatible columns. The columns of streams are
+// not known yet, so if s has any, that check is left to Describe, which the caller must call next.
 func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	if err := s.discoverCustomColumns(); err != nil {
 		return nil, err
 	}
 	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
-	r.dir, _ = os.Getwd() // if this fails, no relative path can have been opened, so r.dir is not needed
-	s.markSources(noSource)
+	r.dir, _ = os.Getwd()   // if this fails, no relative path can have been opened, so r.dir is not needed
+	s.markSources(noSource) // tells each set which source it belongs to
 	r.hasSources = len(s.collect(isJoin)) > 0
 	r.attachTables()
 	firstTable := r.tables[0]
@@ -68,7 +70,7 @@ func (r *Reader) attachTables() {
 	for i, t := range r.tables {
 		t.number = i
 		t.warned = &r.warned
-		if t.isCustom() { // custom data has no files
+		if t.isCustom() { // a user's implementation of pipeline.Data has no files
 			t.fileTableIndex = -1
 		} else {
 			t.fileTableIndex = fileTables
@@ -80,7 +82,7 @@ func (r *Reader) attachTables() {
 // bucketedRows returns a set that numbers the rows of all bucketed sources end to end.
 func (s *Set) bucketedRows() *Set {
 	var sources []*Set
-	for _, buckets := range s.collect(hasPlan) {
+	for _, buckets := range s.collect(hasPlan) { // a set with a plan groups the rows of its child into buckets
 		sources = append(sources, buckets.child)
 	}
 	rows, _ := join(sources) // cannot fail, because all sources have plain rows
@@ -91,8 +93,8 @@ func (s *Set) bucketedRows() *Set {
 func (r *Reader) describe(ctx context.Context) error {
 	switch firstTable := r.tables[0]; {
 	case firstTable.passthrough != nil || len(r.typedTables()) == 0:
-		// The data comes from pipeline.New, whose batches pass through unchanged, or from streams of opaque bytes.
-		// Either way, only user code knows the columns.
+		// The batches come unchanged from the data of pipeline.New, or no table has typed columns because all are
+		// streams of opaque bytes. Either way, only user code knows the columns.
 		return nil
 	case firstTable.use == Direct:
 		r.Columns = firstTable.Columns() // the only table builds the batches itself
@@ -103,15 +105,16 @@ func (r *Reader) describe(ctx context.Context) error {
 	return r.describeRows()
 }
 
-// Rows returns the range of the sample numbers in batches: they are from 0 to Rows()-1.
+// Rows returns the number of distinct samples that batches can contain. They are numbered from 0 to Rows()-1.
 func (r *Reader) Rows() int { return r.rows.n }
 
-// Draws reports whether an epoch may read a sample many times.
+// Draws reports whether an epoch may read a sample many times, as with weighted sets, mixtures and streams.
 func (r *Reader) Draws() bool { return r.set.draw != nil || r.set.streams }
 
-// Resolve returns a step with rows in place of buckets. A step with Groups has rows already.
+// Resolve replaces the buckets of a step with their rows, and records the bucket boundaries in Step.Groups. It returns
+// a step that already lists rows unchanged.
 func (r *Reader) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
-	if !r.set.buckets || step.Groups != nil {
+	if listsRows := !r.set.buckets || step.Groups != nil; listsRows {
 		return step, nil
 	}
 	if err := r.set.checkRange(step.Samples); err != nil {
@@ -131,7 +134,7 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	if r.set.packing != nil {
 		return r.readPacked(ctx, step)
 	}
-	g := r.newGather(len(step.Samples))
+	g := r.newGather(len(step.Samples)) // g reads one batch from each table that has requested rows
 	for _, sample := range step.Samples {
 		g.add(r.rows, sample, sample) // an unpacked sample needs only the row with its own number
 	}
@@ -171,7 +174,8 @@ func stepOfReturnedRows(b *batch.Batch, requestedRows []int, step batch.Step) (b
 		step.Padded = b.Padded
 		return step, nil
 	}
-	// Some returned row numbers were not requested. If their count is right, assume that the rows are in order.
+	// b has row numbers that were not requested, so its numbering says nothing. If it has the right number of rows,
+	// assume that they are the requested ones, in order.
 	if len(b.Samples) == len(step.Samples) {
 		return step, nil
 	}

@@ -11,21 +11,21 @@ import (
 // Replacer chooses replacements for lost samples, which are those in missing or corrupt files. It is safe for
 // concurrent use.
 //
-// Each sample has a list of candidates, which depends only on the seed and the epoch (candidates.go). The first
-// candidate that is allowed and isn't lost replaces it. So the result doesn't depend on the number of ranks, or on the
-// order in which losses are found.
+// Each sample has a list of candidates, which depends only on the seed and the epoch (candidates.go). Its replacement is
+// the first candidate that is readable and "allowed", meaning that an epoch could read it anyway. So the result doesn't
+// depend on the number of ranks, or on the order in which losses are found.
 type Replacer struct {
 	Seed uint64
-	// Everywhere spreads the replacements over all shards. It suits orders that read all shards at
-	// once. Otherwise, one other shard replaces a lost one, chosen anew in each epoch. A
+	// Everywhere spreads the replacements over all shards, which suits orders that read all shards at once.
+	// If it is false, the replacements for a lost shard come from one other shard, chosen anew in each epoch. A
 	// machine then downloads and keeps as many shards as without the loss.
 	Everywhere bool
 
-	pools sync.Map // a func() candidatePool for each *Set
+	pools sync.Map // caches where each set's candidates come from; maps *Set to func() candidatePool
 }
 
-// Replace returns the step with its lost samples replaced. A replacement comes from the same source and
-// selection, and must be among the allowed rows. allowed is called only if a sample is lost.
+// Replace returns the step with its lost samples replaced by allowed rows from the same source. It calls allowed to get
+// those rows, but only if a sample is lost.
 //
 // The samples of a step may form groups, such as buckets, whose total size is limited. A replacement must then also
 // fit in its group. If none does, the lost sample is left in the step.
@@ -42,8 +42,9 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 	if err != nil {
 		return step, err
 	}
-	if allowedRows.Limit != nil && step.Groups != nil {
-		// Every lost sample has a candidate, but the first one may not fit in its group. Choose again, group by group.
+	if hasLimitedGroups := allowedRows.Limit != nil && step.Groups != nil; hasLimitedGroups {
+		// replaceWithFirst has verified that candidates exist, but it ignores the limit. Undo its choices, and choose
+		// again group by group.
 		copy(samples, step.Samples)
 		for i, end := range step.Groups[1:] { // step.Groups lists the boundaries of the groups
 			group := samples[step.Groups[i]:end]
@@ -83,9 +84,10 @@ func firstOf(samples iter.Seq[int]) (int, bool) {
 
 // usableCandidates yields the candidates for a lost sample that are allowed, readable, and from the same source.
 func (r *Replacer) usableCandidates(sample, epoch int, lost *Losses, allowedRows *Allowed) iter.Seq[int] {
+	// Candidates come from the part of the mixture or concatenation that contains the sample.
 	part, partStart := lost.reader.rows.joinedPartWith(sample)
 	sampleInPart := sample - partStart
-	// The part may still span several sources, as a selection from a concatenation does.
+	// That part may itself have several sources, if it is a selection from a concatenation. So compare sources too.
 	source := part.sourceOf(sampleInPart)
 	return func(yield func(int) bool) {
 		for candidate := range r.candidates(part, sampleInPart, epoch) {
@@ -115,10 +117,10 @@ func (s *Set) joinedPartWith(sample int) (part *Set, start int) {
 // sourceOf returns the set that a sample comes from: a table's set for a plain row, or the packed set for a packed row.
 func (s *Set) sourceOf(sample int) *Set {
 	node, row := s.find(sample)
-	// If several tables were joined before packing, the packed set belongs to no source. Use the table of the row's
-	// first document instead, provided that the row has been planned already.
-	if node.plan != nil && node.source == noSource && len(node.tables()) > 1 {
-		if pieces := node.plan.Planned(row); len(pieces) > 0 {
+	isPackedRow := node.plan != nil
+	joinedBeforePacking := isPackedRow && node.source == noSource && len(node.tables()) > 1
+	if joinedBeforePacking { // the packed set spans several sources, so use that of the row's first document
+		if pieces := node.plan.Planned(row); len(pieces) > 0 { // empty until the row's documents have been chosen
 			node, _ = node.child.find(pieces[0].Document)
 		}
 	}

@@ -6,6 +6,9 @@ import (
 )
 
 // rowMeasurer counts the tokens in the rows of a set, so that they can be packed or bucketed.
+//
+// A set is a tree whose leaves each have a table. A table reads either files or custom data, which is a user's
+// implementation of pipeline.Data.
 type rowMeasurer struct {
 	set *Set
 
@@ -26,10 +29,10 @@ type lengthRequest struct{ row, resultIndex int }
 
 // lengthsIn returns the number of tokens in each row of the set from first to end-1.
 func (m rowMeasurer) lengthsIn(ctx context.Context, first, end int) ([]int, error) {
-	if t := m.set.table; t != nil {
+	if t := m.set.table; t != nil { // the set is itself a leaf
 		return t.measureRange(ctx, first, end)
 	}
-	// The set selects or joins rows, so divide them among their tables.
+	// Otherwise the set selects or joins the rows of its leaves. Group the rows by leaf, and measure each group.
 	byLeaf := map[*Set][]lengthRequest{}
 	lengths := make([]int, end-first)
 	for i := range lengths {
@@ -58,8 +61,8 @@ func (t *table) measureRange(ctx context.Context, first, end int) ([]int, error)
 	return t.lengths.LengthsIn(ctx, t.tokenColumn, first, end)
 }
 
-// measureCustomRequests answers requests for custom data. It reads only the requested rows, because others are
-// costly and may be bad.
+// measureCustomRequests answers requests for custom data. It reads exactly the requested rows, because each row runs
+// user code, which may be slow or fail on rows that were not selected.
 func (t *table) measureCustomRequests(ctx context.Context, requests []lengthRequest, lengths []int) error {
 	rows := make([]int, len(requests))
 	for i, request := range requests {
@@ -115,5 +118,6 @@ func isShortGap(row, next int, unitStarts []int) bool {
 		return false
 	}
 	// The rows must be in the same or adjacent units. A unit between them would be fetched needlessly.
-	return intervalIndex(unitStarts, next)-intervalIndex(unitStarts, row) < 2
+	unit, nextUnit := intervalIndex(unitStarts, row), intervalIndex(unitStarts, next)
+	return nextUnit-unit < 2
 }

@@ -12,6 +12,9 @@ import (
 // This file reads the documents of packed rows, and divides the rows into segments. A segment is all or part of a
 // document, or the padding at the end of a row. For example, a row of 8 tokens with documents of 3 and 4 tokens has
 // segments of length 3, 4 and 1.
+//
+// The documents are read by a gather, called g. Each call to g.add requests a document, and appends a reference to it
+// to g.refs. g.read then reads all of them, as one batch per table.
 
 // segment is a part of a packed row: some tokens of a document, or padding.
 type segment struct {
@@ -33,12 +36,12 @@ func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) (
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
 	}
-	if usesKeep := len(r.kept) > 0 || r.keepsPositions; usesKeep {
+	if usesKeep := len(r.kept) > 0 || r.keepsPositions; usesKeep { // Packing.Keep is set
 		if err := g.checkDocumentNulls(); err != nil {
 			return nil, err
 		}
 	}
-	tokens := g.column(idsColumn) // by table
+	tokens := g.column(idsColumn) // the tokens of the documents, indexed by table
 	if err := g.checkLengths(tokens, pieces.expectedLengths); err != nil {
 		return nil, err
 	}
@@ -46,11 +49,11 @@ func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) (
 }
 
 // pieceList describes the pieces of some packed rows. A piece is a segment whose length is not known yet: just a
-// document and a token offset in it. The document of piece i is gather.refs[i].
+// document and a token offset in it. The document of piece i is g.refs[i].
 type pieceList struct {
 	offsets         []int            // for each piece, the index of its first token within the document
 	rowEnds         []int            // where each row's pieces end: rows of 2 and 3 pieces give [2, 5]
-	expectedLengths []expectedLength // only for custom data, whose rows may have changed since planning
+	expectedLengths []expectedLength // only for a user's pipeline.Data, whose rows may change
 }
 
 // expectedLength is the number of tokens that the document of a piece had when the packing was planned.
@@ -66,7 +69,7 @@ func (r *Reader) requestPieces(ctx context.Context, samples []int, g *gather) (p
 			return pieceList{}, err
 		}
 		for _, piece := range pieces {
-			if documents.plannedLength != nil {
+			if mayChange := documents.plannedLength != nil; mayChange {
 				tokens := int(documents.plannedLength(piece.Document))
 				list.expectedLengths = append(list.expectedLengths, expectedLength{piece: len(g.refs), tokens: tokens})
 			}
@@ -81,8 +84,8 @@ func (r *Reader) requestPieces(ctx context.Context, samples []int, g *gather) (p
 // piecesOf returns the set to read a packed row's documents from, and the pieces that make up the row.
 func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, error) {
 	if s.streams {
-		// A stream's documents have no numbers of their own. To read the 3 pieces of packed row 7, one requests the
-		// rows [7, 7, 7] from the stream.
+		// A stream's documents have no numbers of their own, so each piece carries the number of its packed row. For
+		// example, a request for the rows [7, 7, 7] returns the 3 pieces of packed row 7.
 		n, err := s.table.stream.Pieces(ctx, row)
 		return s, slices.Repeat([]groups.Piece{{Document: row}}, n), err
 	}
@@ -90,8 +93,8 @@ func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, erro
 	return s.child, pieces, err
 }
 
-// checkDocumentNulls fails if a document has a null that keep.CheckNull does not allow. A table with Packing.Keep
-// cannot reject nulls itself, because they are valid in the kept columns.
+// checkDocumentNulls fails if a document has a null that would silently become zero. A table normally rejects such nulls
+// itself. But a table with Packing.Keep accepts all nulls, because a document may have no values in a kept column.
 func (g *gather) checkDocumentNulls() error {
 	for _, ref := range g.refs {
 		t := g.tables[ref.table]
@@ -130,11 +133,11 @@ func (r *Reader) cutSegments(g *gather, tokens []cells, pieces pieceList) ([]seg
 			ref, offset := &g.refs[piece], pieces.offsets[piece]
 			_, documentLength := tokens[ref.table].row(ref.row)
 			length := min(free, documentLength-offset)
-			if length <= 0 {
+			if length <= 0 { // every piece had at least one token when the row was planned
 				return nil, g.errorAt(ref, "the row length has changed since the dataset was packed; reopen the dataset")
 			}
-			if length < documentLength {
-				g.tables[ref.table].warnOfSplit()
+			if isSplit := length < documentLength; isSplit {
+				g.tables[ref.table].warnOfSplit() // warns only if the document has a loss mask
 			}
 			segments = append(segments, segment{rowRef: ref, offset: offset, length: length, documentLength: documentLength})
 			free -= length

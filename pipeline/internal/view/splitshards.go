@@ -11,11 +11,12 @@ import (
 )
 
 // This file splits a dataset along shard boundaries, so that reading one side does not download the other. Here, a
-// shard is the smallest group of rows that can be fetched separately, which Sizes calls a unit.
+// shard is the smallest group of rows that can be fetched separately. Other files call that a unit.
 
-// Units returns the number of samples in each non-empty shard.
+// Units returns the number of samples in each non-empty shard. It fails if an operation has scattered the samples, so
+// that those of a shard are no longer consecutive.
 func (s *Set) Units() ([]int, error) {
-	cause := s.scatteredBy
+	cause := s.scatteredBy // the name of that operation, or ""
 	if s.isWeightedOrMixed() {
 		cause = "calling weighted or mix"
 	}
@@ -25,8 +26,9 @@ func (s *Set) Units() ([]int, error) {
 	return slices.DeleteFunc(slices.Clone(s.sizes.Units), func(n int) bool { return n == 0 }), nil
 }
 
-// SplitShards returns random shards that contain about the given fraction of the samples, or the remaining
-// shards if wantSecond is true. shardSizes lists the number of samples in each shard.
+// SplitShards divides the shards at random into two sides, of which the first has about the given fraction of the
+// samples. It returns the first side, or the second if wantSecond is true. shardSizes lists the number of samples in
+// each shard.
 func (s *Set) SplitShards(fraction float64, seed uint64, shardSizes []int, wantSecond bool) (*Set, error) {
 	if err := s.checkShardSplit(fraction, shardSizes); err != nil {
 		return nil, err
@@ -41,12 +43,16 @@ func (s *Set) SplitShards(fraction float64, seed uint64, shardSizes []int, wantS
 			"are kept whole; split by row, or create smaller shards with shardfeed convert",
 			s.name, 100*float64(smaller.samples)/float64(n), s.sampleKind(), 100*smallerFraction, len(shardSizes)))
 	}
-	wantSmaller := fraction <= 0.5
+	firstIsSmaller := fraction <= 0.5
+	wantSmaller := firstIsSmaller
 	if wantSecond {
-		wantSmaller = !wantSmaller
+		wantSmaller = !firstIsSmaller
 	}
 	runs := runsOfShards(shardSizes, func(shard int) bool { return smaller.contains[shard] == wantSmaller })
-	side := s.freezeDrawFor("split").pickRuns(runs)
+	fixed := s.freezeDrawFor("split") // s itself or, if s is weighted or mixed, the samples of one epoch
+	side := fixed.pickRuns(runs)
+
+	// Record the split for saved cursors, so that resuming detects a change.
 	hash := digest(slices.Concat(runs.starts, runs.lengths))
 	side.addFact("a selection of %d by a split of shards with seed %d (%s)", side.n, seed, hash)
 	return side, nil
@@ -86,8 +92,9 @@ func chooseShards(shardSizes []int, target int, seed uint64) shardChoice {
 	shuffler := sampler.Distributed{Order: sampler.Shuffled(len(shardSizes)), Seed: seed}
 	var best shardChoice
 	for try := range tries {
+		// Each epoch number gives a different shuffle. splitEpoch is far beyond the numbers that training uses.
 		choice := chooseGreedily(shardSizes, target, shuffler.Epoch(splitEpoch-try, 0))
-		if choice.samples == 0 { // every shard has at least 2*target samples
+		if choice.samples == 0 { // every shard is too large (2*target samples or more), but one must be chosen
 			return chooseSmallest(shardSizes, shuffler.Epoch(splitEpoch, 0))
 		}
 		if try == 0 || distance(choice.samples, target) < distance(best.samples, target) {
@@ -148,17 +155,19 @@ func runsOfShards(shardSizes []int, isSelected func(shard int) bool) (runs sampl
 	return runs
 }
 
-// pickRuns selects runs of samples, without storing a list of rows.
+// pickRuns returns a selection of the samples in runs. It stores only the runs, rather than a list of rows.
 func (s *Set) pickRuns(runs sampleRuns) *Set {
 	newStarts := prefixSums(runs.lengths) // the number that each run's first sample has in the selection
+	// pick maps a sample of the selection to a row of s.
 	pick := func(sample int) int {
 		run := intervalIndex(newStarts, sample)
 		offsetInRun := sample - newStarts[run]
 		return runs.starts[run] + offsetInRun
 	}
+	// selectedBefore counts the selected rows before a row of s, from which the new shard sizes follow.
 	selectedBefore := func(row int) int {
-		run := intervalIndex(runs.starts, row)
-		if run < 0 { // the row precedes all runs
+		run := intervalIndex(runs.starts, row) // the last run that starts at or before row
+		if run < 0 {
 			return 0
 		}
 		return newStarts[run] + min(runs.lengths[run], row-runs.starts[run])

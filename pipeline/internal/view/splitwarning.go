@@ -7,12 +7,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// warnOfDownloads warns if one side of a split by rows downloads more than five times the data that it uses,
-// from at least two shards. It ignores small datasets that fit in the cache.
+// warnOfDownloads advises splitting s by shard, if one side of its split by rows is wasteful. A side is wasteful if it
+// downloads more than five times the rows that it uses, from at least two shards. Only the smaller side can be. Local
+// and small datasets get no warning.
 func (s *Set) warnOfDownloads(side *Set) {
 	if _, err := s.Units(); err != nil {
-		return // splitting by shard is impossible, so there is nothing to advise
+		return // s cannot be split by shard, so the advice would not help
 	}
+	// sizes.Units has the number of rows in each shard. side lists the same shards as s, but counts only its own rows.
 	downloadedRows, downloadedShards := 0, 0
 	for shard, usedRows := range side.sizes.Units {
 		if usedRows > 0 { // the whole shard is downloaded
@@ -20,7 +22,8 @@ func (s *Set) warnOfDownloads(side *Set) {
 			downloadedShards++
 		}
 	}
-	if downloadedRows <= 5*side.n || downloadedShards < 2 {
+	isWasteful := downloadedRows > 5*side.n && downloadedShards >= 2
+	if !isWasteful {
 		return
 	}
 	remoteBytes := s.remoteBytes()
@@ -50,7 +53,7 @@ func (s *Set) remoteBytes() (total int64) {
 func (s *Set) smallDatasetBytes() int64 {
 	const defaultBytes = 256 << 20
 	cacheBytes, _ := cachedir.Limit(s.tables()[0].opts.CacheSize) // opening the table has validated the option
-	if cacheBytes > 0 {
+	if hasLimit := cacheBytes > 0; hasLimit {
 		return min(defaultBytes, cacheBytes)
 	}
 	return defaultBytes

@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file sets up packing for a stream. Unlike other tables, a stream packs its own rows as it reads them, so it
-// needs no plan, and remains a leaf of the tree.
+// This file sets up packing for a stream. Other tables are packed by a new set, which plans the rows in advance. A
+// stream packs its own rows as it reads them, so its set is just reconfigured.
 
 // packStream configures a stream to pack its rows.
 func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
@@ -37,7 +37,7 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 	if p.TooLong == drop {
 		s.addFact("no documents longer than a row")
 	}
-	if len(p.Keep) > 0 { // kept columns count toward the size of a shuffle window, so they affect the order
+	if len(p.Keep) > 0 { // these columns take up space in the stream's shuffle buffer, so they affect the order
 		s.addFact("keeping %s", keptNames(p))
 	}
 	s.packing = &p
@@ -46,8 +46,9 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 }
 
 // chooseStreamColumns returns the columns to pack: the tokens, the loss mask, and the lists that have one value per
-// token in most rows. data[i] contains the first rows of the stream for columns[i].
+// token in at least half of the rows. data[i] contains the first rows of the stream for columns[i].
 func (t *table) chooseStreamColumns(tokenColumn string, columns []shards.Column, data []batch.Column) ([]string, error) {
+	// packed starts with the tokens and the loss mask. candidates are the other list columns.
 	packed, candidates, err := t.classifyColumns(tokenColumn, columns)
 	if err != nil {
 		return nil, err
@@ -56,13 +57,15 @@ func (t *table) chooseStreamColumns(tokenColumn string, columns []shards.Column,
 	for _, name := range candidates {
 		votes, someRowsOmit := compareWithTokens(cellsOf(data[columnIndex(columns, name)]), tokens)
 		switch {
-		case someRowsOmit && t.isOptional(name): // the stream adds such optional columns itself
-		case votes >= 0:
+		case someRowsOmit && t.isOptional(name):
+			// Rows may omit this column because it has a fill value. The stream finds and adds such columns itself.
+		case votes >= 0: // at least as many rows match as differ
 			packed = append(packed, name)
 		default:
 			t.warnOfLengthMismatch(name)
 		}
 	}
+	// Zeros in attention_mask show that the documents were padded. That is harmless only if it is also the loss mask.
 	mask := columnIndex(columns, attentionMask)
 	hasUnusedMask := mask >= 0 && isList(columns[mask]) && t.lossMask != attentionMask
 	if hasUnusedMask && hasZero(data[mask]) {

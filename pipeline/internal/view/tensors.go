@@ -6,9 +6,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file reconciles fixed-size lists with tensors. When rows are read individually (Options.Whole), the same
-// fixed-shape column is a list in Parquet, but a tensor in shards. If sources of both kinds are combined, the
-// lists are converted to tensors.
+// This file reconciles fixed-size lists with tensors. It applies only with Options.Whole (Reader.whole), which stores
+// each cell as an encoded value with its own type. The same fixed-shape column is then encoded as lists (of the kind
+// "value") if it comes from Parquet, but as tensors (of the kind "number") if it comes from shardfeed's own shards. If
+// such sources are combined, the lists are converted to tensors.
 
 // isTensor reports whether a column contains numeric arrays of a fixed shape.
 func isTensor(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) > 0 && !c.Ragged() }
@@ -19,7 +20,7 @@ func (r *Reader) reconcileTensor(t *table, c shards.Column, commonIndex int) (_ 
 	if !r.whole {
 		return c, false
 	}
-	if isTensor(c) {
+	if isTensor(c) { // all earlier tables must have matching lists
 		for _, earlier := range r.tables[:t.number] {
 			if !earlier.hasFixedLists(c.Field) {
 				return c, false
@@ -27,27 +28,31 @@ func (r *Reader) reconcileTensor(t *table, c shards.Column, commonIndex int) (_ 
 		}
 		return c, true
 	}
+	// Otherwise the earlier tables must have the tensors, and t the matching lists.
 	earlierColumn := r.Columns[commonIndex]
 	return earlierColumn, isTensor(earlierColumn) && t.hasFixedLists(earlierColumn.Field)
 }
 
-// hasFixedLists reports whether the table's column of that name contains fixed-size lists with the shape and
-// type of field. It finds out by reopening the column without Options.Whole.
+// hasFixedLists reports whether the table has a column of fixed-size lists with the name, shape and type of field.
 func (t *table) hasFixedLists(field batch.Field) bool {
-	// With Options.Whole, lists have the generic kind "value".
-	if i := columnIndex(t.Columns(), field.Name); i < 0 || t.Columns()[i].Kind != "value" {
+	i := columnIndex(t.Columns(), field.Name)
+	mayHaveLists := i >= 0 && t.Columns()[i].Kind == "value"
+	if !mayHaveLists {
 		return false
 	}
-	flat, err := t.openLists(field.Name)
+	// The kind "value" hides the shape and type. Reopen just this column without Options.Whole, which shows
+	// fixed-size lists as a tensor.
+	reopened, err := t.openLists(field.Name)
 	if err != nil {
-		return false
+		return false // the column cannot be read as lists
 	}
-	defer flat.Close()
-	return len(flat.Columns()) == 1 && isTensor(flat.Columns()[0]) && flat.Columns()[0].Equal(field)
+	defer reopened.Close()
+	columns := reopened.Columns()
+	return len(columns) == 1 && isTensor(columns[0]) && columns[0].Equal(field)
 }
 
-// retypeFixedLists converts lists to tensors if r.Columns[commonIndex] is a tensor. byTable contains the data that g
-// has read for that column, and is updated in place.
+// retypeFixedLists converts lists to tensors if r.Columns[commonIndex] is a tensor. g has the rows of one step. byTable
+// has their data in that column for each table, and is updated in place.
 func (r *Reader) retypeFixedLists(g *gather, commonIndex int, byTable []cells) {
 	common := r.Columns[commonIndex]
 	if !r.whole || !isTensor(common) {
@@ -67,11 +72,11 @@ func (r *Reader) retypeFixedLists(g *gather, commonIndex int, byTable []cells) {
 	}
 }
 
-// listToTensor re-encodes a list as a tensor. A list that contains nulls is returned unchanged.
+// listToTensor re-encodes a list as a tensor.
 func listToTensor(list []byte) []byte {
 	array, err := value.Array(list)
 	if err != nil {
-		return list
+		return list // the list contains nulls, which a tensor cannot hold
 	}
 	var tensor value.Buffer
 	tensor.Row(array, "number", 0, nil)

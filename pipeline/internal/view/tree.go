@@ -7,13 +7,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file walks the tree of sets. A leaf has a table. A selection (pick) and a grouping (plan) have one child. A
-// join has several children.
+// This file walks the tree of sets, which has four kinds of node:
+//
+//   - A leaf has a table.
+//   - A selection has one child, and pick maps each of its samples to a sample of that child.
+//   - A grouping has one child, and a plan that packs or buckets the rows of that child.
+//   - A join (a mixture or concatenation) has several children, whose samples it numbers end to end.
 
 func isLeaf(s *Set) bool { return s.table != nil }
 func isJoin(s *Set) bool { return s.children != nil }
 
-// hasPlan reports whether s is a grouping: a set that packs or buckets the rows of its child.
+// hasPlan reports whether s is a grouping.
 func hasPlan(s *Set) bool { return s.plan != nil }
 
 // find walks down through selections and joins to the leaf or the grouping that has a sample. It returns that set,
@@ -32,7 +36,7 @@ func (s *Set) find(sample int) (*Set, int) {
 	}
 }
 
-// collect returns the topmost sets that satisfy match, from left to right. It includes s itself.
+// collect returns the topmost sets that satisfy match, from left to right. If s itself does, that is just s.
 func (s *Set) collect(match func(*Set) bool) (sets []*Set) {
 	if match(s) {
 		return []*Set{s}
@@ -67,7 +71,8 @@ func (s *Set) Tables() (tables []*shards.Table) {
 // hasRemoteFiles reports whether any table must be downloaded.
 func (s *Set) hasRemoteFiles() bool { return slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) }
 
-// markSources sets Set.source in this set and its descendants. Pass noSource at the root.
+// markSources sets Set.source in s and its descendants. A set's source is the index of the child of the outermost join
+// that contains it, or noSource outside that join. Pass noSource at the root.
 func (s *Set) markSources(source int) {
 	s.source = source
 	if s.child != nil {
@@ -90,14 +95,15 @@ func (s *Set) Close() (err error) {
 	for _, t := range s.tables() {
 		if t.stream != nil {
 			err = errors.Join(err, t.stream.Close())
-		} else if t.Table != nil && !t.borrowed {
+		} else if ownsTable := t.Table != nil && !t.borrowed; ownsTable {
+			// t.lengths measures the rows. It is often t.Table itself, which is safe to close twice.
 			err = errors.Join(err, t.Table.Close(), t.lengths.Close())
 		}
 	}
 	return err
 }
 
-// CloseAll closes the sets that aren't nil, after an error.
+// CloseAll closes the sets that aren't nil. It cleans up after an earlier error, so it ignores errors from closing.
 func CloseAll(sets []*Set) {
 	for _, s := range sets {
 		if s != nil {
