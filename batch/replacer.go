@@ -78,7 +78,7 @@ func (r *replacer) replaceWithinLimit(step Step, limit *grouplimit.Limit) (Step,
 		group := step.Samples[step.Groups[g]:step.Groups[g+1]]
 		limit.Replace(group, r.isBad, candidates) // leaves a bad sample in place if no candidate is short enough
 		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
-			return step, fmt.Errorf("cannot replace a bad sample: found no readable sample that is short enough "+
+			return step, fmt.Errorf("cannot replace a bad sample because no readable sample is short enough "+
 				"to fit in the batch: %w", r.bad[group[0]])
 		}
 	}

@@ -36,13 +36,13 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	// Any other field must be a struct, or a list of structs, that can be filled in field by field.
 	isStruct := item.Kind() == reflect.Struct
 	if isStruct && methodsOf(item).json && format == traits.Unknown {
-		return nil, fmt.Errorf("batch: cannot scan field %s: type %v implements UnmarshalJSON, which applies only to JSON files, "+
-			"but the original file format of the columns with prefix %q is unknown; "+
-			"regenerate the shards, or use a struct without that method", m.path, m.typ, prefix)
+		return nil, fmt.Errorf("batch: field %s: cannot tell whether to call UnmarshalJSON for type %v, "+
+			"because the original file format is unknown; regenerate the shards to record the format, "+
+			"or use a struct without that method", m.path, m.typ)
 	}
 	if !isStruct || !isPlain(item) {
-		return nil, fmt.Errorf("batch: field %s of type %v is incompatible with the nested columns with prefix %q; "+
-			"use a struct type", m.path, m.typ, prefix)
+		return nil, fmt.Errorf("batch: cannot scan the nested columns %q into field %s of type %v; "+
+			"use a struct with one field per column", prefix+"*", m.path, m.typ)
 	}
 	if len(m.members) == 0 {
 		// The fields of a struct inside a map, a nested list or a recursive type are only listed on demand.

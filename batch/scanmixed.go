@@ -42,7 +42,7 @@ func scanMixed(finders []*finder, dst reflect.Value, row int) error {
 		case !sameValue(dst, value, maxComparedDepth):
 			field := f.tree.differingMember(dst, value)
 			return field.sampleError(f.batch.Samples[row], fmt.Errorf(
-				"the dataset mixes file formats, and the field's unmarshal methods return different values for %s and %s files; "+
+				"the dataset mixes %s and %s files, and the field's unmarshal methods decode the two formats differently; "+
 					"scan each format separately, or use a type without unmarshal methods",
 				firstSuccess.format, f.format))
 		}

@@ -115,7 +115,8 @@ func setLength(dst reflect.Value, n int) error {
 		dst.Set(reflect.MakeSlice(dst.Type(), n, n))
 	}
 	if dst.Len() != n {
-		return fmt.Errorf("cannot store a list of %d items in an array of a different length (type %v)", n, dst.Type())
+		return fmt.Errorf("cannot store a list of %d items in array type %v; use a slice, "+
+			"or an array of the same length as the list", n, dst.Type())
 	}
 	return nil
 }
@@ -206,7 +207,7 @@ func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error 
 	if dst.Type() == durationType {
 		dst.SetInt(count * int64(unit))
 		if overflowed := dst.Int()/int64(unit) != count; overflowed {
-			return fmt.Errorf("a duration of %d units of %v overflows time.Duration", count, unit)
+			return fmt.Errorf("duration %d * %v overflows time.Duration", count, unit)
 		}
 		return nil
 	}
@@ -230,8 +231,8 @@ func setDecimal(dst reflect.Value, x float64, scale int, encoding traits.Encodin
 	unscaled := math.Round(x * math.Pow10(scale))
 	isExact := unscaled/math.Pow10(scale) == x
 	if math.Abs(unscaled) >= 1e15 || !isExact { // a float64 preserves only 15 decimal digits
-		return fmt.Errorf("cannot store decimal %v in an integer field: the value has more than 15 digits, "+
-			"or more than the %d decimal places in the field's tag; use a float64 field", x, scale)
+		return fmt.Errorf("cannot store decimal %v in an integer field that holds at most 15 digits, "+
+			"%d of them after the decimal point; use a float64 field", x, scale)
 	}
 	return setFloat(dst, unscaled)
 }

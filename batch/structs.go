@@ -101,8 +101,8 @@ func (e *encoder) checkStructPointers(m member, values []reflect.Value, columns 
 			return !isNull
 		}
 		if v.IsValid() && !slices.ContainsFunc(columns, hasValue) {
-			return m.sampleError(e.draft.Samples[row], errors.New("cannot encode a non-nil pointer to a struct whose fields are all nil, "+
-				"because Scan would read it back as a nil pointer; use a nil pointer or a non-pointer struct"))
+			return m.sampleError(e.draft.Samples[row], errors.New("cannot encode a pointer to a struct whose fields are all nil, "+
+				"because Scan would read it back as a nil pointer; set the pointer to nil, or store the struct by value"))
 		}
 	}
 	return nil

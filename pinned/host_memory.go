@@ -76,8 +76,8 @@ func (h *Host) release(method string, b []byte, kind memoryKind) error {
 	first := unsafe.SliceData(b)
 	allocation, ok := h.allocations[first]
 	if !ok || allocation.kind != kind {
-		return fmt.Errorf("pinned: Host.%s cannot free %d bytes: they are already freed, "+
-			"or did not come from the matching allocation method", method, len(b))
+		return fmt.Errorf("pinned: Host.%s called on %d bytes that are already freed or were allocated elsewhere; "+
+			"use Free for memory from Alloc, and FreeHost for memory from AllocHost", method, len(b))
 	}
 	if len(b) != len(allocation.mem) {
 		return fmt.Errorf("pinned: Host.%s called on %d bytes of a %d-byte allocation; pass the entire allocation",

@@ -106,8 +106,9 @@ func (p *Pool) tryToMakeSpace(size int) bool {
 func (p *Pool) allocate(size int) (*slab, error) {
 	available := p.cfg.Limit - p.stats.SlabBytes - p.pendingBytes
 	if p.cfg.Limit > 0 && size > available {
-		return nil, fmt.Errorf("pinned: allocating %d bytes would exceed the pool's limit of %d bytes (%d buffers "+
-			"totaling %d bytes, %d in use); raise the limit, or prefetch and retain fewer batches",
+		return nil, fmt.Errorf("pinned: allocating %d bytes would exceed the pool's limit of %d bytes "+
+			"(%d buffers totaling %d bytes, %d in use); raise the limit, prefetch fewer batches, "+
+			"or release batches sooner",
 			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes+p.pendingBytes, p.stats.InUse)
 	}
 	var mem []byte

@@ -34,7 +34,7 @@ func (d *openData) checkDropBad() error {
 		return nil
 	}
 	return fault.Optionf("pipeline: Config.DropBad is not supported with %s; remove that option, "+
-		"or read the files as a Dataset without packing or bucketing", kind)
+		"or use a Dataset that is not streamed, packed or bucketed", kind)
 }
 
 // noSample is a placeholder that is passed to batch.ReplaceBadFrom when it asks for a padding row. readDropping

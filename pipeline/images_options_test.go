@@ -30,7 +30,7 @@ func TestBadImageOptions(t *testing.T) {
 		"invalid Images.Type int64":                   {"photo": {Type: batch.Int64}},
 		"cannot be used with label masks; omit it":    {"mask": {Mode: "labels", Interpolation: "bicubic"}},
 		"Images.Mean cannot be used with label masks": {"mask": {Mode: "labels", Mean: []float64{1}}},
-		"Images.Flip differs":                         {"mask": {Mode: "labels", Flip: true}},
+		"different values for Images.Flip":            {"mask": {Mode: "labels", Flip: true}},
 		`"id", which does not contain image files`:    {"id": labels},
 		`"masks", which is not among the loaded`:      {"masks": labels},
 	} {

@@ -130,8 +130,8 @@ func (a *allowedRows) fittingFirst(allowed *view.Allowed, row int) iter.Seq[int]
 	}
 	warnOfOversize := func() {
 		a.warned.Do("limit", func() {
-			a.cfg.Warn("a length bucket exceeds its size limit because an unreadable row had to be replaced with a longer row; " +
-				"select only the valid rows before calling bucket")
+			a.cfg.Warn("a length bucket exceeds its size limit because an unreadable row was replaced with a longer one; " +
+				"filter out unreadable rows before bucketing")
 		})
 	}
 	return allowed.Limit.FittingFirst(allowed.After(row), row, allowed.BucketRows(row), warnOfOversize)

@@ -29,8 +29,9 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	}
 	// Transform has returned a new batch, or nil, which adoptBatch rejects below.
 	if out != nil && hasAmbiguousPadding(out, step) {
-		c.Warn("Config.Transform returned rows without sample indices for a padded batch, so the last rows are assumed to be padding; " +
-			"pass the batch's Step to batch.FromStructs, and reorder Step.Samples together with the rows")
+		c.Warn("Config.Transform returned a batch without sample indices, " +
+			"so the padding rows are assumed to still be at the end; " +
+			"pass the input batch's Step to batch.FromStructs, and if you reorder the rows, reorder Step.Samples too")
 	}
 	out, err = c.adoptBatch(out, step, "Config.Transform")
 	if err != nil {

@@ -82,17 +82,17 @@ func (o *Endless) FirstSlots() int {
 // Validate returns an error if the fields are inconsistent, as they may be if they come from a corrupt cursor.
 func (o *Endless) Validate() error {
 	if o.Slots < 1 || len(o.Stages) == 0 {
-		return fmt.Errorf("sampler: the stream's state has %d slots (parts of the global batch) and %d stages, "+
-			"but needs at least one of each; the checkpoint may be corrupt", o.Slots, len(o.Stages))
+		return fmt.Errorf("sampler: the stream's saved state is incomplete "+
+			"(%d slots and %d stages, expected at least one of each); the checkpoint may be corrupt", o.Slots, len(o.Stages))
 	}
 	if !o.currentStage().supports(o.Global, o.Slots) {
-		return fmt.Errorf("sampler: the stream's state does not support global batch size %d; "+
+		return fmt.Errorf("sampler: global batch size %d does not match the stream's saved state; "+
 			"the checkpoint may be corrupt", o.Global)
 	}
 	slots := o.Slots
 	for i, s := range slices.Backward(o.Stages) {
 		if !s.valid(slots, len(o.Sources)) {
-			return fmt.Errorf("sampler: stage %d of the stream's state has a value that is out of range: %+v; "+
+			return fmt.Errorf("sampler: the stream's saved state has an out-of-range value in stage %d: %+v; "+
 				"the checkpoint may be corrupt", i, s)
 		}
 		slots /= max(1, s.Split) // the number of slots in the stage before

@@ -38,8 +38,9 @@ func (st Start) CanChange() error {
 		return errMissingBookmarks
 	}
 	if st.Coverage.Stale {
-		return fault.Optionf("the stream positions in the saved state are out of date because the reader process had " +
-			"already exited when the state was saved; resume with the original stream and change it at a later checkpoint, " +
+		return fault.Optionf("the stream's saved read positions are out of date " +
+			"because the state was saved after the reader process exited; " +
+			"resume with the original stream and change it at a later checkpoint, " +
 			allowChangesAdvice)
 	}
 	if st.LaneCountChanged() {
@@ -88,8 +89,8 @@ func (st Start) IsUpToDate(lane int, marks List) bool {
 	return st.Coverage.Exact || marks.Cover(st.Passed[lane], st.Coverage.Tolerance)
 }
 
-var errMissingBookmarks = fault.Optionf("the saved state does not contain all of the stream's read positions, " +
-	"and a stream that has changed cannot resume without them; resume from the unmodified saved states of all ranks " +
-	"and run at least one step before skipping any steps, " + allowChangesAdvice)
+var errMissingBookmarks = fault.Optionf("the saved state is missing read positions that are needed " +
+	"to resume a changed stream; load the unmodified saved states of all ranks " +
+	"(if you skip steps, run one step first), " + allowChangesAdvice)
 
 const allowChangesAdvice = "or set Config.AllowChanges to resume from an approximate position, which may repeat or skip documents"

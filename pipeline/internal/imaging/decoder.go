@@ -60,8 +60,8 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 // image that it belongs to, whose options are primary. It returns an error if o conflicts with primary.
 func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, error) {
 	if option := o.conflictWith(primary); option != "" {
-		return images.Decoder{}, fmt.Errorf("the option Images.%s differs between the mask and its image; "+
-			"set it only for the image, because masks are cropped and flipped along with it", option)
+		return images.Decoder{}, fmt.Errorf("the mask and its image have different values for Images.%s; "+
+			"set the option only for the image, and the mask will use the same value", option)
 	}
 	o.Crop, o.Scale, o.Ratio = primary.Crop, primary.Scale, primary.Ratio
 	o.Resize = primary.Resize

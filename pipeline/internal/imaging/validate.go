@@ -86,7 +86,7 @@ func (o Options) checkColumnType(c shards.Column) error {
 	isArrayMask := isMask && hasArrays
 	if !hasFiles && !isArrayMask {
 		return fault.Optionf("pipeline: Config.Images refers to column %q, which does not contain image files; "+
-			"to load arrays as segmentation masks, use mode \"labels\" and arrays that have a height and a width", c.Name)
+			"if it contains segmentation masks as 2-D arrays, use mode \"labels\"", c.Name)
 	}
 	return nil
 }

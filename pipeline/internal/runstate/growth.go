@@ -34,7 +34,8 @@ func (c *comparison) checkSourceGrowth(id int, saved, now Source, set *view.Set)
 	}
 	if len(now.Facts) > 1 { // a source that reads files directly has a single fact, its row count
 		return 0, fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
-			"but rows cannot be added to a packed, concatenated or otherwise derived source of a mixture; %s",
+			"but a mixture source cannot grow if it is derived from other data, "+
+			"for example by packing or concatenation; %s",
 			label, saved.factsText(), now.factsText(), newSourceAdvice)
 	}
 	savedRows = saved.Facts[0].count

@@ -55,8 +55,8 @@ func (c *comparison) matchAlone() (ids []int, err error) {
 	savedIndex, candidates := c.findSavedDataset()
 	// Only named sources may be listed before the saved dataset. Unnamed ones are identified by their position.
 	if savedIndex > 0 && c.now.Sources[0].Name == "" {
-		return nil, fmt.Errorf("cannot resume: the original dataset must be the first source, "+
-			"but is now source %d of the mixture; move that source to the front, and add new sources at the end", savedIndex)
+		return nil, fmt.Errorf("cannot resume: the original dataset is now source %d of the mixture, "+
+			"but must be the first source; move that source to the front, and add new sources at the end", savedIndex)
 	}
 	if candidates > 1 {
 		c.warn("%d sources have the same size as the dataset in the saved state, so %s is assumed to be that dataset. "+

@@ -184,8 +184,9 @@ func (l *lane) checkReachable(row int) error {
 	// the run, that would produce different rows.
 	precedesAllBookmarks := len(l.marks) > 0 && row < l.marks[0].FirstRow
 	if precedesAllBookmarks && l.set.hasChanged.Load() {
-		return fault.Optionf("pipeline: cannot rewind stream %s to a step before the loaded checkpoint because its files, transform or "+
-			"settings have changed; load an earlier state, and use the transform and files that it was saved with",
+		return fault.Optionf("pipeline: cannot rewind stream %s past the loaded checkpoint, "+
+			"because the stream's files, transform or settings have changed; "+
+			"load an earlier checkpoint with its original files and transform",
 			l.stream.name)
 	}
 	return nil

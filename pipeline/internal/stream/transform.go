@@ -109,8 +109,8 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		}
 		i := slices.IndexFunc(input.origins, func(o origin) bool { return o.sample() == bad.Sample })
 		if i < 0 {
-			return nil, fmt.Errorf("%w; the bad row cannot be identified because the transform returned a SampleError "+
-				"whose Sample is not one of the values in Rows.Samples", fault.Opaque(err))
+			return nil, fmt.Errorf("%w; cannot skip the bad row, because the transform returned an invalid "+
+				"SampleError.Sample (it must be a value from Rows.Samples)", fault.Opaque(err))
 		}
 		if err := input.Skip(i, fmt.Errorf("transform %s failed: %w", s.Name, bad.Err)); err != nil {
 			return nil, err
