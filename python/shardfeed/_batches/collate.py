@@ -131,7 +131,8 @@ class Columns:
         for name in self.pad:
             if name not in rows[0]:
                 raise ValueError(
-                    f"Column {name!r} in the pad option was not found. Available columns: {list(rows[0])}."
+                    f"The pad option names column {name!r}, but the rows have no such column. Available columns: "
+                    f"{list(rows[0])}."
                 )
 
     def _stacked(self, name: str, values: list[Any], stack: Stack) -> object:
@@ -289,8 +290,8 @@ def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -
     if starts is None:
         raise ValueError(
             "flatten=True requires position_ids to find document boundaries, but the column is missing or its rows "
-            'differ in length. Return it unchanged from the transform. With pack(keep=["position_ids"]), this '
-            "applies to the seq_idx column instead."
+            "differ in length. Make the transform return position_ids unchanged. If you use "
+            'pack(keep=["position_ids"]), the boundaries come from seq_idx, so return that column unchanged instead.'
         )
     row_count, length = starts.shape
     for name, value in batch.items():

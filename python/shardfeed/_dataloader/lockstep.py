@@ -30,8 +30,8 @@ from .sampler_stack import SamplerStack, remaining_items
 _REPLAYS = Stage.REPLAY, Stage.REPLAY_FROM_STATES, Stage.REPLAY_AFTER_TRIAL
 _RELOADED = (
     "To resume on multiple ranks, shardfeed had to rewind the sampler with its load_state_dict method. Rows may be "
-    "repeated or skipped if that method does not restore the state exactly. To avoid this, store the sampler's state "
-    "in its instance attributes."
+    "repeated or skipped if that method does not restore the state exactly. If the sampler keeps all of its state in "
+    "its instance attributes, shardfeed can rewind it without that method."
 )
 
 

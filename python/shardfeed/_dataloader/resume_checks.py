@@ -141,15 +141,15 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     is_fresh_sampler = checksum(ours.start) == theirs.origin  # its state is the one with which the saved run began
     if is_fresh_sampler and counts_epochs_internally(saved):  # this rank would restart from its first epoch
         return (
-            f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than the sampler on "
-            f"rank {replayed.rank}. {_OWN_STATE}"
+            f"Rank {replayed.rank} cannot resume from a state that was saved by rank {saved.rank}, because the two "
+            f"ranks' samplers have different state_dicts. {_OWN_STATE}"
         )
     if is_fresh_sampler and saved.epoch is not None:
         return ""  # the sampler has an `epoch` attribute, so it differs only by harmless leftovers of an earlier epoch
     # The effect of the difference is unknown, so resume with a warning.
     warn(
-        f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than the sampler on rank "
-        f"{replayed.rank}, so this rank may receive different rows than in an uninterrupted run. {OWN_STATE_ADVICE}"
+        f"Rank {replayed.rank} may not resume with the same rows as an uninterrupted run. It loaded a state that was "
+        f"saved by rank {saved.rank}, and the two ranks' samplers have different state_dicts. {OWN_STATE_ADVICE}"
     )
     return ""
 

@@ -12,7 +12,7 @@ from enum import Enum
 from typing import NamedTuple
 
 EPOCH_ADVICE = (
-    "Add a set_epoch method to the sampler that stores self.epoch, derive the order from that attribute, and call "
+    "Give the sampler a set_epoch method that stores self.epoch, derive the order from that attribute, and call "
     "set_epoch before each epoch. Alternatively, implement state_dict and load_state_dict using built-in types, and "
     "load each rank's own state."
 )

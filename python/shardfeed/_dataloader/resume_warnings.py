@@ -72,14 +72,20 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
 
 def warn_of_lost_states(saved: Record, replayed: Record) -> None:
     """Warn that the samplers' states differ from the saved ones after the replay, and cannot be restored."""
-    if replayed.is_own(saved):  # a rank can restore its own states, unless the checkpoint is too old to have them
-        advice = (
-            "shardfeed v0.5.0 did not save these changes. To keep them, resume from a checkpoint saved by a later "
-            "version."
-        )
-    else:
+    # A rank can restore its own states, unless the checkpoint lacks them: it is too old, or serializing them failed.
+    if not replayed.is_own(saved):
+        cause = f"its state_dict differs from the one that rank {saved.rank} saved"
         advice = OWN_STATE_ADVICE
+    elif old_release_note(saved):
+        cause = "the checkpoint is from shardfeed v0.5.0, which did not save the sampler's latest state"
+        advice = "To keep them, resume from a checkpoint saved by a later version."
+    else:
+        cause = "its state_dict could not be saved in the checkpoint"
+        advice = (
+            "To keep them in future checkpoints, make the sampler's state_dict return only numbers, strings, arrays "
+            "and containers."
+        )
     warn(
-        f"The sampler could not be fully restored: its state_dict differs from the one that rank {saved.rank} saved. "
-        f"Any changes that the training loop made to the sampler are lost. {advice}"
+        f"The sampler could not be fully restored: {cause}. Any changes that the training loop made to the sampler "
+        f"are lost. {advice}"
     )

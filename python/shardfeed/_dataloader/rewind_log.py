@@ -49,14 +49,13 @@ class RewindLog:
 
         `back` is the user's argument. `prefetched` counts the calls that a framework made ahead of the training loop.
         """
-        back += min(prefetched, len(self._calls))
+        prefetched = min(prefetched, len(self._calls))
+        back += prefetched
         if not back or not self._calls:  # before the first call, any `back` means the current position
             return current, current.progress
         if back > len(self._calls):
-            raise ValueError(
-                f"The back argument is too large: state_dict(back=...) can rewind by at most {len(self._calls)} "
-                "batches."
-            )
+            max_back = len(self._calls) - prefetched
+            raise ValueError(f"The back argument is too large: state_dict() currently accepts at most back={max_back}.")
         return self._calls[-back]
 
     def drop_last_call_of(self, record: Record) -> None:

@@ -52,9 +52,9 @@ _NEW_NOISE = (
     f"previous one. {_ADVICE}."
 )
 _EQUAL_RANKS = (
-    "Rank %d uses the same random numbers for the same rows as rank %d, because shardfeed derives its seeds only "
-    f"from torch's seed. In PyTorch they would differ. {_ADVICE}, or call torch.manual_seed with a different seed on "
-    "each rank."
+    "Rank %d uses the same random numbers for the same rows as rank %d, because shardfeed derives its seeds only from "
+    f"torch's seed. With PyTorch's DataLoader, the ranks would get different numbers. {_ADVICE}, or call "
+    "torch.manual_seed with a different seed on each rank."
 )
 
 _seen: list[_SeenIteration] = []  # the latest iteration of each loader in this process

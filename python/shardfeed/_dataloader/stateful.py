@@ -80,8 +80,9 @@ class StatefulDataLoader(DataLoader[_T_co]):
         if hasattr(type(dataset), "state_dict") and DatasetState(dataset).is_usable:
             warn(
                 "Unlike torchdata, shardfeed does not save the state_dict of a map-style Dataset such as "
-                f"{type(dataset).__name__}. Save and load that state yourself, or use torchdata if workers modify it. "
-                "To silence this warning, rename the Dataset's state_dict method."
+                f"{type(dataset).__name__}. Save and load that state yourself. If the state changes inside the "
+                "workers, the main process cannot save it, so use torchdata instead. To silence this warning, rename "
+                "the Dataset's state_dict method."
             )
 
     # Frameworks inspect the signature to rebuild a loader.

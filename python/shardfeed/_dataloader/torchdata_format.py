@@ -96,7 +96,7 @@ def _unwrap_batch_sampler(fields: SavedFields, samplers: SamplerStack) -> SavedF
         return fields
     if not fields.is_v0_10 and fields.sampler_state is not None:
         raise load_error(
-            "Restoring the states of both a batch sampler and its iterator is not supported.", WITHOUT_STATE
+            "The batch sampler and its iterator each saved a state, but shardfeed cannot restore both.", WITHOUT_STATE
         )
     return fields._replace(
         rows_at_snapshot=batch_state["samples_yielded"],

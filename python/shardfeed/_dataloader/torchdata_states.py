@@ -107,8 +107,8 @@ class TorchdataState:
             warn(
                 f"The state saved by torchdata does not record the shuffle order of {type(sampler).__name__}, so "
                 "earlier shuffles may repeat. To avoid this, restore the random number generator that shuffles the "
-                "rows, or set a new seed. Because the state is from the end of an epoch, you do not need to "
-                "load it."
+                "rows, or set a new seed. The loader's state is from the end of an epoch, so you do not need to load "
+                "it."
             )
 
     def _check_counts(self, record: Record, samplers: SamplerStack) -> None:

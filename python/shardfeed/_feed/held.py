@@ -103,8 +103,8 @@ class HeldFiles:
                 self._files = fetch()
             if self._files is None:
                 raise OSError(
-                    "Cannot load the image data because the shardfeed.write call that was reading it has failed. See "
-                    "the earlier error."
+                    "This image can no longer be loaded, because it comes from a shardfeed.write call that failed. "
+                    "See the error from that call."
                 )
             return self._files
 

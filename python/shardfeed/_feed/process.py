@@ -349,4 +349,4 @@ class Feed:
             self._send(kind, stream.id, end < len(values), *values[start:end])
 
     def _died(self) -> RuntimeError:
-        return died(self.process, "iterate over the Loader again (load its state_dict() first to resume from the current position)")
+        return died(self.process, "iterate over the Loader again (to keep the current position, first call loader.load_state_dict(loader.state_dict()))")

@@ -16,10 +16,11 @@ _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 DISTRIBUTED_SAVER = "torch.distributed.checkpoint.state_dict_saver"  # the module that calls state_dict to save
 
 NO_STATE = (
-    'A Loader that uses a Stream, allow_changes or order="streaming:auto" is being resumed without its saved state. '
-    "If the data or the world size has changed since the run began, some rows will be repeated and others skipped. "
-    "Trainer saves the state in each new checkpoint. With Accelerate, pass the Loader to prepare() before calling "
-    "save_state() or load_state(). Otherwise, use state_dict() and load_state_dict()."
+    "The Loader is resuming without its saved state. Because it uses a Stream, allow_changes or "
+    'order="streaming:auto", rows will be repeated or skipped if the data or the world size has changed since the run '
+    "began. To avoid this, save and restore the Loader with state_dict() and load_state_dict(). Trainer does that "
+    "automatically for new checkpoints. Accelerate does it if you pass the Loader to prepare() before calling "
+    "save_state() or load_state()."
 )
 
 
@@ -36,9 +37,9 @@ def check_epoch(loaded: int | None, epoch: int) -> None:
     """Warn if set_epoch(epoch) has discarded a loaded state. loaded is that state's epoch, or None if there is none."""
     if loaded is not None:
         warn(
-            f"The loaded state was saved in epoch {loaded}, but set_epoch({epoch}) was called, so the Loader will "
-            'not resume from the saved position. Use state["epoch"] as the epoch instead of computing it from the '
-            "step count."
+            f"The loaded state was saved in epoch {loaded}, but set_epoch({epoch}) was called, so the Loader will not "
+            'resume from the saved position. To resume there, start the training loop at state["epoch"]. An epoch '
+            "computed from the step count may be wrong."
         )
 
 
@@ -46,9 +47,9 @@ def check_count(loaded: int, counted: int) -> None:
     """Warn if a program asks to skip `counted` batches of an endless Stream, but its state is at batch `loaded`."""
     if loaded != counted:
         warn(
-            f"The training loop asked to skip {counted} batches, but the Loader will resume from its saved state, "
-            f"after {loaded} batches. The counts can differ if the global batch size has changed or batches were "
-            "skipped earlier. To skip more batches, call loader.skip(n)."
+            f"The training loop asked to skip {counted} batches, but the Loader will resume after {loaded} batches "
+            "instead, as recorded in its saved state. The counts can differ if the global batch size has changed or "
+            "batches were skipped earlier. To skip more batches, call loader.skip(n)."
         )
 
 

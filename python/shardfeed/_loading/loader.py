@@ -316,7 +316,7 @@ class Loader:
         """
         epoch, skip = integer("epoch", epoch, 0), integer("skip", skip, 0)
         if epoch and is_endless(self._reader):
-            raise ValueError(f"Invalid epoch {epoch}: an endless Stream has only epoch 0. Set a length on the Stream, or use the skip argument.")
+            raise ValueError(f"Invalid epoch {epoch}: an endless Stream has only epoch 0. Create the Stream with length=n for epochs of n rows, or call epoch(0, skip=n) to start after n batches.")
         return Loop(self._pass((epoch, skip)), self._reader.lifetime)
 
     def skip(self, batches: int) -> None:

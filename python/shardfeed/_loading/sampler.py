@@ -58,7 +58,7 @@ class OwnSampler:
         raise ValueError(
             f"Cannot resume: the sampler's first {skip} batches of epoch {epoch} differ from the saved run. Make the "
             f"sampler deterministic by calling sampler.set_epoch({epoch}) or generator.manual_seed(seed + epoch) "
-            "before each epoch, use the same batch size, and load each rank's own state."
+            "before each epoch. Also check that the batch size is unchanged, and that each rank loads its own state."
         )
 
     def _steps(self, epoch: int, rows: int) -> Iterator[Step]:

@@ -176,9 +176,9 @@ def _all_notes(states: Mapping[int, Mapping[str, Any]]) -> str:
         first_note_of_rank = notes.setdefault(state["rank"], note.text())
         if first_note_of_rank != note.text():
             raise ValueError(
-                f"Process {process} shares rank={state['rank']} with another process, so both must read the same rows, "
-                "but their samplers yielded different indices. Use the same seed for both samplers, or pass a "
-                "different rank to each Loader."
+                f"Process {process} shares rank={state['rank']} with another process, but their samplers yielded "
+                "different indices. Processes with the same rank must read the same rows. Use the same seed for both "
+                "samplers, or pass a different rank to each Loader."
             )
     if len(set(notes.values())) == 1:  # all ranks agree, so one note is enough
         return next(iter(notes.values()))

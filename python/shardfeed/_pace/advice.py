@@ -128,8 +128,8 @@ def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
 def _for_busy_main_process(setup: Setup) -> str:
     if setup.collates_in_loop:
         return (
-            "collate_fn runs in the main process, so move its work to transform or collate_rows, "
-            "which run in num_workers worker processes"
+            "collate_fn runs in the main process, so move its work to transform or collate_rows, which run in the "
+            "workers if num_workers > 0"
         )
     return (
         "the main process is busy receiving batches, so use larger batches, "
@@ -176,7 +176,7 @@ def _for_waiting(cause: str, stage: str, report: Report, setup: Setup) -> str:
 def _for_waiting_dataset(report: Report, setup: Setup) -> str:
     """Return the advice for a map-style Dataset that is blocked on I/O."""
     if report.read_ahead_is_ineffective:
-        return "a method decorated with read_ahead is not being prefetched, so see the earlier warning for the reason"
+        return "@read_ahead has little or no effect on a method that it decorates (the earlier warning explains why)"
     threads = report.read_threads
     if not threads:
         otherwise = _more_workers(report, setup)

@@ -118,8 +118,9 @@ class Ranks:
             self._has_warned = True
             warn(
                 "The program uses a multi-dimensional device mesh, but the Loader yields different rows in every "
-                "process. Tensor-, context- and pipeline-parallel ranks must receive the same rows. Pass the "
-                'data-parallel dimensions, such as mesh=mesh["dp"], or the whole mesh if all are data-parallel.'
+                "process. Tensor-, context- and pipeline-parallel ranks must receive the same rows. Pass only the "
+                'data-parallel dimensions to the Loader, as in mesh=mesh["dp"]. If every dimension is data-parallel, '
+                "pass the whole mesh."
             )
 
 

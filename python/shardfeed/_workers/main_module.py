@@ -37,7 +37,7 @@ def obstacle() -> str:
     if file is None:  # there is nothing to re-import
         return ""
     if os.path.basename(file) == "<stdin>":
-        return "the program to be in a file, but this program was read from standard input"
+        return "a script file, but this program was read from standard input"
     if _is_unguarded(file):
         return f'an `if __name__ == "__main__":` guard around the training loop, because each worker re-imports {file}'
     return ""

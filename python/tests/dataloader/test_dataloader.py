@@ -165,7 +165,7 @@ def test_what_workers_put_into_a_queue_arrives():
 
 def test_batch_that_cannot_be_pickled():
     batches = iter(DataLoader(range(2), num_workers=1, collate_fn=lambda rows: rows[0] or threading.Lock()))
-    with pytest.raises(TypeError, match="pickling of batch 0"):
+    with pytest.raises(TypeError, match="pickling the result of batch 0"):
         next(batches)
     assert list(batches) == [1]
 

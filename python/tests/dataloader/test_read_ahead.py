@@ -652,7 +652,7 @@ def test_advice_refers_to_the_warning_if_a_marked_method_is_not_read_ahead():
     )
     with warns_once("Pass that index unchanged"):
         rows_of(loader)
-    assert "see the earlier warning" in loader.stats()["advice"]
+    assert "the earlier warning explains why" in loader.stats()["advice"]
 
 
 def test_advice_ignores_a_warning_that_only_the_first_call_has_caused():

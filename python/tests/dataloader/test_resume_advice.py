@@ -184,7 +184,7 @@ def test_a_peek_uses_the_state_up():
     right, loader = Run(make()), make()
     loader.load_state_dict(right.states[4])
     next(iter(loader))
-    with warns_once("was consumed", "move that call before load_state_dict"):
+    with warns_once("applies only to the next iterator", "move that call before load_state_dict"):
         Run(loader, epoch=1)
     loader = make()
     with warns_once():
@@ -296,7 +296,7 @@ class Endless(IterableDataset):
         (with_own_seed, 6, False, "uses a different seed"),
         (lambda rank: DataLoader(Endless(rank), BATCH), 6, False, "restarts from its first epoch"),
         (lambda rank: loader_of(WithState(rank)), 1, True, "are lost"),
-        (with_scores, 1, False, "may receive different rows"),
+        (with_scores, 1, False, "may not resume with the same rows"),
     ],
     ids=["hidden epoch", "changed sampler", "other seed", "IterableDataset", "lost scores", "other scores"],
 )
@@ -382,7 +382,7 @@ class Stamped(Endless):
     "kind, words",
     [
         (Unstorable, ["read the epoch's earlier batches again", "only numbers, strings, arrays and containers"]),
-        (CountingLate, ["its first 2 batches are read again", "count each row before you yield it"]),
+        (CountingLate, ["its first 2 batches are read again", "advance the saved position before each yield"]),
         (Stamped, ["position, and that batch does not match", "such as timestamps"]),
     ],
 )
@@ -422,7 +422,7 @@ def test_a_wrapped_stream_loses_its_epoch():
             self.inner.set_epoch(state["epoch"])
             super().load_state_dict(state)
 
-    with warns_once("batches are read again", "call that dataset's set_epoch with the saved epoch in load_state_dict"):
+    with warns_once("batches are read again", "load_state_dict pass the saved epoch to that dataset's set_epoch"):
         resumed_and_unbroken(Cycling, 5)
     with warns_once():
         got, right = resumed_and_unbroken(Fixed, 5)

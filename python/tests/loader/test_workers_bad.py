@@ -219,7 +219,7 @@ class Stream(data_utils.IterableDataset):
         ([1], dict(batch_sampler=[[0]], batch_size=2), ValueError, "batch_sampler"),
         ([1], dict(timeout=-1), ValueError, "timeout"),
         ([1], dict(multiprocessing_context="thread"), ValueError, "forkserver"),
-        ([1], dict(collate_fn=lambda rows: threading.Lock()), TypeError, "pickling of batch 0"),
+        ([1], dict(collate_fn=lambda rows: threading.Lock()), TypeError, "pickling the result of batch 0"),
         ([1], dict(worker_init_fn=lambda number: 1 / 0), ZeroDivisionError, "worker_init_fn"),
         ([1], dict(collate_fn=lambda rows: 1 / 0), ZeroDivisionError, "with the rows 0"),
         ([1], dict(batch_sampler=[0]), TypeError, "use the sampler argument"),

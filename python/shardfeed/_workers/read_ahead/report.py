@@ -17,7 +17,7 @@ HIDDEN = (
 USES_RANDOM = (
     "{name} is decorated with @read_ahead, but it uses {source}. Decorated methods run in background threads in no "
     "fixed order, so random numbers would make the batches nondeterministic. Move the random operations into "
-    "__getitem__. Read-ahead stays off for this method until a call uses no random numbers."
+    "__getitem__. Read-ahead is disabled for this method while it uses random numbers."
 )
 _UNUSED = (
     "Most results that @read_ahead prefetched for {name} were not used, because __getitem__ did not call the method "

@@ -35,7 +35,8 @@ def warns_once(words=""):
         str(each.message)
         for each in caught
         if any(
-            word in str(each.message) for word in ("a Loader", "A Loader", "the Loader's length", "Documents packed")
+            word in str(each.message)
+            for word in ("a Loader", "A Loader", "without its saved state", "the Loader's length", "Documents packed")
         )
     ]
     assert len(ours) == bool(words) and all(words in message for message in ours), ours
