@@ -65,7 +65,7 @@ func (s *Set) checkBucketing(b Bucketing) error {
 		return s.errorf("cannot bucket by both an array of lengths and column %q; specify only one of them", b.Column)
 	case b.Lengths != nil && s.isWeightedOrMixed():
 		return s.errorf("cannot bucket a weighted or mixed dataset by an array of lengths; " +
-			"specify a length column, or call bucket first")
+			"specify a length column, or call bucket before weighted or mix")
 	case b.Lengths != nil && len(b.Lengths) != s.Len():
 		return s.errorf("expected one length per row, but got %d lengths for %d rows", len(b.Lengths), s.Len())
 	}

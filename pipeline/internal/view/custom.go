@@ -16,7 +16,7 @@ import (
 func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
-			"datasets; if a file source needs them, pass them to Files instead of setting them in Config", name)
+			"datasets; remove them from Config (to use them for other sources, pass them to Files)", name)
 	}
 	source := &customSource{name: name, data: data, rows: rows, isPacked: use.packs(), unmeasured: map[int]bool{}}
 	source.shardsTable, _ = data.(*shards.Table)

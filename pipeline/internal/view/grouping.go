@@ -150,7 +150,6 @@ func (s *Set) planDespiteLostFile(cfg groups.Config, lostErr error) (*groups.Pla
 			return groups.Open(ctx, cfg)
 		}
 	}
-	return nil, fmt.Errorf("%w: cannot skip a missing or corrupt file because packing requires the row lengths; "+
-		"restore the file (to make files skippable, store their lengths with write(), shardfeed convert or "+
-		"shardfeed index --lengths, and call pack() before select() or split())", lostErr)
+	return nil, fmt.Errorf("%w: cannot skip this file because packing requires the row lengths of every file; "+
+		"restore the file", lostErr)
 }

@@ -89,8 +89,8 @@ func (r *Reader) describeKept() error {
 	r.widenToInt64 = map[string]bool{}
 	for _, name := range r.keptColumns() {
 		if name != positionIDs && hasColumn(r.Columns, name) {
-			return fault.Optionf("pipeline: column %q is listed in Packing.Keep for some sources, "+
-				"but is packed with the tokens in other sources; use the same setting for all sources", name)
+			return fault.Optionf("pipeline: column %q is listed in Packing.Keep for some sources but not for others; "+
+				"list it for all sources or for none", name)
 		}
 		if err := r.matchKeptColumn(name); err != nil {
 			return err

@@ -63,8 +63,8 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 			return err
 		}
 		if found := isStored || r.anySourcePacks(name); !found {
-			return fault.Optionf("pipeline: column %q in Options.Fill was not found among the per-token columns of %s "+
-				"(in a stream, only the first documents are searched); correct the name, or remove its fill value", name, t.name)
+			return fault.Optionf("pipeline: a fill value is set for column %q, but %s has no per-token column with that name "+
+				"(for streams, only the first documents are checked); correct the name, or remove the fill value", name, t.name)
 		}
 	}
 	return nil
@@ -125,9 +125,8 @@ func (r *Reader) addOptionalFromOthers(t *table) error {
 				continue // without a fill value, the column is simply missing, which matchColumns reports later
 			}
 			if t.hasUnpackable(c.Name) { // treating the column as missing would silently discard its values
-				return fault.Optionf("pipeline: source %s has per-token column %q, "+
-					"but in source %s that column is not a list with one number per token; "+
-					"fix the column in that source, or exclude it with Options.Columns", other.name, c.Name, t.name)
+				return fault.Optionf("pipeline: column %q is a list with one number per token in source %s, but not in source %s; "+
+					"fix the column in the latter source, or exclude it with Options.Columns", c.Name, other.name, t.name)
 			}
 			t.addOptional(asNumbers(c)) // a column of bytes is packed as lists of uint8
 		}

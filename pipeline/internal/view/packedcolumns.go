@@ -113,7 +113,7 @@ func (r *Reader) prepareForPacking(t *table) error {
 	if labelsIndex < 0 { // without stored labels, the tokens serve as labels
 		labelsIndex = tokensIndex
 	} else if !hasTokens(t.Columns()[labelsIndex]) {
-		return fault.Optionf("pipeline: %s: cannot pack column %s: labels must be lists of integers; "+
+		return fault.Optionf("pipeline: %s: cannot pack column %s: a column named labels must contain lists of integers; "+
 			"rename the column, or exclude it with Options.Columns", t.name, describeColumn(t.Columns()[labelsIndex]))
 	}
 	const generated = -1 // the column is not read from the table

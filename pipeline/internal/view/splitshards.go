@@ -21,7 +21,8 @@ func (s *Set) Units() ([]int, error) {
 		cause = "calling weighted or mix"
 	}
 	if cause != "" {
-		return nil, s.errorf("cannot split by shard because %s does not preserve shard boundaries; split the dataset first", cause)
+		return nil, s.errorf("cannot split by shard because %s does not preserve shard boundaries; "+
+			"split the dataset before that operation", cause)
 	}
 	return slices.DeleteFunc(slices.Clone(s.sizes.Units), func(n int) bool { return n == 0 }), nil
 }

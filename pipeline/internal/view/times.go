@@ -68,10 +68,14 @@ func (r *Reader) chooseTimeScale(column string, source, finest timeSource) error
 			"but plain numbers in source %d (%s); the numbers are not rescaled, so make sure they use the same unit",
 			column, finestUnit, finest.number, finest.name, source.number, source.name))
 	case !source.canScale(column):
-		return fault.Optionf("pipeline: cannot convert time column %q to a common unit because it is read into a matrix, "+
-			"or its type is not int64 or a narrower integer: source %d (%s) uses %v, but source %d (%s) uses %v; "+
-			"store both in the same unit, or exclude the column with the Options.Columns option",
-			column, source.number, source.name, unit, finest.number, finest.name, finestUnit)
+		reason := "its type is not int64 or a smaller integer type"
+		if source.inMatrix(column) {
+			reason = "it is read into a matrix"
+		}
+		return fault.Optionf("pipeline: time column %q is in units of %v in source %d (%s), but %v in source %d (%s), "+
+			"and cannot be converted because %s; "+
+			"store both sources in the same unit, or exclude the column with the Options.Columns option",
+			column, unit, source.number, source.name, finestUnit, finest.number, finest.name, reason)
 	default:
 		source.scales[column] = int64(unit / finestUnit)
 	}
@@ -125,8 +129,8 @@ func (t *table) scaleTimes(c batch.Column) (_ batch.Column, badRow int, err erro
 			// A value equal to fill may be a real time, which must be scaled, or a replaced null, which must not.
 			// That is harmless only for 0, which scaling does not change.
 			if fill != 0 && float64(times[i]) == fill {
-				return c, row, fmt.Errorf("cannot convert column %q to a common time unit because fill value %v for nulls is "+
-					"indistinguishable from a real time value; use 0 as the fill value", c.Name, fill)
+				return c, row, fmt.Errorf("the sources use different time units for column %q, and converting the column "+
+					"would also rescale the fill value for nulls (%v); use 0 as the fill value", c.Name, fill)
 			}
 			times[i] *= factor
 		}
