@@ -73,27 +73,34 @@ func (s *streamPlan) markChanges(id int, start bookmark.Start) bookmark.Start {
 	return start
 }
 
-// checkBookmarks fails if bookmarks that the stream with the given ID requires are missing. It chooses between two
-// checks. start.CanGoOn requires a bookmark for each lane that was read. start.CanChange is stricter: the bookmarks must
-// account for every delivered row.
+// checkBookmarks fails if bookmarks that the stream with the given ID requires are missing.
 func (s *streamPlan) checkBookmarks(id int, start bookmark.Start) error {
-	if start.OwnOnly || start.AllowChanges { // missing bookmarks are acceptable
-		return nil
+	resumesFromOwnCursor := start.OwnOnly // as when Python starts a new reader process for this rank
+	if resumesFromOwnCursor || start.AllowChanges {
+		return nil // missing bookmarks are acceptable
 	}
+	changedEarlier := s.changedEarlier(id)
+	changesNow := start.Changed && !changedEarlier
+	mayHaveChangedEarlier := slices.Contains(s.loaded.Allowed, id)
+
 	const hasChanged = "the stream has changed during this run"
 	var reason string // why the bookmarks are required
 	var err error
 	switch {
-	case s.changedEarlier(id): // a lane cannot replay its rows across that change
+	case changedEarlier:
+		// A lane cannot replay its rows across that change, so each lane that was read needs a bookmark.
 		reason = hasChanged
 		err = start.CanGoOn()
-	case start.Changed: // the lanes have yet to switch to the changed stream, and must do so exactly
+	case changesNow:
+		// To switch without repeating documents, the bookmarks must also account for every delivered row.
 		reason = hasChanged
 		err = start.CanChange()
-	case slices.Contains(s.loaded.Allowed, id):
+	case mayHaveChangedEarlier:
+		// This is the check for an earlier change, limited to the lanes that this rank reads.
 		reason = "the stream may have changed when the run was previously resumed"
-		start.OwnOnly = true // the bookmarks of this rank's lanes suffice
-		err = start.CanGoOn()
+		ownLanes := start
+		ownLanes.OwnOnly = true
+		err = ownLanes.CanGoOn()
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", reason, err)

@@ -57,11 +57,13 @@ func (s EndlessStage) rowsSupplied(slots, slot int, at epochPos) int {
 	}
 	start := s.start()
 	if !s.rotates() {
-		// Count from the start of the stage's first epoch to the start of the current one. Only the short steps have
-		// extra rows, so each epoch can be treated as a single step of Length rows, whose turn is the epoch number.
-		betweenEpochStarts := rowsInTurns(s.Length, slots, slot, start.epoch, at.epoch)
-		// Add the slot's rows in the current epoch, and subtract those in the first epoch that precede the stage.
-		return betweenEpochStarts + (at.pos-start.pos)/slots
+		// First count whole epochs, up to position start.pos of the current epoch. Only the short steps have extra
+		// rows, so each epoch can be treated as a single step of Length rows, whose turn is the epoch number.
+		inWholeEpochs := rowsInTurns(s.Length, slots, slot, start.epoch, at.epoch)
+		// Then move from start.pos to at.pos, forward or backward. The division is exact, because the positions
+		// in a fixed stage are multiples of slots.
+		adjustment := (at.pos - start.pos) / slots
+		return inWholeEpochs + adjustment
 	}
 
 	inFullSteps := rowsInTurns(s.Global, slots, slot, s.fullStepTurn(start), s.fullStepTurn(at))

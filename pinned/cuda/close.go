@@ -61,12 +61,13 @@ func (d *Device) freeAndFinishClose(f func(t *Thread) error) error {
 // finishClose frees the remaining streams and modules of a closed Device. If no memory is in use, it also
 // releases the GPU and stops the device thread. Its error lists the resources that the caller has not freed.
 func (d *Device) finishClose() error {
-	leakErr := d.doEvenIfClosed((*Thread).cleanUp)
-	if leakErr == errClosed { // an earlier call has already stopped the device thread
+	err := d.doEvenIfClosed((*Thread).cleanUp)
+	if threadHasStopped := err == errClosed; threadHasStopped { // an earlier call has already released the GPU
 		return nil
 	}
-	if leakErr != nil {
-		leakErr = fmt.Errorf("cuda: resources were still in use when GPU %d was closed: %w", d.info.Ordinal, leakErr)
+	var leakErr error
+	if err != nil {
+		leakErr = fmt.Errorf("cuda: resources were still in use when GPU %d was closed: %w", d.info.Ordinal, err)
 	}
 	return d.stopIfUnused(leakErr)
 }

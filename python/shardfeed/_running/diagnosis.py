@@ -165,10 +165,11 @@ def _recent_steps_and_gaps(times: Times, stall: Sums) -> tuple[Sums, float]:
     recent.shortfall += meter.shortfall(pacer.latest)  # steps have no shortfall until the meter receives them
     after_startup = meter.gaps + meter.others + pacer.latest
     gaps_share = after_startup.share(meter.gaps.wait)
-    if recent.wait:
+    has_recent_steps = bool(recent.wait)
+    if has_recent_steps:
         return recent, gaps_share
 
-    # `recent` is empty, so every iteration had only one batch. Diagnose the iterations' first steps instead.
+    # No iteration has gone beyond its first batch, so diagnose those first steps instead.
     first_steps = meter.gaps if meter.gaps.steps else (meter.start or Sums())
     building_seconds = first_steps.need * max(1, pacer.workers)
     was_mostly_worker_startup = times.runs_code and building_seconds <= first_steps.wait / 2

@@ -22,6 +22,30 @@ from .kept import Kept, is_array, is_empty
 from .token_column import TokenColumn
 
 
+class OmittedArrays:
+    """Finds the omitted keys that contain arrays, for Go's warning. Each key is judged by its first nonempty value."""
+
+    def __init__(self, collected: Sequence[str]) -> None:
+        self.keys: list[str] = []  # the result
+        self.undecided: list[str] = []  # omitted keys that have had only empty values so far
+        self._collected = collected  # the keys that are not omitted
+
+    def note_keys(self, keys: Iterable[object]) -> None:
+        """Mark as undecided each of the keys that is omitted, unless it is already known to contain arrays."""
+        known = {*self._collected, *self.undecided, *self.keys}
+        for key in keys:
+            if isinstance(key, str) and key not in known:
+                known.add(key)
+                self.undecided.append(key)
+
+    def decide_from(self, row: Sample) -> None:
+        """Decide each undecided key that has a nonempty value in this row."""
+        for key in [key for key in self.undecided if not is_empty(row.get(key))]:
+            self.undecided.remove(key)
+            if is_array(row[key]):
+                self.keys.append(key)
+
+
 class Tokens:
     """Collects the columns of one job's rows. Call add or add_all for the rows, and then columns.
 
@@ -59,12 +83,12 @@ class Tokens:
         is_like_earlier_rows = self._columns and type(row) is dict and row.keys() == self._expected_keys
         if not is_like_earlier_rows:
             self._check_keys(row)
-            has_column_names = self._options.listed is not None  # only then is it known which keys are omitted
-            if has_column_names:
-                self.omitted.watch([*row, *self._expected_keys])
-            self._columns = self._columns or choose_columns(row, self._options)
+            if self._options.listed is not None:  # the per-token columns were named, so all other keys are omitted
+                self.omitted.note_keys([*row, *self._expected_keys])
+            if not self._columns:
+                self._columns = choose_columns(row, self._options)  # an empty document may reveal none
         if self.omitted.undecided:
-            self.omitted.inspect(row)
+            self.omitted.decide_from(row)
 
         for column in self._columns:
             value = row.get(column.name)
@@ -129,27 +153,3 @@ class Tokens:
             columns = [column for column in columns if len(column.values) or column.name not in self._options.optional]
         kept_columns = [kept.joined() for kept in self._kept.values() if kept.is_in_some_row]
         return columns + kept_columns
-
-
-class OmittedArrays:
-    """Finds the omitted keys that contain arrays, for Go's warning. Each key is judged by its first nonempty value."""
-
-    def __init__(self, collected: Sequence[str]) -> None:
-        self.keys: list[str] = []  # the result
-        self.undecided: list[str] = []  # omitted keys that have had only empty values so far
-        self._collected = collected  # the keys that are not omitted
-
-    def watch(self, keys: Iterable[object]) -> None:
-        """Mark as undecided each of the keys that is omitted, unless it is already known to contain arrays."""
-        known = {*self._collected, *self.undecided, *self.keys}
-        for key in keys:
-            if isinstance(key, str) and key not in known:
-                known.add(key)
-                self.undecided.append(key)
-
-    def inspect(self, row: Sample) -> None:
-        """Decide each undecided key that has a nonempty value in this row."""
-        for key in [key for key in self.undecided if not is_empty(row.get(key))]:
-            self.undecided.remove(key)
-            if is_array(row[key]):
-                self.keys.append(key)
