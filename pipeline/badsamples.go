@@ -105,14 +105,19 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, losses *view.Lo
 // readWithReplacements reads a step repeatedly, with replacements for its bad samples, until all samples are good.
 // During evaluation, it drops bad samples, and uses a replacement only to pad a batch that would be empty.
 func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
-	// batch.ReplaceBadFrom runs the retry loop. It calls read, and after each bad sample, addBad and replacements.
-	//
-	// eligible has the rows that may serve as replacements. Most steps need none, so read sets it only when it finds
-	// a bad sample, which is before anything uses it.
-	var eligible *view.Allowed
-	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	var eligible *view.Allowed // the rows that may serve as replacements; nil until a bad sample is found
+
+	// A replacement may be longer than the bad row, and so make its bucket too large. The retry loop shrinks such a
+	// bucket if it finds the size limit in its context.
+	retryCtx := ctx
+	if s.bucketsMayShrink() {
+		retryCtx = grouplimit.With(ctx, func() *grouplimit.Limit { return eligible.Limit })
+	}
+
+	// Each attempt uses ctx instead of retryCtx, to keep the limit from user code that does its own replacing.
+	attempt := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		b, readErr := s.tryRead(ctx, step, losses)
-		if _, foundBad := errors.AsType[*batch.SampleError](readErr); foundBad {
+		if _, foundBad := errors.AsType[*batch.SampleError](readErr); foundBad { // the retry loop now needs eligible
 			var err error
 			if eligible, err = s.allowed.forStep(ctx, step); err != nil {
 				return nil, notBadSample{err}
@@ -121,16 +126,10 @@ func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, los
 		return b, readErr
 	}
 	replacements := func(_, sample int) iter.Seq[int] { return s.replacementsOf(sample, eligible, losses) }
-	readReplacing := batch.ReplaceBadFrom(read, replacements, s.failures.addBad)
 
-	// A replacement may be longer than the bad row, and so make its bucket too large. Given the size limit in its
-	// context, readReplacing shrinks such a bucket. The limit must not reach user code, which may do its own
-	// replacing. That is why read ignores its context argument, and uses ctx.
-	ctxWithLimit := ctx
-	if s.bucketsMayShrink() {
-		ctxWithLimit = grouplimit.With(ctx, func() *grouplimit.Limit { return eligible.Limit })
-	}
-	b, err := readReplacing(ctxWithLimit, step)
+	// After each bad sample, the retry loop calls addBad, picks a replacement, and makes another attempt.
+	retryLoop := batch.ReplaceBadFrom(attempt, replacements, s.failures.addBad)
+	b, err := retryLoop(retryCtx, step)
 	return b, unwrapNotBadSample(err)
 }
 

@@ -4,15 +4,16 @@ import "slices"
 
 // This file accounts for skipped training steps when a stream resumes with a change, such as a new transform.
 //
-// A bookmark is a lane's saved read position in the files, and a lane is one of the stream's parallel readers.
+// A lane is one of the stream's parallel readers, and a bookmark is its saved read position in the files. After a
+// change, a lane restarts: it produces new rows from the input that training had not received.
 //
 // A program skips steps by raising the step number of a saved state. Start.Passed and Start.Reached are computed from
 // that number. For each lane, they say that all rows below Passed were used, and none from Reached on.
 // So they include the rows of the skipped steps, which the lane never produced.
 //
-// For example, a lane was saved at row 15, and the raised step puts it at row 50. No bookmark says where row 50 is in
-// the files. So the changed lane must restart at row 15, and the skipped steps then drop its new rows 15 to 49.
-// To make that possible, a bookmark stores the value that Passed had when it was saved, here 15.
+// For example, a lane was saved at row 15, which its bookmark stores as Bookmark.Passed. The raised step makes
+// Start.Passed 50, but no bookmark says where row 50 is in the files. So the lane must restart at row 15. Training
+// still continues at row 50, so the new rows 15 to 49 are never used.
 
 // RewindToBookmarks handles steps that were skipped after the state was saved. It returns a copy with Passed and
 // Reached as they were when the bookmarks were saved. The copy's SkippedSteps says whether any steps were skipped.
@@ -35,9 +36,8 @@ func (st Start) RewindToBookmarks() Start {
 			continue
 		}
 		st.SkippedSteps = true
-		// A lane that has delivered nothing since its last restart repeats that restart, and needs no rewinding.
-		hasJustRestarted := !last.HasWindowEnd()
-		if hasJustRestarted {
+		// A bookmark without rows, which has no WindowEnd, already says where the lane restarts.
+		if hasNoRows := !last.HasWindowEnd(); hasNoRows {
 			continue
 		}
 		st.Passed[lane] = last.Passed
@@ -47,9 +47,13 @@ func (st Start) RewindToBookmarks() Start {
 	return st
 }
 
-// storesPassed reports whether b.Passed is set. The current format (IsRecent) always has it. In older formats it comes
-// together with WindowEnd, since v0.3.0 added both.
-func (b Bookmark) storesPassed() bool { return b.IsRecent || b.HasWindowEnd() }
+// storesPassed reports whether b.Passed is set. Bookmarks that were saved by v0.2.0 lack it.
+func (b Bookmark) storesPassed() bool {
+	if b.IsRecent { // the current format
+		return true
+	}
+	return b.HasWindowEnd() // tells v0.3.0, which added both fields, from v0.2.0
+}
 
 // Delivered handles steps that were skipped before the state was saved. Given a lane and its bookmarks, it returns
 // the lane's Passed and Reached without the rows of those steps. That is possible only if the bookmarks are known to

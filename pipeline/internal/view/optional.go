@@ -12,11 +12,12 @@ import (
 )
 
 // This file handles "optional" columns in packing: per-token columns that may be missing from a document or from
-// a whole source. They are the token type columns (keep.TokenTypes) and those named in Options.Fill. A missing
-// column is read as an empty list, which gather.valuesOf replaces with the fill value for each token.
+// a whole source. A missing column is read as an empty list, which gather.valuesOf replaces with the fill value for
+// each token.
 //
-// For example, with Options.Fill {"weights": 1}, a document of 3 tokens that has no weights gets [1, 1, 1]. Options.Fill
-// also has an ordinary purpose, which is to replace the nulls in any column.
+// The token type columns (keep.TokenTypes) are optional by default. Options.Fill replaces the nulls in any column, and
+// if that is a per-token column, also makes it optional. For example, with Options.Fill {"weights": 1}, a document of
+// 3 tokens that has no weights gets [1, 1, 1].
 //
 // A table has two lists of columns. t.storedColumns lists all columns of its data, and t.effectiveColumns() lists
 // those that it provides for packing.
@@ -48,7 +49,7 @@ func (t *table) isOptional(column string) bool {
 func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
-		if t.isOrdinaryFill(name) { // only replaces nulls
+		if t.fillOnlyReplacesNulls(name) { // there is no optional column to find
 			continue
 		}
 		if r.anySourcePacks(name) { // already found
@@ -59,6 +60,7 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 			// A token type column always contains integers, so it can be added without finding it in the data.
 			t.addOptional(int64Lists(name))
 		}
+		// Search even if the column is stored: a stream may need more documents to see that it has one value per token.
 		if err := r.searchStreams(ctx, name); err != nil {
 			return err
 		}
@@ -70,21 +72,21 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	return nil
 }
 
-// isOrdinaryFill reports whether an entry of Options.Fill is taken to just replace nulls. The other entries declare an
-// optional column: they name either a stored list column, or a column that the table certainly lacks.
-func (t *table) isOrdinaryFill(name string) bool {
+// fillOnlyReplacesNulls reports whether the fill value for name only replaces nulls, as for a scalar column. Otherwise
+// name is taken to be an optional column.
+func (t *table) fillOnlyReplacesNulls(name string) bool {
 	if i := columnIndex(t.storedColumns, name); i >= 0 && isList(t.storedColumns[i]) {
-		return false
+		return false // a list may be a per-token column
 	}
-	if name == "*" {
+	if name == "*" { // the wildcard
 		return true
 	}
-	// Accept any other name if it cannot be checked. That is so if Options.LooseFill allows unknown names, if the table
-	// is a user's pipeline.Data, or if Options.Matrices may have combined the column with others under a new name.
+	// An unknown name need not be a missing column if Options.LooseFill allows such names, if the table is a user's
+	// pipeline.Data, or if Options.Matrices may have combined the column with others under a new name.
 	if t.opts.LooseFill || t.isCustom() || len(t.opts.Matrices) > 0 {
 		return true
 	}
-	// Otherwise the name must be a stored column, or a field within one, such as "meta.score" within "meta".
+	// Nulls can occur only in a stored column, or in a field within one, such as "meta.score" within "meta".
 	coversName := func(c shards.Column) bool { return name == c.Name || strings.HasPrefix(name, c.Name+".") }
 	return slices.ContainsFunc(t.storedColumns, coversName)
 }
