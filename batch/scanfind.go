@@ -155,19 +155,17 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 // prefix is the prefix of the struct that contains the field.
 func (f *finder) matches(m member, prefix string, candidate candidateName) (columns, groups []string) {
 	wanted := prefix + candidate.name
-	nameInFormatTag := prefix + tagName(m.tag, f.batch.Traits.Tag)
+	// The field's own full names, such as "author.name": its default one, and the one from the tag of the file's format.
+	defaultName, formatName := m.column, prefix+tagName(m.tag, f.batch.Traits.Tag)
 	// lookUp ignores case, so it may find too much. As in encoding/json, a field must not take a name that
 	// another field spells exactly: with the fields ID and Id, the column "Id" belongs to Id.
-	isRejected := func(found string) bool {
-		name := strings.TrimSuffix(found, ".") // a group prefix ends with a dot
+	isRejected := func(name string) bool {
+		name = strings.TrimSuffix(name, ".") // a group prefix ends with a dot
 		if candidate.isCaseSensitive && name != wanted {
 			return true
 		}
-		if isOwnName := name == m.column || name == nameInFormatTag; isOwnName {
-			return false
-		}
-		belongsToOtherField := f.tree.columns[name]
-		return belongsToOtherField
+		isOwnName := name == defaultName || name == formatName
+		return !isOwnName && f.tree.columns[name] // tree.columns has the default names of all fields
 	}
 	columns = slices.DeleteFunc(f.lookUp(wanted), isRejected)
 	groups = slices.DeleteFunc(f.lookUp(wanted+"."), isRejected)

@@ -218,24 +218,34 @@ class Position:
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Keep a state for the next iteration, and restore the sampler's epoch and generators from it immediately."""
         rank, world_size = ranks.rank_and_world_size()
-        self.pending = TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank)
+        if is_of_torchdata(state):
+            self.pending = TorchdataState(state, samplers)
+        else:
+            self.pending = from_state(state, rank)  # a Record, or None if it was saved before the first iteration
         resumes.positioned.add(self.times)  # tells the framework hooks that this loader has been given a state
         if isinstance(self.pending, TorchdataState):
             self.pending.advance_epoch(samplers)
         if state.get("_iterator_finished"):  # as in torchdata, a program may add this key to start the next epoch
             self.end_loaded()
-        saved = self.loaded  # None for a state from torchdata, or from before the first iteration
-        if saved is None and self._reuses_advanced_dataset(samplers):
+        if not isinstance(self.pending, Record):
+            self._warn_if_dataset_continues(samplers)
+
+        # Forget the current iteration.
+        self.current = None
+        self.ahead = 0
+        self._rewind_log.clear()
+
+        if isinstance(self.pending, Record):
+            self._restore_from(self.pending, samplers, rank, world_size)
+
+    def _warn_if_dataset_continues(self, samplers: SamplerStack) -> None:
+        """Warn if the next iteration will reuse an IterableDataset that has already been advanced."""
+        if self._reuses_advanced_dataset(samplers):
             warn(
                 "The state was saved before the loader's first iteration and does not record a position, so the "
                 "IterableDataset continues from its current position. Load the state into a loader with a new "
                 "Dataset, or save the state after calling iter(loader)."
             )
-        self.current = None
-        self.ahead = 0
-        self._rewind_log.clear()
-        if saved is not None:
-            self._restore_from(saved, samplers, rank, world_size)
 
     def _restore_from(self, saved: Record, samplers: SamplerStack, rank: int, world_size: int) -> None:
         """Restore what cannot wait for the next iteration: the epoch, the samplers' generators, and the seeds."""
@@ -277,10 +287,10 @@ class Position:
         if self.iterator() is not None:  # the newest iterator still exists, so it may read more batches
             return
         outer = self._previous
-        was_peek = self.current.given <= 1 and not self.current.over
-        # Until its second batch, the outer iteration may be a peek too, as in `it = iter(loader); next(it)`.
+        newest_was_peek = self.current.given <= 1 and not self.current.over
+        # A live iterator alone doesn't prove a running loop: `it = iter(loader); next(it)` leaves one behind too.
         outer_is_running = outer.iterator() is not None and outer.record.given > 1
-        if was_peek and outer_is_running:
+        if newest_was_peek and outer_is_running:
             self._rewind_log.drop_last_call_of(self.current)
             self.iterator, self.current, self.ahead = outer.iterator, outer.record, outer.ahead
             self._previous = None

@@ -270,31 +270,6 @@ def linked(image: Image, original: Original) -> Image:
 # Preserving the links and the user's metadata edits when images are copied.
 
 
-def prepare(value: object) -> None:
-    """Prepare all images in a row that came from Python code, before the row is passed to a transform.
-
-    Bare images get their file's metadata back. Other images are linked to their file now, because Pillow drops its
-    reference to the file when it loads the pixels.
-    """
-    # Do not search long token lists: a list that starts and ends with a number is assumed to contain no images.
-    if isinstance(value, (list, tuple)) and value:
-        looks_numeric = isinstance(value[0], (int, float)) and isinstance(value[-1], (int, float))
-        if looks_numeric:
-            return
-    if isinstance(value, (dict, list, tuple)):
-        for item in value.values() if isinstance(value, dict) else value:
-            prepare(item)
-    elif is_image(value) and unopened(value) is None:
-        image: Any = value
-        _, attributes = memory_of(image)
-        link = attributes.get(_LINK)
-        if link is not None and link.is_bare:
-            image.info = info_of(image)
-            linked(image, link.original)
-        else:
-            vars(image).update(attributes)
-
-
 def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
     """Capture the state that a copy of an image needs, so that write stores the same file for the copy.
 
@@ -361,6 +336,31 @@ def info_of(image: Image) -> Info:
     for name in removed:
         from_file = image_info.without(from_file, name)
     return {**from_file, **info}
+
+
+def prepare(value: object) -> None:
+    """Prepare all images in a row that came from Python code, before the row is passed to a transform.
+
+    Bare images get their file's metadata back. Other images are linked to their file now, because Pillow drops its
+    reference to the file when it loads the pixels.
+    """
+    # Do not search long token lists: a list that starts and ends with a number is assumed to contain no images.
+    if isinstance(value, (list, tuple)) and value:
+        looks_numeric = isinstance(value[0], (int, float)) and isinstance(value[-1], (int, float))
+        if looks_numeric:
+            return
+    if isinstance(value, (dict, list, tuple)):
+        for item in value.values() if isinstance(value, dict) else value:
+            prepare(item)
+    elif is_image(value) and unopened(value) is None:
+        image: Any = value
+        _, attributes = memory_of(image)  # the image's _LINK, or _INHERITED if it has no known file
+        link = attributes.get(_LINK)
+        if link is not None and link.is_bare:
+            image.info = info_of(image)
+            linked(image, link.original)  # the new link is not bare
+        else:
+            vars(image).update(attributes)
 
 
 # Finding an image's file, and checking whether the image still matches it.

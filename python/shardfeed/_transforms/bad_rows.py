@@ -62,15 +62,16 @@ class BadRows:
             self.skip(row, error)
             return int(row), None
         first_failure = self._failure_or_raise(row, error)
-        latest_bad_row, latest_failure = int(row), first_failure  # a candidate may turn out to be bad as well
+        # Each try skips one bad row: the first skips `row`, and each later one the candidate that has just failed.
+        row_to_skip, failure = int(row), first_failure
         for candidate in self._reader.replacements(step, int(row)):
-            self._count_against_limit(latest_bad_row, latest_failure)
+            self._count_against_limit(row_to_skip, failure)
             self._status[CURRENT_ROW] = candidate
             seed()
             try:
                 return self._load_replacement(step, candidate)
             except BaseException as candidate_error:
-                latest_bad_row, latest_failure = candidate, self._failure_or_raise(candidate, candidate_error)
+                row_to_skip, failure = candidate, self._failure_or_raise(candidate, candidate_error)
         raise Failure(first_failure.error, f"row {row} (no readable row was found to replace it)")
 
     def _count_against_limit(self, row: int, failure: Failure) -> None:

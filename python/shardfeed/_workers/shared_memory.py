@@ -12,9 +12,7 @@ The worker has an Outbox, and the training process has a matching Inbox. A segme
 
 A packed value is a pair (pickle, loans). If the pickle itself is large, it becomes the last loan, and b"" replaces it.
 
-The segments lie in memory-mapped files. The base classes map those (_maps), and watch the buffers in them (_leases).
-Each buffer has a label, which _leases.ended() returns once the buffer has been garbage collected. _leases.labels()
-lists the remaining labels.
+The segments lie in memory-mapped files. The base classes map those (_maps), and track the buffers in them (_leases).
 """
 
 from __future__ import annotations
@@ -102,6 +100,7 @@ class Inbox(MappedFiles):
         """Return the bytes of a loan, which lasts while anything refers to them."""
         number, segment, size = loan
         self.largest = max(self.largest, size)
+        # _leases.ended() returns the label once the buffer has been garbage collected.
         return memoryview(self._buffer(segment, label=(number, segment))).cast("B")[:size]
 
     def unpack(self, data: bytes, loans: list[Loan]) -> Any:
@@ -129,7 +128,8 @@ class Inbox(MappedFiles):
         """Release the unused segments after the worker has exited, so that one live array doesn't pin a whole file."""
         self._closed = True
         self._leases.ended()  # forgets the collected buffers, so that labels() lists only those in use
-        free_unused(self._maps, [segment for _, segment in self._leases.labels()])
+        used_segments = [segment for _, segment in self._leases.labels()]
+        free_unused(self._maps, used_segments)
 
 
 def size_of(data: bytes, loans: list[Loan]) -> int:
@@ -158,4 +158,5 @@ def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: 
         os.close(descriptor)
     if owner == os.getpid():
         leases.ended()  # forgets the collected buffers, so that labels() lists only those in use
-        free_unused(maps, leases.labels())
+        used_segments = leases.labels()  # unlike an Inbox, an Allocator labels each buffer with just its segment
+        free_unused(maps, used_segments)
