@@ -60,9 +60,9 @@ func (r *EndlessRank) lanesAmong(lanes, originalSlots int) (first, end int) {
 	firstSlot := firstCurrent / currentPerOriginal
 	lastSlot := intmath.CeilDiv(endCurrent, currentPerOriginal) - 1
 
-	// A slot's lane depends on a rotation, which varies from turn to turn. The rotations are the multiples of
-	// gcd(lanes, originalSlots) that are less than lanes. With 3 slots and 2 lanes, they are 0 and 1, so slot 1
-	// reads lane (1*2+0)/3 = 0 or lane (1*2+1)/3 = 1.
+	// A slot's lane depends on the turn's rotation: the distance from turn*originalSlots up to a multiple of lanes.
+	// So the rotations are the multiples of gcd(lanes, originalSlots) that are less than lanes. With 3 slots and
+	// 2 lanes, they are 0 in turn 0 and 1 in turn 1, so slot 1 reads lane (1*2+0)/3 = 0 and then lane (1*2+1)/3 = 1.
 	laneOf := func(slot, rotation int) int { return (slot*lanes + rotation) / originalSlots }
 	maxRotation := lanes - gcd(lanes, originalSlots)
 	return laneOf(firstSlot, 0), laneOf(lastSlot, maxRotation) + 1

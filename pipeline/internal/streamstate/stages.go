@@ -92,26 +92,33 @@ func (n *Next) placeStage(d Data, tail sampler.Tail, stage sampler.EndlessStage,
 	return stage
 }
 
-// mustTieToBatch reports whether newStage, starting at the given row, must be tied to the batch size.
+// mustTieToBatch reports whether newStage, starting at the given row, must be tied to the batch size. A stage that is
+// not tied needs both a batch that divides evenly among the slots, and a start at a multiple of the batch size.
 func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
-	if d.Global%n.Slots != 0 { // the batch does not divide evenly among the slots
+	if d.Global%n.Slots != 0 {
 		return true
 	}
-	if row%d.Global == 0 { // the stage starts at a step boundary
+	if row%d.Global == 0 {
 		return false
 	}
-	// The row is not a multiple of the batch size, such as row 40 with a global batch size of 32. Only a tied
-	// stage can split the slots there, or start a step there.
-	if newStage.Split > 1 {
+	// The row is not a multiple of the batch size, such as row 40 with a global batch size of 32.
+	if newStage.Split > 1 { // only a tied stage can split the slots at such a row
 		return true
 	}
-	// A step starts there only if the epoch has rows left. Otherwise it starts at row 0 of the next epoch.
-	epochEnd := newStage.Length
-	if tail == sampler.Drop && !isTiedToBatchSize(n.last()) {
-		lastStepRows := newStage.Length % d.Global
-		epochEnd -= lastStepRows % max(1, d.World) // the rows that do not divide among the ranks are dropped
+	// If the epoch is over, the next step starts at row 0 of the next epoch, which suits any batch size.
+	epochHasRowsLeft := row < n.epochEnd(d, tail, newStage.Length)
+	return epochHasRowsLeft
+}
+
+// epochEnd returns the row from which an epoch of the given length counts as finished.
+func (n *Next) epochEnd(d Data, tail sampler.Tail, length int) int {
+	if tail != sampler.Drop || isTiedToBatchSize(n.last()) {
+		return length
 	}
-	return row < epochEnd
+	// For example, 43 rows in batches of 32 end with a step of 11 rows. 4 ranks drop 3 of them, so the end is row 40.
+	lastStepRows := length % d.Global
+	droppedRows := lastStepRows % max(1, d.World)
+	return length - droppedRows
 }
 
 // firstRow returns the row at which a tied stage begins. That is normally the given row.

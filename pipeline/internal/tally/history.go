@@ -59,17 +59,19 @@ func (h *History) Record(at Position, share Counts) {
 	}
 }
 
-// compact frees the records with serial numbers below keepFrom, after adding them to the last streak's subtotal.
+// compact adds old records to the last streak's subtotal, and deletes them. A record is old if its serial number is
+// below keepFrom.
 func (h *History) compact(keepFrom int) {
 	last := &h.streaks[len(h.streaks)-1]
 	isOld := func(r record) bool { return r.serial < keepFrom }
 	last.compacted = h.addRecords(last.compacted, func(_ Position, r record) bool { return isOld(r) })
-	// Workers finish out of order, so addRecords may have stopped at a step that has no record yet. The old records
-	// after that gap expire only once Plan.Ahead more steps have been read.
 	maps.DeleteFunc(h.records, func(at Position, r record) bool {
-		isCompacted := at.Before(last.compacted.at) && isOld(r)
-		isExpired := r.serial < keepFrom-h.Ahead
-		return isCompacted || isExpired
+		if at.Before(last.compacted.at) { // the subtotal has passed this step
+			return isOld(r)
+		}
+		// The subtotal has not reached this step. Workers finish out of order, so it may be waiting for the record of
+		// an earlier step. Keep this record for Plan.Ahead more steps, so that it can still be added.
+		return r.serial < keepFrom-h.Ahead
 	})
 }
 

@@ -105,32 +105,32 @@ class Cursor:
 
     def prepare_next_bookmark(self, has_failed: bool) -> None:
         """Save the Dataset's state after a batch, for use as the next bookmark."""
-        current = self.bookmark
-        assert current is not None
+        assert self.bookmark is not None
         if not self.state.is_usable:
             return
         if self._fetcher.ended:  # the Dataset may already have reset its state for the next iteration
             return
-        state_size = len(mid_iteration_state(current) or "")
-        batches_since_bookmark = self.reads - current.reads
+        state_size = len(mid_iteration_state(self.bookmark) or "")
+        batches_since_bookmark = self.reads - self.bookmark.reads
         if state_size > _STATE_BYTES * batches_since_bookmark:  # a large state is taken less often
             return
 
         state = self.state.take()
         if state is None:
             return
-        after_batch = current._replace(reads=self.reads, checksum=self.checksum, state=state, end_state=None)
-        # An error may not recur in a replay, so move the bookmark past the failed batch at once. That leaves no batch
-        # to verify, so it is done only for a Dataset that uses no RNG.
+        after_batch = self.bookmark._replace(reads=self.reads, checksum=self.checksum, state=state, end_state=None)
         if has_failed and not self.used_rng:
+            # An error may not recur in a replay, so move the bookmark past the failed batch at once. That leaves no
+            # batch to verify, so it is done only for a Dataset that uses no RNG.
             self.bookmark = after_batch._replace(reading=_global_rngs())
             return
+        # Normally the bookmark stays behind the mark, and moves here only when read() begins the next batch.
         self._next_bookmark = after_batch
-        is_opening = mid_iteration_state(current) is None
-        if is_opening:
-            # If the program stops after this first batch, the next iteration starts from this state. Keep it as the
-            # provisional end_state, so that a resume can restore it.
-            self.bookmark = current._replace(end_state=state)
+        is_still_at_opening = mid_iteration_state(self.bookmark) is None
+        if is_still_at_opening:
+            # The program may stop after this first batch, and its next iteration would then start from `state`.
+            # So that a resume can restore it, store it in the opening as if the iteration had ended here.
+            self.bookmark = self.bookmark._replace(end_state=state)
 
     def note_exhausted(self) -> None:
         """Note that the Dataset is exhausted, and bookmark the state that it carries into its next iteration."""

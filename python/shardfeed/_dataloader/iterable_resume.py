@@ -198,18 +198,19 @@ class Resumer:
         samplers = self._cursor.samplers  # gives access to the Dataset's epoch
         program_epoch = samplers.epoch()  # None if the Dataset has no `epoch` attribute
         earlier_epoch = mark.bookmark.opening.epoch
-        # Loading a state may undo the program's set_epoch, and we can repeat that call only if the epoch is readable.
-        # If it isn't, the main process keeps the program's epoch by restoring nothing.
         has_set_epoch = samplers.epoch_sampler is not None
-        can_keep_epoch = not has_set_epoch or program_epoch is not None
+        is_epoch_unreadable = has_set_epoch and program_epoch is None
         if self._context.workers:  # the program's set_epoch calls and RNGs are in a different process
             self._reread_last_batch(mark, task)
-        elif can_keep_epoch:
-            # In the main process, replay with the earlier epoch, and then restore the program's RNGs and epoch.
+        elif is_epoch_unreadable:
+            pass  # loading a state may undo the program's set_epoch call, which we could not repeat
+        else:
+            # Replay with the earlier epoch, and then give the program its RNGs and its epoch back.
             with keeping_seeds():
                 samplers.set_epoch(earlier_epoch)
                 self._reread_last_batch(mark, task)
             if program_epoch != earlier_epoch:
+                # Call the method directly: samplers.set_epoch would skip it if the `epoch` attribute already matches.
                 samplers.epoch_sampler.set_epoch(program_epoch)
         self._state.huggingface.reset_all()
 
