@@ -40,7 +40,8 @@ func (p *parser) decodeScalar(dst reflect.Value) error {
 		dst.Set(reflect.ValueOf(json.Number(p.Raw())))
 		return nil
 	case p.Peek() == '"': // the next value is a string
-		if wasBinary := encoding != ""; wasBinary && acceptsBinary(t) {
+		wasConverted := encoding != "" // for a string, that means from binary data, in at least one source
+		if wasConverted && acceptsBinary(t) {
 			return setBase64(dst, p.Unquote(), encoding)
 		}
 		isTime := t == timeType || t == durationType
@@ -124,8 +125,8 @@ func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 // unscaled value of a decimal: 12.34 becomes 1234 if the tag has two decimal places.
 func (p *parser) setNumber(dst reflect.Value, text string, encoding traits.Encoding) error {
 	isTaggedDecimal := p.scale != 0 // scale is the number of decimal places in the tag
-	wasDecimal := encoding != ""
-	if isTaggedDecimal && wasDecimal && !dst.CanFloat() {
+	wasConverted := encoding != ""  // for a number, that means from a decimal, in at least one source
+	if isTaggedDecimal && wasConverted && !dst.CanFloat() {
 		// Text that was converted from a decimal always parses, and setDecimal rejects any other encoding.
 		x, _ := strconv.ParseFloat(text, 64)
 		return setDecimal(dst, x, p.scale, encoding)

@@ -19,7 +19,7 @@ type replayResult struct {
 	assigners []assigner // one for each component
 }
 
-// sourceQueues holds the queue of each source, by Source.ID. Sources that the last stage no longer has need no queue.
+// sourceQueues holds the queue of each source, by Source.ID.
 type sourceQueues map[uint64]sourceQueue
 
 // replay removes the samples that the past stages read from each source's queue, and sets up the last stage
@@ -28,7 +28,7 @@ func (o *staged) replay(seed uint64) *replayResult {
 	slots := max(1, o.global)
 	queues := sourceQueues{}
 	for i, past := range o.stages[:len(o.stages)-1] {
-		queues.update(past.sources, slots, seed)
+		queues.update(past.sources, slots, seed) // past.sources omits the sources that are gone from the last stage
 		o.removeReadSamples(queues, i, seed)
 	}
 
@@ -74,8 +74,8 @@ func (o *staged) removeReadSamples(queues sourceQueues, stageIndex int, seed uin
 	// With StreamingEvenly, it used assigners like the later stages.
 	wasPlainMixture := stageIndex == 0 && !o.evenly
 	for i, c := range s.components {
-		queue, stillUsed := queues[c.sourceID]
-		if !stillUsed {
+		queue, isInLastStage := queues[c.sourceID]
+		if !isInLastStage { // the source will not be read again, so it has no queue
 			continue
 		}
 		switch {

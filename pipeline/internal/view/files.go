@@ -66,25 +66,23 @@ func (t *table) openForUse() (Table, error) {
 		return t.open(opts)
 	}
 	// Packing uses this table only to choose its columns, and then reopens it with just those. So be lenient for now.
-	opts.Nulls = true // accept nulls in any column
 	opts.Whole = false
 	opts.LooseFill = true // Fill may name columns that these files lack; the Reader checks the names later
-	return t.openWithoutCountingNulls(opts)
+	return t.openAcceptingNulls(opts)
 }
 
-// openWithoutCountingNulls is like t.open, but avoids Options.Nulls where it can. That option accepts nulls, but also
-// counts them, which downloads all of a small dataset. Filling the nulls with 0 accepts them without the download.
-func (t *table) openWithoutCountingNulls(opts shards.Options) (Table, error) {
-	if opts.Nulls {
-		filling := opts
-		filling.Nulls = false
-		filling.Fill = map[string]float64{"*": 0}
-		maps.Copy(filling.Fill, opts.Fill)
-		if files, err := t.open(filling); err == nil {
-			return files, nil
-		}
-		// Some nulls cannot be filled, such as missing images. Fall back to Options.Nulls.
+// openAcceptingNulls is like t.open, but accepts nulls in any column. It first tries to fill them with 0, because
+// Options.Nulls also counts them, which downloads all of a small dataset.
+func (t *table) openAcceptingNulls(opts shards.Options) (Table, error) {
+	filling := opts
+	filling.Nulls = false
+	filling.Fill = map[string]float64{"*": 0}
+	maps.Copy(filling.Fill, opts.Fill)
+	if files, err := t.open(filling); err == nil {
+		return files, nil
 	}
+	// Some nulls cannot be filled, such as missing images.
+	opts.Nulls = true
 	return t.open(opts)
 }
 
@@ -121,7 +119,10 @@ func (t *table) openLists(columns ...string) (Table, error) {
 		opts.Nulls = true
 		return t.open(opts)
 	}
-	return t.openWithoutCountingNulls(opts)
+	if opts.Nulls { // the table was opened to accept nulls
+		return t.openAcceptingNulls(opts)
+	}
+	return t.open(opts)
 }
 
 // optionsForColumns returns options that read only the given columns, as plain numbers without padding.

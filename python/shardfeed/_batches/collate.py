@@ -225,21 +225,27 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
         batch = join(rows, stack)
 
     has_own_positions = "position_ids" in kept
-    starts = _document_starts(batch, has_own_positions)
+    if has_own_positions:
+        # Custom positions can jump anywhere, so such rows also have seq_idx, the document index of each token. It is
+        # only needed here. A flattened batch gets a new seq_idx, which counts across all rows.
+        starts = _document_starts(batch.pop("seq_idx", None), "seq_idx", step_within_document=0)
+    else:
+        starts = _document_starts(batch.get("position_ids"), "position_ids", step_within_document=1)
     if starts is not None:
         # The offsets of the documents across all rows. Documents of 3, 5 and 8 tokens give [0, 3, 8, 16].
         boundaries = numpy.append(numpy.flatnonzero(starts), starts.size).astype("int32")
         batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(boundaries)
         batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(boundaries).max())
 
-    # Multi-dimensional positions, such as (time, height, width) for images, need a layout of their own.
-    axes_first = _positions_by_axis(batch) if has_own_positions else None
+    # Multi-dimensional positions, such as (time, height, width) for images, need a layout of their own. Copy them
+    # before _flatten, which could mistake their axes for tokens.
+    multi_axis_positions = _positions_by_axis(batch) if has_own_positions else None
     if flatten:
         _flatten(join, batch, starts)
-    if axes_first is not None:
-        if flatten:
-            axes_first = axes_first.reshape(len(axes_first), 1, -1)
-        batch["position_ids"] = join._convert(axes_first)
+    if multi_axis_positions is not None:
+        if flatten:  # [axes, batch, length] becomes [axes, 1, batch * length].
+            multi_axis_positions = multi_axis_positions.reshape(len(multi_axis_positions), 1, -1)
+        batch["position_ids"] = join._convert(multi_axis_positions)
 
     # Add the kept columns, which were left out above.
     for name in dict.fromkeys(kept):
@@ -254,15 +260,12 @@ def flattened(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[s
     return packed(join, rows, stack, kept, flatten=True)
 
 
-def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.bool_] | None:
-    """Return a mask of the tokens that start a document, or None if the batch lacks the column that shows this.
+def _document_starts(marks: Any, column: str, step_within_document: int) -> NDArray[numpy.bool_] | None:
+    """Return a mask of the tokens that start a document, or None if `marks`, the column's values, is not an array.
 
-    Normally, a document starts wherever position_ids does not increase by 1. Custom positions can jump anywhere, so
-    such rows also have seq_idx, the document index of each token. A document then starts wherever seq_idx changes. This
-    function removes seq_idx from the batch in that case.
+    A document starts wherever marks does not increase by step_within_document. For documents of 3 and 2 tokens,
+    position_ids is [0, 1, 2, 0, 1] (step 1), and seq_idx is [0, 0, 0, 1, 1] (step 0).
     """
-    column = "seq_idx" if has_own_positions else "position_ids"
-    marks: Any = batch.pop(column, None) if has_own_positions else batch.get(column)
     if not _is_array(marks):
         return None
     if numpy.ndim(marks) != 2:
@@ -271,7 +274,6 @@ def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.boo
             f"transform, but got {numpy.ndim(marks)}. To use multi-dimensional positions, create them before packing "
             'and call pack(..., keep=["position_ids"]).'
         )
-    step_within_document = 0 if has_own_positions else 1
     starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != step_within_document
     starts[:, 0] = True
     return starts

@@ -2,17 +2,6 @@
 
 A Mark is a position: the number of batches read so far (`reads`), and their checksum. Its Bookmark is an earlier point
 from which reading can restart. An iteration's first bookmark, called the opening, is taken just before iter(dataset).
-
-A bookmark has two fields for the Dataset's state_dict. Normally `state` is from the bookmark itself, and `end_state` is
-from after the last row. While the bookmark is still the opening, end_state has a second use, shown in the second line:
-
-    Position                   bookmark.reads   bookmark.state             bookmark.end_state
-    before the first batch     0                before iter(dataset)       None
-    after the first batch      0                before iter(dataset)       after the first batch
-    after a later batch        n > 0            after n batches            None
-    after the last row         unchanged        unchanged                  after the last row
-
-With workers, the state from before iter(dataset) is not saved, and is None instead.
 """
 
 from __future__ import annotations
@@ -28,15 +17,21 @@ def holds_state(mark: Mark | None) -> bool:
 
 
 def mid_iteration_state(bookmark: Bookmark) -> str | None:
-    """Return the Dataset's state at a bookmark that follows at least one batch. For the opening, return None."""
+    """Return the Dataset's state after bookmark.reads batches, or None for the opening.
+
+    The opening's `state` is from before iter(dataset). With workers, it is not saved at all.
+    """
     return bookmark.state if bookmark.reads else None
 
 
 def has_state_after_first_batch(mark: Mark) -> bool:
     """Report whether a mark is after the first batch of an iteration, and has the Dataset's state from there."""
     bookmark = mark.bookmark
-    if bookmark is None or mark.reads != 1 or mark.ended:
+    is_after_first_batch = mark.reads == 1 and not mark.ended
+    if bookmark is None or not is_after_first_batch:
         return False
+    # The bookmark normally lags behind the mark, so it is still the opening. Its end_state is the state that the
+    # Dataset is left in if the iteration stops now, which is the state after the first batch.
     is_opening = mid_iteration_state(bookmark) is None
     return is_opening and bookmark.end_state is not None
 
@@ -44,6 +39,6 @@ def has_state_after_first_batch(mark: Mark) -> bool:
 def bookmarked_after_first_batch(mark: Mark) -> Mark:
     """Return the mark with its bookmark moved to just after the first batch. Requires has_state_after_first_batch."""
     assert mark.bookmark is not None
-    return mark._replace(
-        bookmark=mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=mark.bookmark.end_state)
-    )
+    state_after_first_batch = mark.bookmark.end_state
+    moved = mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=state_after_first_batch)
+    return mark._replace(bookmark=moved)

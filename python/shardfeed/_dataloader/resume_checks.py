@@ -129,24 +129,29 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     """Compare this rank's sampler states with those that another rank saved.
 
     Only the rank that saved the states can load them. This rank keeps its current ones, which may give other indices.
-    `start` has the states before the iteration, and `origin` is a checksum of those at the start of the run.
     """
     theirs, ours = saved.sampler_states, replayed.sampler_states
     if theirs is None or ours is None:
         return ""
-    if theirs.start == ours.start or saved.checksum == replayed.checksum:  # the same states, or the same indices
+    began_with_same_states = theirs.start == ours.start
+    if began_with_same_states or saved.checksum == replayed.checksum:
         return ""
-    if saved.over and saved.epoch is not None:  # no rows are left, and the program sets the next epoch
+    has_epoch_attribute = saved.epoch is not None
+    if saved.over and has_epoch_attribute:  # no rows are left, and the program sets the next epoch
         return ""
-    is_fresh_sampler = checksum(ours.start) == theirs.origin  # its state is the one with which the saved run began
-    if is_fresh_sampler and counts_epochs_internally(saved):  # this rank would restart from its first epoch
-        return (
-            f"Rank {replayed.rank} cannot resume from a state that was saved by rank {saved.rank}, because the two "
-            f"ranks' samplers have different state_dicts. {_OWN_STATE}"
-        )
-    if is_fresh_sampler and saved.epoch is not None:
-        return ""  # the sampler has an `epoch` attribute, so it differs only by harmless leftovers of an earlier epoch
-    # The effect of the difference is unknown, so resume with a warning.
+
+    # Our sampler is fresh if it has the state with which the saved run began (`origin`).
+    is_fresh_sampler = checksum(ours.start) == theirs.origin
+    if is_fresh_sampler:
+        if counts_epochs_internally(saved):  # this rank would restart from its first epoch
+            return (
+                f"Rank {replayed.rank} cannot resume from a state that was saved by rank {saved.rank}, because the two "
+                f"ranks' samplers have different state_dicts. {_OWN_STATE}"
+            )
+        if has_epoch_attribute:  # the saved state differs only by harmless leftovers of an earlier epoch
+            return ""
+
+    # Our sampler is not fresh, or we cannot tell how it tracks epochs. Its rows may or may not be the right ones.
     warn(
         f"Rank {replayed.rank} may not resume with the same rows as an uninterrupted run. It loaded a state that was "
         f"saved by rank {saved.rank}, and the two ranks' samplers have different state_dicts. {OWN_STATE_ADVICE}"
