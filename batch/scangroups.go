@@ -11,36 +11,31 @@ import (
 
 // This file builds the scanners (see scanner.go) for groups of columns. Nested data is stored in flat columns with
 // dotted names, such as "author.name" and "author.age". A group is all columns with a prefix such as "author.".
-//
-// A member describes a field of the user's struct. If the field's type has Unmarshal methods, the file format
-// decides whether Scan calls one or ignores them all. decodingOf returns that decision. A type has its "own encoding"
-// if it is normally stored as text or JSON, like time.Time.
+// A member describes a field of the user's struct.
 
 // groupScanner returns a scanner that assembles field m from all columns that start with prefix.
 // The field is usually a struct or a list of structs. It may also be a map, an any, or a type with UnmarshalJSON.
 func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	t := indirect(m.typ)
 	format := f.formatOfGroup(prefix)
-	item, _ := innermostItemFor(t, format) // the innermost element type if t is a list, otherwise t
-	// isPlain reports whether a type is filled in directly, without calling an Unmarshal method.
-	isPlain := func(t reflect.Type) bool { return !hasOwnEncoding(t) || decodingOf(t, format) == byIgnoringMethods }
 	switch {
-	case decodingOf(t, format) == byUnmarshalJSON:
+	case decodingOf(t, format) == byUnmarshalJSON: // t has that method, and the file format calls for it
 		return f.objectScanner(m, prefix)
-	case t.Kind() == reflect.Map && isPlain(t):
+	case t.Kind() == reflect.Map && isFilledDirectly(t, format):
 		return f.mapScanner(m, t, prefix)
 	case t == reflect.TypeFor[any]():
 		return f.mapScanner(m, reflect.TypeFor[map[string]any](), prefix)
 	}
 
 	// Any other field must be a struct, or a list of structs, that can be filled in field by field.
+	item, _ := innermostItemFor(t, format) // the innermost element type if t is a list, otherwise t
 	isStruct := item.Kind() == reflect.Struct
 	if isStruct && methodsOf(item).json && format == traits.Unknown {
 		return nil, fmt.Errorf("batch: field %s: cannot tell whether to call UnmarshalJSON for type %v, "+
 			"because the original file format is unknown; regenerate the shards to record the format, "+
 			"or use a struct without that method", m.path, m.typ)
 	}
-	if !isStruct || !isPlain(item) {
+	if !isStruct || !isFilledDirectly(item, format) {
 		return nil, fmt.Errorf("batch: cannot scan the nested columns %q into field %s of type %v; "+
 			"use a struct with one field per column", prefix+"*", m.path, m.typ)
 	}
@@ -51,6 +46,12 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 		}
 	}
 	return f.structScanner(m, prefix)
+}
+
+// isFilledDirectly reports whether Scan may set the fields or keys of type t one by one. It may not if t is normally
+// stored as text or JSON, like time.Time, unless the file format ignores t's Unmarshal methods.
+func isFilledDirectly(t reflect.Type, format traits.Format) bool {
+	return !hasOwnEncoding(t) || decodingOf(t, format) == byIgnoringMethods
 }
 
 // formatOfGroup returns the file format of a group's first column, which stands for the whole group.

@@ -46,8 +46,8 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, at sampler.Cur
 		r.asOf = nextCounter.history.Position(staleSince.Epoch, staleSince.Step)
 		r.backlog = &stepRange{start: r.asOf, end: resumeAt}
 	} else {
-		// Usually the counts are up to date, and CatchUp does nothing. If they are stale, it derives the rows of all
-		// ranks together from the saved position, and marks each rank's own counts as incomplete.
+		// CatchUp changes only stale counts. The saved position tells it how many rows all ranks read in the backlog,
+		// but not how many each rank read. So it updates the totals, and marks the per-rank counts as lost.
 		run.counts.CatchUp(run.at, run.taken)
 	}
 	r.counts = run.counts.ShareOf(rank, world)

@@ -130,7 +130,7 @@ func (sec *section) extend(next *section) {
 	} else {
 		sec.windows = append(sec.windows, window)
 	}
-	for _, p := range next.pieces {
+	for _, p := range next.pieces { // their window is now the last one of sec
 		p.result.windowIndex = len(sec.windows) - 1
 	}
 	sec.pieces = append(sec.pieces, next.pieces...)

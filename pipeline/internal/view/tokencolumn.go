@@ -77,28 +77,8 @@ func (t *table) hasTensors(column string) bool {
 	return ok && files.HasTensors(column)
 }
 
-// chooseBucketColumn is chooseTokens for bucketing. It also prepares t.lengths, the reader that measures the rows.
-// Options.Whole may hide lists behind a generic encoded type, and t.lengths then has to be opened separately.
-func (t *table) chooseBucketColumn(requested string) error {
-	columns := t.measurableColumns()
-	isCandidate := isList
-	if requested == "" && slices.ContainsFunc(columns, isRagged) { // when guessing, prefer lists of varying length
-		isCandidate = isRagged
-	}
-	if err := t.chooseTokens(requested, columns, isCandidate); err != nil {
-		if t.mayBeEncodedList(requested) { // the generic type may have caused the error, so try reading lists
-			return t.openForMeasuring(requested)
-		}
-		return err
-	}
-	chosen := t.Columns()[columnIndex(t.Columns(), t.tokenColumn)]
-	if !isList(chosen) && t.mayBeEncodedList(chosen.Name) {
-		return t.openForMeasuring(chosen.Name)
-	}
-	return nil
-}
-
-// measurableColumns returns a copy of the table's columns for chooseTokens. It changes Kind in two cases:
+// measurableColumns returns a copy of the table's columns, from which to choose the column that determines the buckets.
+// It changes Kind in two cases:
 //   - "value" (the generic encoded type) becomes "number", as for token lists, if the column has lists of one length.
 //   - Text in the user's own pipeline.Data becomes "binary", so that chooseTokens reports that it contains bytes.
 func (t *table) measurableColumns() []shards.Column {
@@ -114,6 +94,28 @@ func (t *table) measurableColumns() []shards.Column {
 		}
 	}
 	return columns
+}
+
+// chooseBucketColumn is chooseTokens for bucketing. It also prepares t.lengths, the reader that measures the rows.
+// Options.Whole may hide lists behind a generic encoded type, and t.lengths then has to be opened separately.
+func (t *table) chooseBucketColumn(requested string) error {
+	measurable := t.measurableColumns()
+	isCandidate := isList
+	if requested == "" && slices.ContainsFunc(measurable, isRagged) { // when guessing, prefer lists of varying length
+		isCandidate = isRagged
+	}
+	if err := t.chooseTokens(requested, measurable, isCandidate); err != nil {
+		if t.mayBeEncodedList(requested) { // the generic type may have caused the error, so try reading lists
+			return t.openForMeasuring(requested)
+		}
+		return err
+	}
+	// The chosen column is a list in measurable, but the table itself may read it as encoded values.
+	asRead := t.Columns()[columnIndex(t.Columns(), t.tokenColumn)]
+	if !isList(asRead) && t.mayBeEncodedList(asRead.Name) {
+		return t.openForMeasuring(asRead.Name)
+	}
+	return nil
 }
 
 // mayBeEncodedList reports whether a column may contain lists although its type does not say so. That happens with

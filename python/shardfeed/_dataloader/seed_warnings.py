@@ -154,20 +154,31 @@ def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
     states_match = this.batch.compare_origins(earlier.batch)  # one bool for each generator that both batches used
     if len(states_match) == 0:
         return ""
-    # Find out whether PyTorch would repeat the earlier numbers, or vary them. With several generators, it may do both.
-    if this.has_workers:  # each generator's state alone decides
-        torch_would_repeat = any(states_match)
+    shardfeed_repeats = this.batch.seed == earlier.batch.seed
+    if shardfeed_repeats:
+        return _EQUAL_VIEWS if _loses_second_view(this, earlier, states_match) else ""
+    return _NEW_NOISE if _loses_fixed_noise(this, earlier, states_match) else ""
+
+
+def _loses_second_view(this: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
+    """Report whether two batches that shardfeed seeded equally were probably meant to differ, and would in PyTorch."""
+    if this.has_workers:  # one generator in a different state is enough
         torch_would_vary = not all(states_match)
-    else:  # the numbers repeat only if the program has set the same seed again
-        is_reseeded = _is_reseeded(this, earlier)
-        torch_would_repeat = is_reseeded and any(states_match)
-        torch_would_vary = not is_reseeded
-    if this.batch.seed == earlier.batch.seed:  # shardfeed used the same random numbers
-        return _EQUAL_VIEWS if torch_would_vary and _may_be_second_view(this, earlier) else ""
+    else:
+        torch_would_vary = not _is_reseeded(this, earlier)
+    return torch_would_vary and _may_be_second_view(this, earlier)
+
+
+def _loses_fixed_noise(this: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
+    """Report whether two batches that shardfeed seeded differently would have shared random numbers in PyTorch."""
     if _may_be_notebook_rerun(this, earlier):
-        return ""
+        return False
+    if this.has_workers:  # one generator in the same state is enough
+        torch_would_repeat = any(states_match)
+    else:
+        torch_would_repeat = _is_reseeded(this, earlier) and any(states_match)
     batches_differ = this.batch.content != earlier.batch.content
-    return _NEW_NOISE if torch_would_repeat and batches_differ else ""
+    return torch_would_repeat and batches_differ
 
 
 def _is_reseeded(this: _SeenIteration, earlier: _SeenIteration) -> bool:

@@ -37,12 +37,12 @@ def build_state(epoch: int, batch: int, settings: State, digest: str | None, not
         return state
     if digest and batch:  # before the first batch, there are no indices to verify
         state["indices"] = digest
-        # Copy the digest into the note, with this rank's number. If a checkpoint keeps only this rank's state, the
-        # other ranks can then see that the digest is not theirs.
+        # A checkpoint may keep only one rank's state. So the note repeats the digest together with its rank, which
+        # then verifies its sampler on behalf of all ranks. That suits the middle of an epoch, where a mismatch raises
+        # an error. After the last batch, a mismatch starts the next epoch, which no rank should do without the others.
         is_mid_epoch = not note.last
-        # After the last batch, a digest that doesn't match makes OwnSampler.resume start the next epoch. One rank of
-        # several must not do that alone, so the digest is then copied only if the world size is 1.
-        if is_mid_epoch or settings["world_size"] == 1:
+        is_only_rank = settings["world_size"] == 1
+        if is_mid_epoch or is_only_rank:
             note = note._replace(rank=settings["rank"], batch=batch, indices=digest)
     state["order"] = note.text()
     return state
