@@ -53,7 +53,7 @@ func (r resumer) resumeCounted(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 // resumeSame returns the position of a cursor in the fresh plan. It fails unless the cursor has the
 // same data and order.
 func (r resumer) resumeSame(c sampler.Cursor) (sampler.Cursor, error) {
-	d := r.fresh.sampler
+	d := r.fresh.sampler // a copy, so changing it does not affect the plan
 	globalChanged := c.Global > 0 && c.Global != d.Global
 	// An epoch that has ended must stay ended. With 10 rows, a global batch of 4 and DropLast, it ends after 8 rows,
 	// even if a new global batch of 2 would make a full step of the other 2.

@@ -144,9 +144,9 @@ func (r *EndlessRank) ownSlots() (first, end int) {
 func (r *EndlessRank) firstRowIn(step endlessStep, rank int) int {
 	o := r.order
 	row := r.firstRowInFullBatch(rank)
-	if isRotating := o.currentStage().Global > 0; isRotating {
-		// In a rotating stage, the slots take turns supplying an extra row, so they have no fixed size.
-		// Start at the same fraction of this step as of a full batch, which is row/Global.
+	if o.currentStage().rotates() {
+		// The slots take turns supplying the extra rows: 4 slots supply 6 rows as 2 1 2 1, and next as 1 2 1 2.
+		// As slots have no fixed size, start at the same fraction of this step as of a full batch: row/Global.
 		return step.bySlot.itemsBeforeFraction(row, o.Global)
 	}
 	// Otherwise, all slots have the same size in a full batch. Find the slot in which the rank starts there, and start

@@ -46,7 +46,7 @@ class Facts(NamedTuple):
     # About the checkpoint.
     mid_epoch: bool = False  # the training loop had neither received the last batch nor broken out of the epoch
     is_stateful: bool = True  # the checkpoint has a state of some sampler
-    stores_full_state: bool = False  # it has the latest state in full; v0.5.0 stored only its checksum
+    stores_full_state: bool = False  # it has the latest state itself, not only its checksum as in v0.5.0
     is_own: bool = True  # it was saved by this rank, with the same world size
     shows_epoch: bool = False  # the sampler has set_epoch and an attribute named epoch; otherwise its epoch is "hidden"
     drew: bool = False  # the sampler used a random generator that we restore
@@ -82,36 +82,42 @@ class Rule(NamedTuple):
     warning: str = ""  # a template for str.format, with the saved rank and world_size
 
 
-# The epoch is over, and the sampler is already in the saved state.
-_RESTORED_SAMPLER_RULES = [
-    # load_state_dict has already done the replay.
+# The first rule that applies decides, so each rule may assume that none above it has applied.
+RULES = [
+    Rule("mid-epoch", dict(mid_epoch=True), Action.REPLAY),
+    # From here on, the epoch is over. A replay yields no batches, and only brings the sampler to the next epoch.
+    Rule("no states", dict(mid_epoch=False, is_stateful=False), Action.REPLAY_IF_SUSPENDED),
+    #
+    # 1. The sampler is already in the saved state.
+    #
+    # load_state_dict has already done the replay, and nothing has changed the sampler since.
     Rule("finished by the load", dict(finished_at_load=True, untouched_since_load=True), Action.KEEP_SAMPLER),
-    # The program may have loaded the latest state into the sampler itself. A replay is still required, because that
-    # state may include an end-of-epoch position, which must be consumed before the next epoch can start.
+    # A new sampler would not have the saved state, so the program may have loaded it into the sampler itself. That
+    # state may include an end-of-epoch position, which a replay must consume before the next epoch can start.
     Rule(
         "loaded by the program",
         dict(matches_checkpoint=True, stores_full_state=True, is_own=True, changed_in_run=True),
         Action.REPLAY,
     ),
     Rule("already in the saved state", dict(matches_checkpoint=True), Action.REPLAY_IF_SUSPENDED),
-]
-
-# The epoch is over, and the program changed the sampler after load_state_dict. A replay would undo that change.
-_CHANGED_SAMPLER_RULES = [
+    #
+    # 2. The program changed the sampler after load_state_dict, for example with set_epoch. A replay would undo that.
+    #
+    # Before that change, load_state_dict had done the replay.
     Rule(
         "changed after the load finished it",
         dict(finished_at_load=True, untouched_since_load=False),
         Action.KEEP_SAMPLER,
     ),
+    # Before that change, the sampler was in the saved state.
     Rule("changed from the saved state", dict(changed_since_load=True, matched_at_load=True), Action.KEEP_SAMPLER),
+    # The checkpoint has only a checksum of the latest state.
     Rule(
         "changed, with a state of v0.5.0", dict(changed_since_load=True, stores_full_state=False), Action.KEEP_SAMPLER
     ),
-]
-
-# The epoch is over, and the checkpoint is from a different rank. Its states do not match this rank's sampler, and must
-# not be loaded into it.
-_OTHER_RANK_RULES = [
+    #
+    # 3. The checkpoint is from another rank. Its states do not match this rank's sampler, and must not be loaded.
+    #
     Rule("another rank's, and changed", dict(is_own=False, changed_since_load=True), Action.KEEP_SAMPLER, _OTHER_RANK),
     # Neither an epoch attribute nor a generator can restore the order, so the sampler may restart at its first epoch.
     Rule(
@@ -123,10 +129,9 @@ _OTHER_RANK_RULES = [
     # The saved run's training loop may have changed the sampler. A replay reveals whether this rank lacks that change.
     Rule("another rank's, with its latest state", dict(is_own=False, stores_full_state=True), Action.REPLAY),
     Rule("another rank's", dict(is_own=False, stores_full_state=False), Action.REPLAY_IF_SUSPENDED),
-]
-
-# The epoch is over, and the sampler does not match this rank's own checkpoint. In these cases, a replay is safe.
-_OWN_RANK_RULES = [
+    #
+    # 4. The sampler does not match this rank's own checkpoint, and has not changed since load_state_dict.
+    #
     # The sampler has an `epoch` attribute, so an epoch set by the program can be restored after the replay.
     Rule("shows its epoch", dict(is_own=True, changed_since_load=False, shows_epoch=True), Action.REPLAY),
     # The sampler is as it was created, so the replay cannot undo anything.
@@ -138,17 +143,9 @@ _OWN_RANK_RULES = [
         dict(is_own=True, changed_since_load=False, changed_in_epoch=True, may_hide_new_epoch=False),
         Action.REPLAY,
     ),
-]
-
-# The first rule that applies decides. Once the epoch is over, a replay yields no batches. Its only purpose is to bring
-# the sampler to the start of the next epoch.
-RULES = [
-    Rule("mid-epoch", dict(mid_epoch=True), Action.REPLAY),
-    Rule("no states", dict(mid_epoch=False, is_stateful=False), Action.REPLAY_IF_SUSPENDED),
-    *_RESTORED_SAMPLER_RULES,
-    *_CHANGED_SAMPLER_RULES,
-    *_OTHER_RANK_RULES,
-    *_OWN_RANK_RULES,
+    #
+    # 5. In any other case, a replay might undo a change that the program has made.
+    #
     Rule("unknown state", {}, Action.KEEP_SAMPLER, _UNKNOWN_STATE),
 ]
 

@@ -44,6 +44,21 @@ from .reader import Reader, has_streams
 _READ_AHEAD = 2  # a program that prefetches may be this many batches behind the saved position
 
 
+def needs_state(reader: Reader) -> bool:
+    """Report whether the sampling order may depend on the run's history, so that only a saved state can restore it."""
+    request = reader.request
+    if request["OwnSampler"]:  # the user's sampler decides the order
+        return False
+    # The state records past changes of a mixture, the choices of "streaming:auto", and a Stream's read positions.
+    return bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
+
+
+def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
+    """Report whether the epoch must come from the saved state: the Loader needs it, and set_epoch was not called."""
+    was_epoch_set = position.is_named()
+    return needs_state(reader) and not was_epoch_set
+
+
 class Count:
     """Tracks the program's counted position, and translates it to the Loader's position.
 
@@ -67,12 +82,14 @@ class Count:
 
     def resumes(self, position: Position, reader: Reader) -> bool:
         """Report whether the next iteration resumes the saved run, rather than starting an evaluation or a new run."""
-        if self.skipped:  # the user has called Loader.skip, which is relative to the resumed position
+        user_has_jumped = self.skipped != 0
+        if user_has_jumped:  # Loader.skip is relative to the resumed position
             return True
         if not self.asked:  # there is no counted position
             return has_streams(reader)  # only a Stream resumes anyway, since it would otherwise repeat its first rows
         # The usual case: a program that resumes asks for a position after the start of the run.
-        is_past_start = self.epoch > 0 or self.skip > 0
+        counted_epoch, counted_batch = self.epoch, self.skip
+        is_past_start = counted_epoch > 0 or counted_batch > 0
         # A position of (0, 0) may also mean that set_epoch was never called, so that only the state has the epoch.
         return is_past_start or _needs_saved_epoch(position, reader)
 
@@ -86,7 +103,7 @@ class Count:
             self.shift += self.skipped  # the jump from Loader.skip
             self.saved = None
         epoch_length = reader.table["batches"]
-        remaining = max(0, epoch_length - self.skip)
+        remaining = max(0, epoch_length - self.skip)  # what the program expects, whatever the shift
         batches_since_run_start = max(0, self._counted_batches(epoch_length) + self.shift)
         self.epoch += 1
         self.skip = 0
@@ -189,21 +206,6 @@ def parts(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tup
         start += len(batches)
         remaining -= len(batches)
     return pairs
-
-
-def needs_state(reader: Reader) -> bool:
-    """Report whether the sampling order may depend on the run's history, so that only a saved state can restore it."""
-    request = reader.request
-    if request["OwnSampler"]:  # the user's sampler decides the order
-        return False
-    # The state records past changes of a mixture, the choices of "streaming:auto", and a Stream's read positions.
-    return bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
-
-
-def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
-    """Report whether the epoch must come from the saved state: the Loader needs it, and set_epoch was not called."""
-    was_epoch_set = position.is_named()
-    return needs_state(reader) and not was_epoch_set
 
 
 def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> bool:

@@ -67,6 +67,7 @@ class Meter:
         self._lead = 0.0  # how many seconds the workers would be ahead of training with the maximum prefetch depth
         # Together, these form a sliding window of recent steps. When _newer is full, it replaces _older.
         self._older, self._newer = Sums(), Sums()
+        self._older_is_outdated = False  # whether _older was measured before workers were added
 
     def add_first(self, step: Sums) -> None:
         """Add the first step of an iteration."""
@@ -82,12 +83,21 @@ class Meter:
         """
         return max(0, steps.need - steps.work - self._lead)
 
+    def outdate(self) -> None:
+        """Mark the steps so far as outdated after adding workers. They are dropped after two new steps per worker."""
+        self._older += self._newer
+        self._older_is_outdated = True
+        self._newer, self.others, self.gaps = Sums(), Sums(), Sums()
+
     def add(self, steps: Sums, workers: int) -> None:
         """Add steps that are not the first of an iteration."""
         steps.shortfall = self.shortfall(steps)
         if self._is_newer_full(workers):
             self._older, self._newer = self._newer, Sums()
+            self._older_is_outdated = False
         self._newer += steps
+        if self._older_is_outdated and self._newer.steps >= 2 * workers:
+            self._older, self._older_is_outdated = Sums(), False
         self.others += steps
 
         # The workers' lead grows when training (work) takes longer than loading (need). It is at most the time that
@@ -96,21 +106,10 @@ class Meter:
         greatest_lead = full_queue_batches * self.others.work / max(1, self.others.steps)
         self._lead = min(max(0, self._lead + steps.work - steps.need), greatest_lead)
 
-        # When workers are added, outdate() moves the steps so far to _older, and empties _newer and `others`. As long
-        # as those two have the same steps, _older is from before that change. Drop it once there are enough new steps.
-        older_is_outdated = self._newer.steps == self.others.steps
-        if older_is_outdated and self._newer.steps >= 2 * workers:
-            self._older = Sums()
-
     def _is_newer_full(self, workers: int) -> bool:
         """Report whether _newer has enough steps and seconds to form one half of the sliding window."""
         half_window_seconds = min(max(1, self.others.elapsed() / 4), 30)  # a quarter of the run, but 1 to 30 s
         return self._newer.steps >= max(64, 2 * workers) and self._newer.elapsed() > half_window_seconds
-
-    def outdate(self) -> None:
-        """Mark the steps so far as outdated after adding workers. They are dropped after two new steps per worker."""
-        self._older += self._newer
-        self._newer, self.others, self.gaps = Sums(), Sums(), Sums()
 
     def recent(self) -> Sums:
         """Return the sums of the recent steps, which cover at most about half of the run or one minute."""

@@ -84,25 +84,34 @@ def _slurm_cores(local: int) -> int:
 def _launcher_cores(local: int) -> int:
     """Return the number of cores that the launcher of the ranks may use, or 0 if there is no launcher.
 
-    The launcher is the nearest ancestor of this process whose environment lacks the variables that ranks get.
+    A launcher sets a marker such as LOCAL_WORLD_SIZE=8 for its ranks, but does not have that marker itself. So it is
+    the nearest ancestor of this process without a marker. Any ancestors in between are wrapper scripts for this rank.
     """
-    # Each of these variables can give the number of local ranks.
+    markers = _rank_markers(local)
+    ancestor_cores, ancestor = 0, os.getppid()
+    with suppress(OSError):  # an ancestor of a different user has an unreadable environment, and counts as the launcher
+        while markers and ancestor > 0:
+            ancestor_cores = len(os.sched_getaffinity(ancestor))
+            environment = Path(f"/proc/{ancestor}/environ").read_bytes().split(b"\0")
+            if markers.isdisjoint(environment):
+                return ancestor_cores
+            ancestor = _parent_of(ancestor)
+    return ancestor_cores
+
+
+def _rank_markers(local_ranks: int) -> set[bytes]:
+    """Return the environment entries that declare this number of local ranks, such as b"LOCAL_WORLD_SIZE=8" for 8."""
     names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", *(local_name for _, local_name in _MPI)]
     counts = {name: env_int(name) for name in names}
     counts["SLURM_STEP_TASKS_PER_NODE"] = _slurm_tasks()
-    # Those that say `local` mark a process as a rank. Keep them as environment entries, such as b"LOCAL_WORLD_SIZE=8".
-    rank_vars = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}
-    cores, pid = 0, os.getppid()
-    with suppress(OSError):  # an ancestor of a different user has an unreadable environment, and counts as the launcher
-        while rank_vars and pid > 0:
-            cores = len(os.sched_getaffinity(pid))
-            environment = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-            if rank_vars.isdisjoint(environment):  # this ancestor is the launcher
-                break
-            # This ancestor is only a wrapper script for the rank, so continue with its parent.
-            fields_after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-            pid = int(fields_after_name[1])  # the file reads "pid (name) state parent_pid ..."
-    return cores
+    return {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local_ranks}
+
+
+def _parent_of(pid: int) -> int:
+    """Return the ID of a process's parent."""
+    stat = Path(f"/proc/{pid}/stat").read_bytes()  # "pid (name) state parent_pid ..."
+    fields_after_name = stat.rpartition(b")")[2].split()
+    return int(fields_after_name[1])
 
 
 def env_int(name: str) -> int:
