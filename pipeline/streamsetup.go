@@ -44,27 +44,6 @@ func (d *openData) arrangeStreams(p *plan) {
 	}
 }
 
-// bufferedRows returns the number of rows that each lane of a stream must keep available, because they are requested
-// out of order. That has two causes: several steps are read at once, and slots that share a lane drift apart.
-func (d *openData) bufferedRows(p *plan, sourceID, weight int) int {
-	lanes := p.stream.Sources[sourceID].Lanes
-	hasLargeRows := d.set.Keeps() // the columns of Packing.Keep may contain images
-
-	batchesInFlight := d.cfg.Prefetch
-	if !hasLargeRows { // small rows can afford a safety margin
-		batchesInFlight += d.cfg.Prefetch/2 + 4
-	}
-	stepsInFlight := p.splitter.stepsOf(batchesInFlight) // in optimizer steps
-	rowsInFlight := stepsInFlight * p.sampler.Global * weight / p.stream.totalWeight()
-
-	slotDrift := p.stream.slotDrift(sourceID, p.stream.starts[sourceID]) // includes marginPerSlot rows for each slot
-	if hasLargeRows && len(p.stream.Components) == 1 {
-		// Without a mixture, no slot gets far ahead. So save memory by reducing the margin to 1 row per slot.
-		slotDrift -= (marginPerSlot - 1) * p.stream.Slots / lanes
-	}
-	return rowsInFlight/lanes + slotDrift
-}
-
 // marginPerSlot is the number of rows that a lane buffers for each of its slots, in case they drift further apart.
 const marginPerSlot = 4
 
@@ -80,4 +59,26 @@ func (s *streamPlan) slotDrift(sourceID int, start bookmark.Start) int {
 	const spareRows = 2 // a fixed extra, which also covers the rounding of the division
 	margin := marginPerSlot*s.Slots/s.Sources[sourceID].Lanes + spareRows
 	return distance + margin
+}
+
+// bufferedRows returns the number of rows that each lane of a stream must keep available, because they are requested
+// out of order. That has two causes: several steps are read at once, and slots that share a lane drift apart.
+func (d *openData) bufferedRows(p *plan, sourceID, weight int) int {
+	lanes := p.stream.Sources[sourceID].Lanes
+	hasLargeRows := d.set.Keeps() // the columns of Packing.Keep may contain images
+
+	batchesInFlight := d.cfg.Prefetch
+	if !hasLargeRows { // small rows can afford a safety margin
+		batchesInFlight += d.cfg.Prefetch/2 + 4
+	}
+	stepsInFlight := p.splitter.stepsOf(batchesInFlight) // in optimizer steps
+	rowsInFlight := stepsInFlight * p.sampler.Global * weight / p.stream.totalWeight()
+
+	slotDrift := p.stream.slotDrift(sourceID, p.stream.starts[sourceID])
+	if hasLargeRows && len(p.stream.Components) == 1 {
+		// Without a mixture, no slot gets far ahead. So save memory by reducing the margin to 1 row per slot.
+		const savedPerSlot = marginPerSlot - 1
+		slotDrift -= savedPerSlot * p.stream.Slots / lanes
+	}
+	return rowsInFlight/lanes + slotDrift
 }

@@ -29,18 +29,25 @@ _VERSION = 1
 
 
 class Bookmark(NamedTuple):
-    """A point from which a worker can restart reading its IterableDataset. It is unrelated to a Stream's bookmarks."""
+    """A point from which a worker can restart reading its IterableDataset. It is unrelated to a Stream's bookmarks.
+
+    It has states from up to four moments of the iteration, in this order:
+
+        Moment                     RNGs             Dataset's state_dict
+        before iter(dataset)       opening
+        before the first batch     first_reading
+        at this point              reading          state
+        after the last row         ending           end_state
+    """
 
     reads: int  # the number of batches read before this point
     checksum: int  # the checksum of those batches
-    opening: Snapshot  # the RNGs before iter(dataset), at the start of the iteration
-    reading: Snapshot | None = None  # the RNGs before the next batch was read
-    # The Dataset's state_dict. If reads is 0, it was taken before iter(dataset) and may be stale.
-    state: str | None = None
-    first_reading: Snapshot | None = None  # the RNGs before the first batch of the iteration was read
-    # The Dataset's state_dict after its last row. If only one batch has been read, it is the state after that batch.
-    end_state: str | None = None
-    ending: States | None = None  # the global RNGs after the last row
+    opening: Snapshot
+    reading: Snapshot | None = None
+    state: str | None = None  # if reads is 0, it was taken before iter(dataset) and may be stale
+    first_reading: Snapshot | None = None
+    end_state: str | None = None  # also set after the first batch, in case the program ends the iteration there
+    ending: States | None = None  # only the global RNGs
     at_end: bool = False  # whether nothing is left to read
 
 
@@ -78,19 +85,25 @@ class Share(NamedTuple):
 
 
 class SamplerStates(NamedTuple):
-    """The serialized state_dicts of the stateful samplers. Each list has one entry per sampler."""
+    """The serialized state_dicts of the stateful samplers.
+
+    They are taken at three moments: `start`, `first` and `latest`. Each of these lists has one entry per sampler.
+    """
 
     start: list[str | None]  # the states before iter(sampler)
     origin: int  # the checksum of the states before the run's first iteration, used to recognize fresh samplers
     first: list[str | None] | None = None  # the states before the first next(), or None if they equal `start`
-    now: int | None = None  # the checksum of `latest`
+    now: int | None = None  # the checksum of the states when the record was saved
     is_loaded: bool = False  # whether `start` is a mid-epoch state from torchdata, which every replay must load
     latest: list[str | None] | None = None  # the states when the record was saved; v0.5.0 did not store them
 
 
 @dataclass
 class Record:
-    """All that is needed to replay an iteration, and to check the replay."""
+    """All that is needed to replay an iteration, and to check the replay.
+
+    It has Snapshots from up to three moments, in this order: `start`, `first` and `now`.
+    """
 
     iterable: bool  # whether the Dataset is an IterableDataset
     rank: int

@@ -54,7 +54,7 @@ class Reader:
     """Owns the reader process of a Loader. A copy of a Reader starts its own process."""
 
     table: dict[str, Any]  # the process's description of the data: see Go's feed.Table
-    # The cursor that restores the run's history in a new process. resume sets it, and _open sends it.
+    # The cursor that _open sends to each new process, to restore the run's history. None if there is no history.
     adopted: dict[str, Any] | None = None
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
     _is_new = True  # true until the current process begins an iteration over Streams
@@ -119,8 +119,8 @@ class Reader:
             was_resized = not self.source.files and len(self.source.data) != self.table["rows"]
             if same_place and not was_resized:
                 return
-            if was_resized:  # the run's history describes the old rows
-                self.adopted = None
+            if was_resized:
+                self.adopted = None  # forget the run's history, which describes the old rows
             self._stop_prefetching()
             is_still_in_use = bool(self.feed.streams)  # an iteration has an open queue in the old process
             if not is_still_in_use:
@@ -144,7 +144,8 @@ class Reader:
     def ready(self) -> Feed:
         """Return the process for an iteration. A forked child may start its own only if the parent never iterated."""
         if self.feed is not None and self.feed.forked:  # the Feed was inherited from the parent
-            if self._read:
+            parent_has_iterated = self._read
+            if parent_has_iterated:
                 raise RuntimeError(FORKED % self.feed.pid)
             self.feed = None
         self._read = True
@@ -179,7 +180,7 @@ class Reader:
         if feed.table["streams"] and self._bookmarks is None:
             self._bookmarks = Bookmarks()
         self._create_layout()
-        if self.adopted is not None:
+        if self.adopted is not None:  # restore the run's history
             self.table["order"] = feed.calls().call({"Resume": self.adopted})["Order"]
         return feed
 
@@ -322,18 +323,25 @@ class Reader:
             self.table["order"] = order
         if self._bookmarks is not None:
             self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
-            # When this cursor is replayed in a new process, Go must not require the bookmarks of the other ranks.
+            # If the process is restarted, it gets this cursor too. Go must not require the other ranks' bookmarks then.
             cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
-        # Choose the cursor that _open will send if the process has to be restarted.
-        if self.table["endless"]:  # an endless Stream has no next epoch, so point at the resumed position
-            self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
-        elif resumed["Recorded"]:
-            # The order depends on the run's history, so the new process needs a cursor. Use the start of the next
-            # epoch as its position, which is valid for any world size.
-            self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
-        else:  # the usual case: the Loader's options alone determine the order
-            self.adopted = None
+        self.adopted = self._cursor_for_restarts(cursor, resumed)
         return epoch, skip
+
+    def _cursor_for_restarts(self, cursor: dict[str, Any], resumed: dict[str, Any]) -> dict[str, Any] | None:
+        """Return a cursor that gives a restarted process the run's history, or None if it does not need one.
+
+        `resumed` is Go's reply to loading `cursor`. The position in the result does not decide where reading continues,
+        because each iteration tells the process where to start.
+        """
+        order_depends_on_history = resumed["Recorded"]
+        if self.table["endless"]:  # an endless Stream has no next epoch, so use the resumed position
+            epoch, step = resumed["Epoch"], resumed["Skip"]
+        elif order_depends_on_history:  # use the start of the next epoch, which is valid for any world size
+            epoch, step = resumed["Epoch"] + 1, 0
+        else:  # the usual case: the Loader's options alone determine the order
+            return None
+        return {**cursor, "order": resumed["Order"], "global": self.global_batch(), "epoch": epoch, "step": step}
 
     def parse_order(self, text: object) -> Order:
         """Ask Go to parse the "order" string of a saved state."""
@@ -345,7 +353,8 @@ class Reader:
     def begin(self, epoch: int, skip: int, workers: Workers) -> None:
         """Prepare an iteration over Streams: seek, start the transform workers, and get the transformed columns."""
         feed = self.ready()
-        if self._bookmarks is not None and self._is_new:
+        is_new_process = self._is_new
+        if self._bookmarks is not None and is_new_process:
             self._restore_bookmarks(feed, self._bookmarks, epoch, skip)
         self._is_new = False
         feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})

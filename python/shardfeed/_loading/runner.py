@@ -56,7 +56,7 @@ class Runner:
     """Owns a Loader's workers, which start with the first iteration. A copy of a Runner starts its own workers."""
 
     # Only shardfeed.write sets these three (in stepper.py).
-    drops = False  # true for shardfeed.write; named after its dropped rows, for which the collator gets None
+    drops = False  # whether this Runner works for shardfeed.write
     seed_warning = ""  # the warning to issue if the first row uses random numbers
     has_one_worker = False  # whether to start at most one worker, which then receives all steps
 
@@ -171,24 +171,20 @@ class Runner:
 
     def _in_workers(self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
         """Run the steps in workers, starting them if necessary. Fall back to this process if they cannot start."""
-        dealer = self._reusable_dealer(feed, spec.source)
-        keep_workers = False
-        can_reuse_workers = dealer is not None and bool(dealer.pool.workers)
-        if can_reuse_workers:
+        dealer = self._persistent_dealer(feed, spec.source)
+        needs_new_workers = dealer is None or not dealer.pool.workers
+        if not needs_new_workers:
             self._warn_of_stale_epochs()
+        keep_workers = False  # after an error, even persistent workers are stopped
         try:
-            if not can_reuse_workers:
-                self._running = None
-                self._plan_new_workers(spec, reader, pacer)
-                dealer = self._new_dealer(spec, feed, pacer)
-                if dealer is None:
-                    self._workers = 0  # later iterations do not try again
-                    yield from _in_process(spec, feed, steps, reader, pacer)
-                    return
-                reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)  # Loader.close will stop these workers
-                self._running = (dealer, feed, spec.source) if self._persistent else None
-                self._epochs = epochs.EpochWatch(spec.source) if self._persistent else None
-            assert dealer is not None
+            if needs_new_workers:
+                dealer = self._start_workers(spec, feed, reader, pacer)
+            if dealer is None:  # the workers could not start
+                self._workers = 0  # later iterations do not try again
+                yield from _in_process(spec, feed, steps, reader, pacer)
+                return
+            if needs_new_workers:
+                self._register_workers(dealer, feed, spec.source, reader)
             self._latest = weakref.ref(dealer.pool)
             # GeneratorExit is suppressed so that persistent workers survive a break in the training loop.
             with suppress(GeneratorExit), closing(self._deal(dealer, spec, steps, reader, pacer)) as results:
@@ -214,7 +210,7 @@ class Runner:
             steps = _reporting_length(steps, pacer)
         return dealer.results(steps, next_epoch_steps, lookahead)
 
-    def _reusable_dealer(self, feed: Feed, source: Source) -> Dealer | None:
+    def _persistent_dealer(self, feed: Feed, source: Source) -> Dealer | None:
         """Return the Dealer of the persistent workers, if they were started for this Feed and Source."""
         if self._running is None:
             return None
@@ -226,12 +222,20 @@ class Runner:
         if self._epochs is not None and (changed := self._epochs.changed()):
             self._warn_once(epochs.WARNING, changed)
 
-    def _plan_new_workers(self, spec: BatchSpec, reader: Reader, pacer: Pacer) -> None:
-        """Set the number of workers in the pacer, and their reseeding in the spec."""
+    def _start_workers(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dealer | None:
+        """Set the number of workers in the pacer and their reseeding in the spec, and then try to start them."""
+        self._running = None  # forget any earlier persistent workers
         pacer.begin(self._pacer_settings(reader))
         if pacer.settings.auto and not spec.own_sampler:
             pacer.start_with_at_most(reader.table["batches"])
         spec.reseeding = Reseeding(for_each_batch=pacer.settings.auto, resumed_at=self._resumed_at)
+        return self._new_dealer(spec, feed, pacer)
+
+    def _register_workers(self, dealer: Dealer, feed: Feed, source: Source, reader: Reader) -> None:
+        """Let Loader.close stop the new workers. If they are persistent, remember them for later iterations."""
+        reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)
+        self._running = (dealer, feed, source) if self._persistent else None
+        self._epochs = epochs.EpochWatch(source) if self._persistent else None
 
     def _pacer_settings(self, reader: Reader) -> Settings:
         """Return the Pacer's settings: the initial workers and prefetch depth, and whether each may grow."""
