@@ -109,7 +109,7 @@ func (c *contents) Records(pendingRows bookmark.IntSet) []*bookmark.Record {
 func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 	record := bookmark.Record{Pending: pendingRows}
 	isPending := c.pendingPieces(pendingRows)
-	delivered := make([][]int, len(c.windows))                 // for each window, the positions with any delivered output
+	begun := make([][]int, len(c.windows))                     // for each window, the positions of the rows with any delivered output
 	partial := make([][]bookmark.PartialInput, len(c.windows)) // for each window, the partly delivered inputs
 
 	// First handle the input rows that yield one piece.
@@ -120,7 +120,7 @@ func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 		if isPending[i] {
 			record.Documents++
 		} else {
-			delivered[source.window] = append(delivered[source.window], int(source.index))
+			begun[source.window] = append(begun[source.window], int(source.index))
 		}
 	}
 	// Then handle the tracked inputs.
@@ -132,7 +132,8 @@ func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 			record.Documents += pending.Documents()
 			continue
 		}
-		delivered[input.window] = slices.AppendSeq(delivered[input.window], pending.Positions.All())
+		// Some or all of the input's output was delivered.
+		begun[input.window] = slices.AppendSeq(begun[input.window], input.description.Positions.All())
 		if numPendingParts > 0 {
 			partial[input.window] = append(partial[input.window], pending)
 		}
@@ -143,7 +144,7 @@ func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 		for i, w := range c.windows {
 			// w.taken has all positions that the section passed to the transform. So the rows that the transform has
 			// dropped count as undelivered, and a new transform gets them again.
-			undelivered := w.taken.Without(bookmark.SetOf(delivered[i]))
+			undelivered := w.taken.Without(bookmark.SetOf(begun[i]))
 			selection := bookmark.Selection{Spans: w.spans, WholeRows: undelivered, Partial: partial[i]}
 			record.Windows = bookmark.AppendSelection(record.Windows, selection)
 		}

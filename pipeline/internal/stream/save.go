@@ -17,8 +17,7 @@ import (
 // Bookmarks returns the bookmarks to save for a lane. Each comes in several levels of detail, so that the caller
 // can choose one that fits its size limit.
 //
-// progress says which rows of the lane were delivered: all rows below Passed, and none from Reached on.
-// streamHasBegun says that some lane has delivered a row.
+// progress says which rows of the lane were delivered. streamHasBegun says that some lane has delivered a row.
 func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun bool) (all []bookmark.Forms) {
 	set := s.laneSet.Load()
 	l := set.lanes[lane]
@@ -28,9 +27,10 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	marks := l.marks.Current(progress.Passed, progress.Reached(), streamHasChanged)
 	// A lane at its start may have no current section. Once the stream has begun or changed, a resume must be able to
 	// tell such a lane from one whose bookmarks are missing. So it gets a bookmark that points to its start.
-	atStartAfterChange := progress.Passed == 0 && streamHasChanged
-	unreadInBegunStream := progress.Reached() == 0 && streamHasBegun
-	if len(marks) == 0 && (atStartAfterChange || unreadInBegunStream) {
+	isAtStart := progress.Passed == 0   // no finished training step has used the lane's first row
+	isUnread := progress.Reached() == 0 // no row of the lane was delivered, even to the step in progress
+	needsBookmark := (streamHasChanged && isAtStart) || (streamHasBegun && isUnread)
+	if len(marks) == 0 && needsBookmark {
 		return []bookmark.Forms{bookmark.Only(l.newBookmark())}
 	}
 	for i, mark := range marks {

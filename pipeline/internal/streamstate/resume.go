@@ -15,9 +15,6 @@ import (
 //
 // The history of a run is a list of stages: periods with fixed weights and epoch length. Continue describes the
 // current settings as a new stage, and stages.go decides whether the history needs that stage.
-//
-// Global is the global batch size. That batch is divided into equal shares, called slots. Most stages have a Global of
-// 0, which means that they work with any multiple of the number of slots. The others work only with their own Global.
 
 // Next is the result of [State.Continue].
 type Next struct {
@@ -65,7 +62,10 @@ func (p position) before(other position) bool { return slices.Compare(p[:], othe
 // positionOf converts the step of a cursor to a position. The end of an epoch becomes row 0 of the next epoch.
 func (s State) positionOf(c sampler.Cursor) (position, error) {
 	last := s.last()
-	rowsPerStep := cmp.Or(last.Global, c.Global)
+	rowsPerStep := c.Global // the global batch size
+	if last.Global != 0 {   // the stage is tied to one batch size
+		rowsPerStep = last.Global
+	}
 	at := position(last.Position(rowsPerStep, c.Epoch, c.Step))
 	stageStart := position(last.From)
 	switch {
@@ -83,9 +83,10 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 
 // allowsBatchSize reports whether the last stage can be read with a global batch size.
 func (s State) allowsBatchSize(global int) bool {
-	last := s.last()
-	fillsSlotsEvenly := last.Global == 0 && global%s.Slots == 0
-	return global == last.Global || fillsSlotsEvenly
+	if onlySize := s.last().Global; onlySize != 0 { // the stage is tied to one batch size
+		return global == onlySize
+	}
+	return global%s.Slots == 0 // the batch must divide into s.Slots equal shares
 }
 
 // noteMixChanges adds to n.Changes how the weights of newStage and the new epoch length differ from the saved ones.

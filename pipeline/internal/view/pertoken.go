@@ -27,30 +27,30 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 	if t.Remote() && t.storedLengthsMatchTokens(column, firstShard) { // avoids a download
 		return true, nil
 	}
-	// Each row votes +1 if its lengths match, and -1 if they differ. Normally, the first chunk of rows decides, and a
-	// tie accepts the column. An optional column may be absent from a whole chunk, so after a tie, the next chunk votes.
-	// Token type columns are optional too, but they are expected to have one value per token, so a tie accepts them.
-	tieAccepts := !t.isOptional(column) || slices.Contains(keep.TokenTypes, column)
+	// An optional column may be absent from the first rows, so it needs evidence, unless it is a known per-token column.
+	needsEvidence := t.isOptional(column) && !slices.Contains(keep.TokenTypes, column)
 	chunkRows := max(16, min(shardRows[firstShard], 1024))
 	next := t.firstReadableRow()
 	inspected := tableToInspect(t.Table) // for custom data (a user's pipeline.Data), only the first selected rows
 	end := min(inspected.Len(), next+maxInspectedRows)
 	for next < end {
+		// Each row votes +1 if its lengths match, and -1 if they differ.
 		votes, rowsRead, err := t.voteOnChunk(column, next, min(end-next, chunkRows))
 		if err != nil {
 			return false, err
 		}
-		if votes != 0 || tieAccepts {
-			return votes >= 0, nil
+		if votes == 0 && needsEvidence { // a tie, so try the next chunk
+			next += rowsRead
+			continue
 		}
-		next += rowsRead
+		return votes >= 0, nil
 	}
-	// Every chunk was a tie. A small selection of custom data may miss the column by chance. Accept the column in that
-	// case, so that all selections of the data get the same columns.
 	if searchedOnlySelection := inspected.Len() < min(t.Len(), maxInspectedRows); searchedOnlySelection {
+		// A small selection of custom data may miss the column by chance. Accept the column, so that all selections
+		// of the data get the same columns.
 		return true, nil
 	}
-	return false, nil
+	return false, nil // there is no evidence of one value per token
 }
 
 // storedLengthsMatchTokens reports whether a shard stores the same histogram of lengths for a column as for the tokens.
