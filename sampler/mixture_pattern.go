@@ -23,7 +23,7 @@ func (o *mixture) roundPattern(n int, count func(c *component) int, random *rand
 		candidates[i] = candidate{weight: c.Weight, totalWeight: o.totalWeight, count: count(c), roundLen: roundLen}
 		candidates[i].moveTo(0, random)
 	}
-	slack := newSlackTable(candidates, roundLen)
+	slack := newSlackTable(candidates, roundLen) // the number of spare positions before each deadline
 
 	picks := make([]pick, n)
 	for pos := range picks {
@@ -67,33 +67,6 @@ func (c *candidate) moveTo(item int, random *rand.Rand) {
 	}
 }
 
-// chooseNext returns the candidate to place at pos, and its index. It postpones any candidate with an
-// earlier target that would make a more urgent sample miss its deadline.
-func chooseNext(candidates []candidate, slack slackTable, pos int) (*candidate, int) {
-	for {
-		best, index := earliestTarget(candidates, pos)
-		tight := slack.firstTightDeadline(pos, best.deadline)
-		if tight >= best.deadline {
-			return best, index
-		}
-		best.earliest = tight // more urgent samples need all positions before that
-	}
-}
-
-// earliestTarget returns the candidate with the earliest target among those allowed at pos, and its index.
-func earliestTarget(candidates []candidate, pos int) (best *candidate, index int) {
-	for i := range candidates {
-		c := &candidates[i]
-		if c.earliest > pos {
-			continue
-		}
-		if best == nil || c.target < best.target {
-			best, index = c, i
-		}
-	}
-	return best, index
-}
-
 // A slackTable holds, for each deadline d, the number of free positions before d that are not needed by samples
 // due by d. For example, if 3 samples are due by position 4, entry 4 is 1: one less urgent sample fits before 4.
 type slackTable []int32
@@ -129,4 +102,31 @@ func (slack slackTable) occupy(pos, deadline int) {
 	for d := pos + 1; d < deadline; d++ {
 		slack[d]--
 	}
+}
+
+// chooseNext returns the candidate to place at pos, and its index. It postpones any candidate with an
+// earlier target that would make a more urgent sample miss its deadline.
+func chooseNext(candidates []candidate, slack slackTable, pos int) (*candidate, int) {
+	for {
+		best, index := earliestTarget(candidates, pos)
+		tight := slack.firstTightDeadline(pos, best.deadline)
+		if tight >= best.deadline { // all earlier deadlines have a position to spare
+			return best, index
+		}
+		best.earliest = tight // more urgent samples need all positions before tight, so postpone best
+	}
+}
+
+// earliestTarget returns the candidate with the earliest target among those allowed at pos, and its index.
+func earliestTarget(candidates []candidate, pos int) (best *candidate, index int) {
+	for i := range candidates {
+		c := &candidates[i]
+		if c.earliest > pos {
+			continue
+		}
+		if best == nil || c.target < best.target {
+			best, index = c, i
+		}
+	}
+	return best, index
 }

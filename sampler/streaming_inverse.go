@@ -5,10 +5,14 @@ import "slices"
 // This file finds the position at which a [Streaming] order reads a sample. It reverses shuffledShards.sample.
 // A sample is an index into the dataset, and a position is an index into the epoch's reading order.
 //
-// The order shuffles the shards and concatenates them; an offset is a row index into that concatenation.
-// The offsets are cut into contiguous ranges called lanes, so a lane consists of spans (parts of shards).
-// In each step, a lane supplies one row to each of a few adjacent slots (rows of the global batch).
-// layout.slots is the total number of slots, and layout.length is the number of rows in the epoch.
+// For example, shards A, B and C of 4 rows each are shuffled to C A B, concatenated, and cut into two lanes:
+//
+//	offset   0 1 2 3 4 5 | 6 7 8 9 10 11
+//	shard    C C C C A A | A A B B B  B
+//	         lane 0      | lane 1
+//
+// Lane 0 has two spans: all of C, and half of A. In each step, a lane fills its own slots (rows of the global batch).
+// With 4 slots, lane 0 fills slots 0 and 1, and lane 1 fills slots 2 and 3.
 
 // position returns the position at which an epoch reads a sample.
 func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int {
@@ -22,9 +26,9 @@ func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int
 	place := sh.shardOrder.inverse(shard) // the shard's index in the shuffled order
 	offset := sh.offsets[place] + shuffledRow
 
-	// Find the lane that covers the offset. Lanes divide the offsets in the same proportions as the slots, so scaling
-	// the offset gives one of the lane's slots. Any of them is enough to identify the lane.
-	anySlotOfLane := mulDiv(offset, layout.slots, layout.length) // offset * slots / length
+	// Find the lane that covers the offset. A lane has the same share of the offsets as of the slots, so scaling the
+	// offset gives one of its slots. In the example, offset 7 of 12 gives slot 7*4/12 = 2, which belongs to lane 1.
+	anySlotOfLane := mulDiv(offset, layout.slots, layout.length)
 	ln := sh.laneForSlot(epoch, layout, anySlotOfLane)
 
 	// Count the rows that the lane reads before this one.

@@ -75,21 +75,22 @@ class IterableIteration:
         if has_new_workers:  # their copies are fresh, and start without a BeginTask
             fetcher.begin(self)
             return
-        marks_to_restore = self._inherit_marks(last, saved)
+        self._keep_for_checkpoints(saved or last)
+        marks_to_restore = self._marks_to_restore(saved)
         tasks = [BeginTask(self._read_task, record.shared_seed, previous=mark) for mark in marks_to_restore]
         # Raise errors immediately if a copy is being restored, or if there are no workers.
         # Otherwise, as in PyTorch, an error from iter(dataset) is raised later, in place of the worker's first batch.
         self._run_on_each_copy(fetcher, tasks, raises=any(marks_to_restore) or not record.workers)
         fetcher.begin(self)
 
-    def _inherit_marks(self, last: Record | None, saved: Record | None) -> Sequence[Mark | None]:
-        """Fill in record.previous. For each copy, return the mark to which it must first be restored, or None."""
-        preceding = saved or last
-        if preceding is None or not self._has_same_copies(preceding):
-            return self._no_marks
-        # Keep the marks that contain a Dataset's state, in case this iteration is saved and resumed.
-        self.record.previous = tuple(mark if holds_state(mark) else None for mark in preceding.progress.marks)
-        if saved is None:  # the copies ran the preceding iteration themselves
+    def _keep_for_checkpoints(self, finished: Record | None) -> None:
+        """Keep the Dataset's states from a finished iteration, in case the new iteration is saved and resumed."""
+        if finished is not None and self._has_same_copies(finished):
+            self.record.previous = tuple(mark if holds_state(mark) else None for mark in finished.progress.marks)
+
+    def _marks_to_restore(self, saved: Record | None) -> Sequence[Mark | None]:
+        """Return the checkpoint's mark for each copy, or None for a copy that will not be restored."""
+        if saved is None or not self._has_same_copies(saved):
             return self._no_marks
         return [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
 

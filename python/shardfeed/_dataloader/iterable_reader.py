@@ -127,17 +127,19 @@ class IterableReader:
         compared with their saved states, which are in task.now.
         """
         assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
-        program_states = get_states()
-        states_before_iter = task.mark.bookmark.opening.states
+        before_replay = get_states()
+        before_iter = task.mark.bookmark.opening.states  # from the saved run, just before iter(dataset)
+        final_states = before_replay  # if the replay fails, undo its effect on all RNGs
         try:
             problem = self._resumer.resume(task, initial_state)
             result = Result(batch=problem, mark=self._mark_to_send())
             if problem is ResumeProblem.WRONG:  # the replay missed the mark, so another BeginTask will retry it
                 return result
             self._pending.extend(self._run_task(task.read) for _ in range(task.ahead))
-            program_states = _states_after_replay(program_states, get_states(), task.now, states_before_iter)
+            # If it succeeds, keep its effect on the RNGs that only the Dataset uses.
+            final_states = _choose_states(before_replay, get_states(), at_save=task.now, before_iter=before_iter)
         finally:
-            set_states(program_states)
+            set_states(final_states)
         return result
 
     def _mark_to_send(self) -> Mark:
@@ -148,14 +150,14 @@ class IterableReader:
         return Mark(cursor.reads, cursor.checksum, new_bookmark, cursor.ended, cursor.used_rng, cursor.state.problem)
 
 
-def _states_after_replay(program_states: States, after_replay: States, at_save: States, before_iter: States) -> States:
-    """Return the states in which a replay without workers leaves the global generators.
+def _choose_states(before_replay: States, after_replay: States, at_save: States, before_iter: States) -> States:
+    """Return, for each global RNG, its state after the replay if only the Dataset uses it, or else its state before.
 
-    If the replay alone has brought a generator to its saved state, only the Dataset draws from it, and it keeps that
-    state. Each other generator goes back to the state that the training loop had.
+    In the saved run, the RNGs went from before_iter to at_save. A replay runs the Dataset without the training loop, so
+    if it reproduces that change, the training loop did not use the RNG.
     """
     states = []
-    for of_program, replayed, saved, initial in zip(program_states, after_replay, at_save, before_iter):
-        is_used_only_by_dataset = replayed == saved and saved != initial
-        states.append(replayed if is_used_only_by_dataset else of_program)
+    for before, after, saved, initial in zip(before_replay, after_replay, at_save, before_iter):
+        is_used_only_by_dataset = after == saved and saved != initial
+        states.append(after if is_used_only_by_dataset else before)
     return States._make(states)

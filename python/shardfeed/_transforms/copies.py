@@ -305,16 +305,13 @@ class _CallInputs:
         kind = type(value)
         if kind is str or kind is Code or value is None:  # Python encodes these, and they need no clone
             return value
-        # A class label or a time may have been converted or copied, so compare it by value. That requires a call with
-        # one input row, since only then is it certain which value to compare with.
-        has_one_input = len(self._rows) == 1
-        is_label = kind is not bool and name in self._tracking.classes
-        if is_label and has_one_input:
-            code = self._as_code(str(name), value)
-            if code is not None:
+        if len(self._rows) == 1:  # with a single input row, we can compare by value
+            # A label loses its Code in int(label) or torch.tensor(label). Restore the Code if the number is the same.
+            is_label = kind is not bool and name in self._tracking.classes
+            if is_label and (code := self._as_code(str(name), value)) is not None:
                 return code
-        if kind in _TIMES and self._equals_input_time(name, value):
-            return Copy(str(name), self._rows[0].number, value)
+            if kind in _TIMES and self._equals_input_time(name, value):
+                return Copy(str(name), self._rows[0].number, value)
         is_interned = kind is bool or (kind is int and value in _INTERNED_INTS)
         if is_interned:  # its identity alone proves nothing
             return self._find_renamed(name, value, output_keys, input_row) or value
@@ -328,7 +325,7 @@ class _CallInputs:
 
     def _equals_input_time(self, name: object, value: Sample) -> bool:
         """Report whether a time equals the one under the same key of the only input row, as after a deepcopy."""
-        if len(self._rows) != 1 or not self._unchanged.get(name):
+        if not self._unchanged.get(name):
             return False
         return repr(value) == repr(self._rows[0][name])
 
