@@ -72,7 +72,7 @@ func (p *parser) decodeValue(dst reflect.Value) error {
 // keepsUnmarshalMethods reports whether to leave a list or object to t's Unmarshal methods, instead of decoding it
 // item by item. first is the opening bracket.
 func (p *parser) keepsUnmarshalMethods(t reflect.Type, first byte) bool {
-	if decodingOf(t, p.format) != byIgnoringMethods {
+	if formatUsesMethods := decodingOf(t, p.format) != byIgnoringMethods; formatUsesMethods {
 		return true
 	}
 	// Formats such as Parquet ignore the methods, except where the value cannot be decoded item by item.

@@ -14,14 +14,16 @@ type Summary struct {
 
 const unknown = -1
 
-// Summarize returns the Summary of a stream. laneCounts lists the numbers of lanes that the run has had, with
-// the current one last. delivered has the number of rows that each current lane has delivered.
+// Summarize returns the Summary of a stream. laneCounts[i] is the number of lanes after the run's first i changes of
+// that number, so [4, 8] means that it began with 4 lanes and now has 8. delivered has the number of rows that each
+// current lane has delivered.
 func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	laneChangesNow := len(laneCounts) - 1
-	start := Start{Marks: marks, Deals: laneChangesNow}
-	laneChangesWhenSaved := start.LaneChangesWhenSaved()
-	byLane := start.ByLane(laneCounts[laneChangesWhenSaved])
-	if start.LaneCountChanged() { // the bookmarks belong to the old lanes, but delivered describes the new ones
+	saved := Start{Marks: marks, Deals: laneChangesNow}
+	laneChangesWhenSaved := saved.LaneChangesWhenSaved()
+	lanesWhenSaved := laneCounts[laneChangesWhenSaved]
+	byLane := saved.ByLane(lanesWhenSaved)
+	if saved.LaneCountChanged() { // the bookmarks belong to the old lanes, but delivered describes the new ones
 		delivered = deliveredWhenSaved(byLane)
 	}
 

@@ -169,7 +169,7 @@ class TorchdataState:
             )
 
     def _load_sampler(self, record: Record, samplers: SamplerStack, sampler: Any) -> None:
-        """Restore the position by loading the sampler's state_dict."""
+        """Restore the position by loading the sampler's state_dict. Set self.left if the epoch turns out to be over."""
         try:
             serialized_state = typed_json.dumps(self._fields.sampler_state)
         except (TypeError, ValueError) as error:
@@ -178,24 +178,44 @@ class TorchdataState:
         sampler.load_state_dict(typed_json.loads(serialized_state))
         after_load = samplers.snapshot()
 
-        # Count the sampler's remaining batches, to find out whether the epoch is over.
-        limit = min(record.length or _MAX_COUNTED, _MAX_COUNTED) + 1
-        remaining = sum(1 for _ in islice(samplers.outer, limit))
-        is_count_complete = remaining < limit
-        if is_count_complete and self._check_starts_over(record, sampler, remaining):
-            self.left = True
-
-        # Counting has advanced the sampler, so rewind it, unless it is now exactly where the saved run stopped.
-        # That happens if torchdata took its snapshot after 8 of 10 batches, say, and then delivered the other 2.
-        is_at_saved_end = self.left and remaining == self._batches_since_snapshot()
-        if not is_at_saved_end:
+        def undo_counting() -> None:
             samplers.restore(after_load)
             sampler.load_state_dict(typed_json.loads(serialized_state))
 
+        # Count the sampler's remaining batches, to find out whether the epoch is over. This advances the sampler.
+        limit = min(record.length or _MAX_COUNTED, _MAX_COUNTED) + 1
+        remaining = sum(1 for _ in islice(samplers.outer, limit))
+        is_count_complete = remaining < limit
+        epoch_length = self.given if self.left else record.length  # a finished iteration has delivered every batch
+        if is_count_complete and self._starts_over(remaining, epoch_length):
+            if self.given != epoch_length:  # starting over is correct only after a complete epoch
+                raise load_error(
+                    f"The saved state does not record the position of {type(sampler).__name__} within its epoch.",
+                    AT_THE_END,
+                )
+            self.left = True
+
         if not self.left:
+            undo_counting()
             self._describe_rest_of_epoch(record, samplers, sampler, serialized_state)
-        elif epoch_before_load is not None:  # the program may already have set the next epoch, so keep the later one
+            return
+
+        # The epoch is over. If torchdata took its snapshot after 8 of 10 batches and then delivered the other 2,
+        # counting those 2 has brought the sampler to where the saved run stopped.
+        is_at_saved_end = remaining == self._batches_since_snapshot()
+        if not is_at_saved_end:
+            undo_counting()
+        if epoch_before_load is not None:  # the program may already have set the next epoch, so keep the later one
             samplers.set_epoch(max(epoch_before_load, samplers.epoch() or 0))
+
+    def _starts_over(self, remaining: int, epoch_length: int | None) -> bool:
+        """Report whether the loaded sampler starts a new epoch, rather than continuing the saved one.
+
+        For example, after 4 of 10 batches, 6 should remain. If `remaining` is larger, the sampler has started over.
+        """
+        if epoch_length is None or self._fields.batches_at_snapshot <= 0:  # a new epoch cannot be recognized
+            return False
+        return remaining > epoch_length - self._fields.batches_at_snapshot
 
     def _batches_since_snapshot(self) -> int:
         return self.given - self._fields.batches_at_snapshot
@@ -206,23 +226,6 @@ class TorchdataState:
         start = [state if each is sampler else None for each in sampler_states.stateful(samplers)]
         record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)
         self._run_sampler(record, samplers, self._batches_since_snapshot(), ahead=1)
-
-    def _check_starts_over(self, record: Record, sampler: Any, remaining: int) -> bool:
-        """Report whether the loaded sampler starts a new epoch, rather than continuing the saved one.
-
-        For example, after 4 of 10 batches, 6 should remain. If `remaining` is larger, the sampler has started over.
-        That is correct if the saved epoch was complete. Otherwise its state lacks a position, so raise ValueError.
-        """
-        epoch_length = self.given if self.left else record.length  # a finished iteration has delivered every batch
-        if epoch_length is None or self._fields.batches_at_snapshot <= 0:  # a new epoch cannot be recognized
-            return False
-        starts_over = remaining > epoch_length - self._fields.batches_at_snapshot
-        if starts_over and self.given != epoch_length:
-            raise load_error(
-                f"The saved state does not record the position of {type(sampler).__name__} within its epoch.",
-                AT_THE_END,
-            )
-        return starts_over
 
 
 def _is_distributed(sampler: Any) -> bool:
