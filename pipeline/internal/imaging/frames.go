@@ -2,7 +2,6 @@ package imaging
 
 import (
 	"bytes"
-	"cmp"
 	"image"
 	"slices"
 
@@ -42,11 +41,18 @@ func (f Frames) Of(column string, file []byte) image.Point {
 	return best.size
 }
 
-// sizeOf returns the size of the image in file or, if file is nil, of the column's first image.
+// sizeOf returns the size of the image in file. A nil file stands for the column's first image or, if the column
+// has masks, for the first image of the column that they belong to.
 func (f Frames) sizeOf(column string, file []byte) image.Point {
-	// For a mask, Decoder.Photo names the column of its image, which is used instead.
-	first := f.first(cmp.Or(f.aligner.decoders[column].Photo, column))
-	if file == nil || bytes.Equal(file, first.file) {
+	imageColumn := column
+	if maskedColumn := f.aligner.decoders[column].Photo; maskedColumn != "" {
+		imageColumn = maskedColumn
+	}
+	first := f.first(imageColumn)
+	if file == nil {
+		return first.size
+	}
+	if isAlreadyMeasured := bytes.Equal(file, first.file); isAlreadyMeasured {
 		return first.size
 	}
 	return uprightSize(file)

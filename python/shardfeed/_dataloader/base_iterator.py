@@ -8,7 +8,7 @@ Starting an iteration creates these objects:
   - A Fetcher runs the tasks, with or without workers.
 
 The Position belongs to the loader, and outlives its iterators. position.pending is the state passed to load_state_dict,
-until an iteration consumes it. position.loaded is the same object, once it is a Record rather than a torchdata state.
+until an iteration consumes it.
 
 `saved` is the Record from a checkpoint. `samplers` is the loader's SamplerStack: its nested samplers, with their epoch
 and random number generators, of which it can take a Snapshot. To resume is to replay, that is, to run the sampler or
@@ -70,16 +70,15 @@ class BaseIterator(_BaseDataLoaderIter):
         torchdata_state = position.pending if isinstance(position.pending, TorchdataState) else None
         if torchdata_state is not None:
             position.pending = self._convert_torchdata_state(torchdata_state, loader, samplers)
-        self._began_from = position.loaded
+        self._began_from = position.pending if isinstance(position.pending, Record) else None
         self._setup = LoaderSetup(loader, samplers)
         self._samplers = samplers
         is_iterable = isinstance(loader.dataset, IterableDataset)
         self._carries_state = is_iterable and resume_checks.carries_state(loader.dataset)
         position.leave(samplers, self)  # completes the previous iteration's record
         if self._began_from is not None:
-            # torchdata continues an iteration that the loop had not left yet, even if no batches remain.
-            may_be_empty = torchdata_state is not None and not torchdata_state.left
-            self._begin_from_saved(loader, samplers, self._began_from, may_be_empty)
+            was_in_torchdata_loop = torchdata_state is not None and not torchdata_state.left
+            self._begin_from_saved(loader, samplers, self._began_from, was_in_torchdata_loop)
         elif self._has_workers():  # persistent workers are still running from the previous iteration
             self._begin_epoch(loader, samplers, passes=self._iteration.record.passes + 1)
         else:
@@ -147,26 +146,29 @@ class BaseIterator(_BaseDataLoaderIter):
             self._shared_seed = seed_before_reset
         return snapshot, states
 
-    def _begin_from_saved(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, may_be_empty: bool) -> None:
+    def _begin_from_saved(
+        self, loader: TorchLoader, samplers: SamplerStack, saved: Record, was_in_torchdata_loop: bool
+    ) -> None:
         """Resume a saved iteration, or start the next epoch if it has no batches left.
 
-        With `may_be_empty`, the saved iteration is resumed even if it has no batches left, as in torchdata.
+        `was_in_torchdata_loop` means that torchdata saved the state before the training loop had left the iteration.
         """
         resume_checks.check_kind(saved, isinstance(loader.dataset, IterableDataset))
         self._shutdown_workers()  # running workers were not started with the saved base seed
         self._initialize_with_saved_seeds(loader, samplers, saved)
         record = self._new_record(loader, samplers, saved.passes, saved.start)
-        # Accelerate's skip_first_batches, which sets samplers.skip, expects the rest of the epoch even if it is empty.
+        # Two libraries expect the rest of the saved epoch even if it is empty: torchdata, and Accelerate with its
+        # skip_first_batches, which sets samplers.skip.
         skips_delivered_batches = samplers.skip > 0 and samplers.skip >= saved.given
-        may_be_empty |= skips_delivered_batches
+        may_be_empty = was_in_torchdata_loop or skips_delivered_batches
         if may_be_empty or self._position.history.needs_replay(saved, record, samplers):
             has_resumed = self._resume(loader, samplers, saved, record, may_be_empty)
-            if has_resumed:
-                return
         else:
             # This rank needs no replay, but others may. Call iter(sampler) as often as they do, to stay in step.
             pad_whole_replay(samplers, self._position, saved, record)
-        self._begin_epoch_after(loader, samplers, saved, record)
+            has_resumed = False
+        if not has_resumed:
+            self._begin_epoch_after(loader, samplers, saved, record)
 
     def _begin_epoch_after(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> None:
         """Start the epoch after a saved iteration that does not continue. `record` describes this run's settings."""

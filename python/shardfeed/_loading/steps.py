@@ -63,19 +63,24 @@ def positions_in_epoch(reader: Reader, step: Step, place: Place) -> range:
     15. If the sampling order gives each rank a contiguous part ("slots"), it gets 12 to 15.
     """
     rank, world, _ = place
-    global_batch = reader.request["BatchSize"] * world * reader.accumulation()
-    optimizer_step, micro_batch = divmod(step.number, reader.accumulation())
-    first = optimizer_step * global_batch  # the position at which the global batch starts
-    rows = min(global_batch, reader.table["rows"] - first)  # the epoch's last global batch may be smaller
-    # With gradient accumulation, the global batch is divided into micro-batches. Find this rank's offsets within the
-    # global batch, and how many of them earlier micro-batches have used.
-    offsets = slots(rows, rank, world) if reader.table["slots"] else range(rank, rows, world)
-    used = micro_batch * reader.request["BatchSize"]
-    is_unpadded = step.padded == 0  # padding repeats rows, which would distort the count below
+    batch_size = reader.request["BatchSize"]
+    global_size = batch_size * world * reader.accumulation()
+    # With gradient accumulation, several consecutive steps are the micro-batches of one global batch.
+    global_batch, micro_batch = divmod(step.number, reader.accumulation())
+    global_start = global_batch * global_size
+
+    # Find this rank's share of the global batch, as offsets from global_start. In the example, rank 1 has 1, 3, 5, 7.
+    actual_size = min(global_size, reader.table["rows"] - global_start)  # the epoch's last one may be smaller
+    share = slots(actual_size, rank, world) if reader.table["slots"] else range(rank, actual_size, world)
+    upper_bound = global_start + global_size + 1  # need not be exact: the batch uses one position for each sample
+    positions_of_rank = range(global_start + share.start, upper_bound, share.step)
+
+    # Skip the positions that this rank's earlier micro-batches have used.
+    used_earlier = micro_batch * batch_size
+    is_unpadded = step.padded == 0  # padding repeats rows, which would distort len(step.samples)
     if micro_batch > 0 and is_unpadded:
-        # In an epoch's last step, earlier micro-batches may not have been full. If the rank has 4 rows in the step
-        # and this micro-batch has 1, the earlier ones used at most 3, even with batch_size=4.
-        used = min(used, len(offsets) - len(step.samples))
-    # The stop is only an upper bound. The batch uses as many positions as it has samples.
-    positions_of_rank = range(first + offsets.start, first + global_batch + 1, offsets.step)
-    return positions_of_rank[used:]
+        # At the end of an epoch, they may not have been full. If the share has 4 rows and this micro-batch has 1, the
+        # earlier ones used at most 3, even with batch_size=4.
+        rest_of_share = len(share) - len(step.samples)
+        used_earlier = min(used_earlier, rest_of_share)
+    return positions_of_rank[used_earlier:]
