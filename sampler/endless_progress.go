@@ -63,11 +63,12 @@ func (r *EndlessRank) rowsRead(epoch, step int) [][]int {
 
 // lowWaterMarks implements Passed for one source, given the number of rows that each slot has read from it.
 func (r *EndlessRank) lowWaterMarks(source int, bySlot []int) []int {
-	// A resume may split slots, but lanes are assigned to the original ones. Find how many rows each of those has read
-	// without a gap, and convert that count to rows per lane.
+	// The lanes are read in turns. In one turn, each of the slots that the stream began with reads one row. (A resume
+	// may since have split these original slots into more.) The slowest slot decides how many turns are complete:
+	// if two slots have read 5 and 7 rows, 5 turns are.
 	numbering := &r.state.sources[source]
-	readBySlowestSlot := numbering.commonPrefix(bySlot, nil)
-	return r.order.Sources[source].laneRowsAfter(numbering.originalSlots(), readBySlowestSlot)
+	completeTurns := numbering.commonPrefix(bySlot, nil) // nil: no callback for the rows of later turns
+	return r.order.Sources[source].laneRowsAfter(numbering.originalSlots(), completeTurns)
 }
 
 // visitRowsAhead calls visit for each row of a source that was read although it is not below its lane's low-water mark.

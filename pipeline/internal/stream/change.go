@@ -36,7 +36,8 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 	outcome := resumeOutcome{rowsDiffer: anyDiffers}
 	switch {
 	case anyDiffers:
-		// A restart is exact if the bookmarks are complete and up to date. Otherwise it needs AllowChanges.
+		// A restart is exact if the bookmarks are complete and up to date. Otherwise it is approximate, and
+		// needs AllowChanges.
 		coverageErr := start.CanChange()
 		if coverageErr != nil && !start.AllowChanges {
 			return fmt.Errorf("pipeline: stream %s produces different rows than when the state was saved: %w", s.name, coverageErr)
@@ -46,9 +47,12 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 		}
 		outcome.isApproximate = coverageErr != nil
 	case start.Changed:
-		// Nothing differs now, but the stream changed at an earlier resume. Each lane that was read then needs a
-		// bookmark, or else CanGoOn returns an error. A rank that resumes from its own state (OwnOnly) skips that check.
-		outcome.isApproximate = !start.OwnOnly && start.CanGoOn() != nil
+		// Nothing differs now, but the stream changed at an earlier resume. It can continue exactly only if each lane
+		// that has delivered rows has a bookmark.
+		if resumesFromOwnState := start.OwnOnly; !resumesFromOwnState {
+			lacksBookmarks := start.CanGoOn() != nil
+			outcome.isApproximate = lacksBookmarks
+		}
 	default: // the stream has never changed
 		return nil
 	}

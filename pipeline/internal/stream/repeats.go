@@ -82,34 +82,9 @@ func (w *repeatWatch) compare() {
 	}
 }
 
-// CompareBookmarks runs the same check on the lanes' saved positions (bookmarks). After a resume from the
-// states of all ranks, this also covers the lanes that other ranks read.
-func (s *Stream) CompareBookmarks() {
-	var yields groupYields
-	for _, l := range s.laneSet.Load().lanes {
-		low, high, ok := l.savedYieldBounds() // the exact yield is unknown
-		if !ok {
-			continue
-		}
-		// Record each bound as if it were a separate group, so that neither replaces the other.
-		lowKey, highKey := 2*l.number, 2*l.number+1
-		isUneven := yields.record(lowKey, low)
-		if !isUneven && high.storedBytes > 0 { // a lane that is still in its first file has no upper bound
-			isUneven = yields.record(highKey, high)
-		}
-		if isUneven {
-			s.warnOfRepeats()
-			return
-		}
-	}
-}
-
 // savedYieldBounds returns bounds for the rows per byte that a lane has yielded up to its last bookmark. The bytes are
 // only known to the nearest file. For example, a lane has produced about 600 rows, and is in its third file of 10 MB.
 // It has read between 20 and 30 MB, so low is 600 rows in 30 MB, and high is 600 rows in 20 MB.
-//
-// A lane should cause the warning only if even its upper bound is too small. Only a yield marked as complete
-// can be found too small, so high has that mark and low does not.
 func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 	l.mu.Lock()
 	mark, ok := l.marks.At(bookmark.NoLimit) // the last bookmark
@@ -128,8 +103,33 @@ func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 	}
 	earlierPassBytes := int64(mark.Pass) * offsets[numFiles]
 	low = groupYield{storedBytes: earlierPassBytes + offsets[mark.WindowEnd.File+1], rows: mark.End()}
-	high = groupYield{storedBytes: earlierPassBytes + offsets[mark.File], rows: mark.FirstRow, complete: true}
+	high = groupYield{storedBytes: earlierPassBytes + offsets[mark.File], rows: mark.FirstRow}
+	// A lane's yield is too small only if even its upper bound is. isFarBelow judges a row count only if it is marked
+	// as complete, so mark high, but not low.
+	high.complete = true
 	return low, high, true
+}
+
+// CompareBookmarks warns if the lanes' saved positions (bookmarks) show uneven yields. After a resume from the
+// states of all ranks, this also covers the lanes that other ranks read.
+func (s *Stream) CompareBookmarks() {
+	var yields groupYields
+	for _, l := range s.laneSet.Load().lanes {
+		low, high, ok := l.savedYieldBounds()
+		if !ok {
+			continue
+		}
+		// yields keeps one yield per key, and compares it with all the others. So each bound needs its own key.
+		lowKey, highKey := 2*l.number, 2*l.number+1
+		isUneven := yields.record(lowKey, low)
+		if !isUneven && high.storedBytes > 0 { // a lane that is still in its first file has no upper bound
+			isUneven = yields.record(highKey, high)
+		}
+		if isUneven {
+			s.warnOfRepeats()
+			return
+		}
+	}
 }
 
 func (s *Stream) warnOfRepeats() {

@@ -9,7 +9,7 @@ as the saved run had. No samples are read. map_resume.py decides which replays t
   - progress: the batches that were delivered to the training loop. These are the first `given` batches and, with
     in_order=False, those whose numbers are in `early`.
   - start, first: snapshots of the epoch and the RNGs before iter(sampler), and before the first next().
-  - sampler_states: the samplers' state_dicts at those same two moments. A `states` argument has the same form.
+  - sampler_states: the samplers' state_dicts at those same two moments.
   - key: the three numbers from which the batches' seeds are derived: the run's seed, the epoch and a repeat count.
 
 From MapIteration come _next_indices, which calls next() on the sampler's iterator, and _add_task, which turns the
@@ -38,17 +38,19 @@ class ReplayedMapIteration(MapIteration):
 
     _lockstep: Lockstep  # counts the calls to iter(sampler); the subclass sets it
 
-    def _replay(self, saved: Record, states: SamplerStates | None = None) -> bool:
+    def _replay(self, saved: Record, to_load: SamplerStates | None = None) -> bool:
         """Replay the saved iteration from any thread, and report whether the sampler used an RNG.
 
         Outside the main thread, the first attempt sets only a thread-private torch RNG. If the indices do not match,
         the sampler may use Python's or numpy's global RNG, so a second attempt borrows those too.
+
+        If to_load is passed, its state_dicts are loaded into the samplers.
         """
         if owns_generators():  # normally, this means the main thread
-            return self._replay_once(saved, states)
+            return self._replay_once(saved, to_load)
         record = self.record
         program_rngs = get_states()
-        used_rng = self._replay_once(saved, states)
+        used_rng = self._replay_once(saved, to_load)
         if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
             return used_rng
         # Another rank's checksum is expected to differ. Skip the retry if Python's and numpy's RNGs were not used.
@@ -56,17 +58,14 @@ class ReplayedMapIteration(MapIteration):
             return used_rng
         first_attempt_checksum = record.checksum
         with borrowing_generators("sampler"):
-            used_rng = self._replay_once(saved, states)
+            used_rng = self._replay_once(saved, to_load)
             if record.checksum != first_attempt_checksum:
                 # The indices depend on the global RNGs, so the first attempt must have advanced them. Undo that.
                 set_states(program_rngs)
         return used_rng
 
-    def _replay_once(self, saved: Record, states: SamplerStates | None = None) -> bool:
-        """Restore the saved RNG states and draw the saved batches again. Report whether the sampler used an RNG.
-
-        If `states` is passed, it is loaded into the samplers first.
-        """
+    def _replay_once(self, saved: Record, to_load: SamplerStates | None = None) -> bool:
+        """Restore the saved RNG states and draw the saved batches again. Report whether the sampler used an RNG."""
         samplers, record = self._samplers, self.record
         self._indices = iter(())  # close an earlier replay's iterator first, since that may change its sampler
         self._pending.clear()
@@ -78,7 +77,7 @@ class ReplayedMapIteration(MapIteration):
         with settable_torch_generator(), keeping_seeds():  # restores the program's global RNGs afterwards
             # Repeat the call to iter(sampler).
             samplers.restore(saved.start)
-            states_before_first_next = self._load_start_states(saved, states)
+            load_before_first_next = self._load_samplers_before_iter(saved, to_load)
             before_iter = samplers.snapshot()
             self._indices = self._lockstep.new_iterator()
             used_rng = samplers.snapshot().has_drawn_since(before_iter)
@@ -86,8 +85,8 @@ class ReplayedMapIteration(MapIteration):
             # Repeat the calls to next(), if the saved run had made any.
             if saved.first is not None:
                 samplers.restore(saved.first)
-                if states_before_first_next is not None:
-                    sampler_states.load(samplers, states_before_first_next)
+                if load_before_first_next is not None:
+                    sampler_states.load(samplers, load_before_first_next)
                 before_next = self._snapshot_before_first_batch()
                 self._last_epoch = saved.epoch
                 self._draw_again(saved, run_seed)
@@ -97,20 +96,23 @@ class ReplayedMapIteration(MapIteration):
         record.data = dataset_checksum(samplers.dataset)
         return used_rng
 
-    def _load_start_states(self, saved: Record, states: SamplerStates | None) -> list[str | None] | None:
-        """Load the samplers' states from before iter(sampler). Return those to load before the first next()."""
+    def _load_samplers_before_iter(self, saved: Record, to_load: SamplerStates | None) -> list[str | None] | None:
+        """Load the state_dicts that the samplers need before iter(sampler), and note them in the record.
+
+        Return the state_dicts that remain to be loaded before the first next(), if any.
+        """
         samplers, record = self._samplers, self.record
-        saved_states = saved.sampler_states
-        if saved_states is not None and saved_states.is_loaded and record.is_own(saved):
-            # This rank's checkpoint was converted from torchdata's format. It starts in the middle of the epoch, so its
-            # own states must be loaded in place of `states`.
-            sampler_states.load(samplers, saved_states.start, always=True)
-            record.sampler_states = saved_states
+        in_checkpoint = saved.sampler_states
+        if in_checkpoint is not None and in_checkpoint.is_loaded and record.is_own(saved):
+            # is_loaded marks a checkpoint that was converted from torchdata's format. It starts in the middle of the
+            # epoch, so every replay loads the checkpoint's state_dicts, and ignores to_load.
+            sampler_states.load(samplers, in_checkpoint.start, always=True)
+            record.sampler_states = in_checkpoint
             return None
-        if states is not None:
-            sampler_states.load(samplers, states.start)
-        record.sampler_states = self._position.history.states(samplers)
-        return None if states is None else states.first
+        if to_load is not None:
+            sampler_states.load(samplers, to_load.start)
+        record.sampler_states = self._position.history.states(samplers)  # the state_dicts that the samplers have now
+        return None if to_load is None else to_load.first
 
     def _draw_again(self, saved: Record, run_seed: int) -> None:
         """Draw the saved iteration's batches again, and queue those that had not been delivered.
@@ -156,6 +158,6 @@ class ReplayedMapIteration(MapIteration):
         record.sampler_states = saved.sampler_states
 
 
-def _are_python_and_numpy_at(states: States) -> bool:
+def _are_python_and_numpy_at(rngs: States) -> bool:
     """Report whether the global RNGs of random and numpy have these states."""
-    return get_states()._replace(torch=None) == states._replace(torch=None)
+    return get_states()._replace(torch=None) == rngs._replace(torch=None)

@@ -174,17 +174,20 @@ def upright(info: Info, orientation: int) -> Info:
     """
     if orientation == 1 and _parsed(info) is not None:
         return info
-    result = {key: value for key, value in info.items() if key != RAW_EXIF}  # PNG's text form moves to the key exif.
     entries = metadata(info)
     if _parsed(info) is None:
         entries["exif"] = _NO_TAGS
-    changed = oriented(entries, 1)
-    if "exif" in changed:
-        result["exif"] = changed["exif"]
+    without_orientation = oriented(entries, orientation=1)
+
+    # Store the new EXIF data under the key exif only, and drop PNG's text form of the old data.
+    result = {key: value for key, value in info.items() if key != RAW_EXIF}
+    if "exif" in without_orientation:
+        result["exif"] = without_orientation["exif"]
+    # Store the new XMP data under each key that had the old data.
     if info.get("xmp"):
-        result["xmp"] = changed["xmp"]
+        result["xmp"] = without_orientation["xmp"]
     if info.get(XMP_TEXT):
-        result[XMP_TEXT] = changed["xmp"].decode(errors="replace")
+        result[XMP_TEXT] = without_orientation["xmp"].decode(errors="replace")
     return result
 
 
