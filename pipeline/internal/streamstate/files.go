@@ -45,7 +45,7 @@ func withOriginalSizes(files []shards.StreamFile, resized map[string]fileSizes) 
 	files = slices.Clone(files)
 	for i, f := range files {
 		if sizes, ok := resized[f.Name]; ok {
-			files[i].Bytes = sizes[originalSize]
+			files[i].Bytes = sizes[originalSize] // fileSizes is an array with named indexes
 		}
 	}
 	return files

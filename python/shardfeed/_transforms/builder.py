@@ -289,7 +289,8 @@ class BatchBuilder:
     def _read_undropped(self, step: Step, rows: list[Index]) -> Any:
         """Call __getitems__ without the dropped rows.
 
-        A transform looks up the samples by k, so it needs a dict. If k = 1 of 3 is dropped, that has the keys 0 and 2.
+        With a transform, _load_each looks up the samples by k, so return a dict. For example, if the second of three
+        rows is dropped, the result is {0: first, 2: third}.
         """
         kept = self._bad_rows.without_dropped(rows)
         samples = self._reader.read(step, kept) if kept else []
@@ -308,7 +309,7 @@ class BatchBuilder:
     ) -> list[Sample]:
         """Seed, read and transform the samples one by one, and handle bad rows."""
         spec, status, stacker, reader = self._spec, self._status, self._stacker, self._reader
-        dropped = self._bad_rows.dropped
+        bad_rows = self._bad_rows
         data = self._source.data
         runs_user_code = transform is not None or _is_custom_dataset(data)
         needs_seed = runs_user_code or not spec.for_write  # only a write() without user code can skip seeding
@@ -319,16 +320,18 @@ class BatchBuilder:
         for k, (row, position) in enumerate(zip(rows, step.positions)):
             if status[MUST_EXIT]:
                 raise SystemExit
-            # Preloading has already replaced each lost row in `rows`, so a changed number reveals the loss.
-            is_lost = reader.has_lost_rows and row != step.samples[k]
-            if is_lost and spec.for_write:  # writing the replacement would duplicate a row
-                samples.append(None)
-                continue
-            if is_lost and spec.drop_bad:
-                dropped[k] = "The shard that contains this row is missing or corrupt."
-            if k in dropped:
+            replaces_lost_row = reader.has_lost_rows and row != step.samples[k]  # preloading has updated `rows`
+            if replaces_lost_row:  # load it like any other row, unless replacements are unwanted
+                if spec.for_write:  # writing the replacement would duplicate a row
+                    samples.append(None)
+                    continue
+                if spec.drop_bad:
+                    bad_rows.dropped[k] = "The shard that contains this row is missing or corrupt."
+                    continue
+            if k in bad_rows.dropped:  # __getitems__ failed on this row during preloading
                 continue
 
+            # Seed, read and transform the sample.
             status[CURRENT_ROW] = row_in_status(row)
             if needs_seed:
                 seed(position)
@@ -344,9 +347,9 @@ class BatchBuilder:
                     sample = copy_row(sample)
             except BaseException as error:
                 if spec.drop_bad:
-                    self._bad_rows.drop(k, row, error)
+                    bad_rows.drop(k, row, error)
                     continue
-                rows[k], sample = self._bad_rows.replace(step, row, error, partial(seed, position))
+                rows[k], sample = bad_rows.replace(step, row, error, partial(seed, position))
 
             # Check for user code that isn't reproducible.
             if spec.checks_state and transform is not None:

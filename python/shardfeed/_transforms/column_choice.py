@@ -29,15 +29,17 @@ class ColumnOptions(NamedTuple):
 
 def choose_columns(row: _Row, options: ColumnOptions) -> list[TokenColumn]:
     """Return new, empty columns for rows like this one. Return [] if the row is too empty to reveal its columns."""
-    token_key = options.token_key or _default_token_key(row)
-    names = options.listed or _candidates(row, token_key)
     is_detecting = options.listed is None
+    token_key = options.token_key or _default_token_key(row)  # "" if the token column is unknown
+    names = options.listed or _candidates(row, token_key)
 
-    # numeric_length is 0 for an empty list, but None for a missing value.
     if is_detecting and numeric_length(row.get(token_key)) == 0:
-        return []  # the token column is empty
-    if not names and any(numeric_length(value) == 0 for value in row.values()):
-        return []  # the token column is unknown, and all lists are empty
+        return []  # an empty document, such as {"input_ids": []}
+    if not names:  # the row has neither the token column nor a nonempty list of numbers
+        has_empty_list = any(numeric_length(value) == 0 for value in row.values())
+        if has_empty_list:
+            return []  # possibly an empty document whose token column has another name, such as {"ids": []}
+        raise _no_tokens_error(row)
     _check_present(row, names, token_key, options.optional)
 
     if not token_key and len(names) == 1:  # the only column must have the token IDs
@@ -67,14 +69,17 @@ def _candidates(row: _Row, token_key: str) -> list[str]:
     ]
 
 
+def _no_tokens_error(row: _Row) -> TypeError:
+    """Return the error for a row that has no list of numbers."""
+    kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
+    return TypeError(
+        f"Sequence packing requires a list of token IDs, but the transform returned a row with {kinds}. "
+        'Return a dict such as {"input_ids": ids}.'
+    )
+
+
 def _check_present(row: _Row, names: Sequence[str], token_key: str, optional: Sequence[str]) -> None:
-    """Raise an error if there are no columns, or if the row lacks one that is not optional."""
-    if not names:
-        kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
-        raise TypeError(
-            f"Sequence packing requires a list of token IDs, but the transform returned a row with {kinds}. "
-            'Return a dict such as {"input_ids": ids}.'
-        )
+    """Raise an error if the row lacks a column that is not optional."""
     required = [*names, token_key] if token_key else names
     for name in required:
         if name not in row and name not in optional:
