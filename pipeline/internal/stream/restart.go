@@ -5,13 +5,13 @@ import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 // This file computes where a lane (one of a stream's parallel readers) restarts when a run resumes with a change,
 // such as a new transform.
 //
-// The saved state has a bookmark for each chunk of output rows (a section) that training was in. A bookmark's record
-// lists the section's input rows that are pending, meaning not yet delivered. These rows become the lane's backlog,
-// which it reads before it returns to its regular files. Input rows are shuffled in chunks called windows, so a record
-// lists them by window. A backlog is a list of file ranges, each of which may be restricted to such rows.
+// A lane reads input rows from files, shuffles them one window at a time, and turns them into numbered output rows.
+// The saved state has a bookmark for each chunk of output rows (a section) that training was in.
 //
-// For example, a section has output rows 5 to 8, of which 5 and 7 were delivered. The backlog gets the input rows
-// behind 6 and 8. The new output rows are numbered from 6 on, and skip the used number 7.
+// For example, a section has output rows 5 to 8, of which 5 and 7 were delivered. The Record in its bookmark lists
+// 6 and 8 in Pending, and the input rows that they were made from in Windows. Those input rows become the lane's
+// backlog: file ranges that it reads before it returns to its regular files. The new output rows are numbered from
+// 6 on, and skip the used number 7.
 
 // restart describes how a lane continues after a change.
 type restart struct {
@@ -97,7 +97,8 @@ func (saved savedLane) firstPendingRow() int {
 	first := min(saved.passed, saved.last.End())
 	for _, mark := range saved.unfinished {
 		if mark.Record != nil && len(mark.Record.Pending) > 0 {
-			first = min(first, mark.Record.Pending[0].First)
+			firstInSection := mark.Record.Pending[0].First // Pending has ranges of output rows
+			first = min(first, firstInSection)
 		}
 	}
 	return first
@@ -175,8 +176,8 @@ type rangeBuilder struct {
 	lastStart bookmark.Position // the position of the section that started the last range
 }
 
-// add appends the selected rows of a bookmark's section. A range refers to a single list of files, so a
-// section that was read from a different list starts a new range.
+// add appends the input rows that windows selects from a bookmark's section. A range refers to a single list of files,
+// so a section that was read from a different list starts a new range.
 func (b *rangeBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection) {
 	if len(windows) == 0 {
 		return

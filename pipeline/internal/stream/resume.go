@@ -24,9 +24,10 @@ func (s *Stream) Resume(start bookmark.Start) {
 
 	// A lane normally keeps the rows and bookmarks that it has in memory. A restart renumbers the rows, so the lane
 	// discards both if this process or the saved run has restarted, or if the check is able to restart it now.
-	changedInThisProcess := set.hasChanged.Swap(start.Changed)
-	hasRestarted := changedInThisProcess || start.Changed
-	mayRestart := needsCheck && start.CanChange() == nil // nil means that no documents would be repeated
+	changedInSavedRun := start.Changed
+	changedInThisProcess := set.hasChanged.Swap(changedInSavedRun)
+	hasRestarted := changedInThisProcess || changedInSavedRun
+	mayRestart := needsCheck && start.CanChange() == nil // CanChange returns an error if documents could be repeated
 	for number, marks := range usableBookmarks(start, set.Lanes) {
 		if hasRestarted || mayRestart {
 			set.lanes[number].replaceBookmarks(marks)

@@ -13,7 +13,6 @@ Facts, which select a rule in resume_rules.py.
   - ended: whether, in addition, the sampler's iterator had ended. Breaking out of the loop sets `over` and `ended`.
   - latest_states: the samplers' states at the checkpoint. Old checkpoints have only their checksum.
   - sampler_states.start: each sampler's state when the iteration began, or None for one that could not be saved.
-  - sampler_states.origin and .now: checksums of the states at the start of the run, and at the checkpoint.
 """
 
 from __future__ import annotations
@@ -59,9 +58,10 @@ class History:
         """Report whether load_state_dict should advance the samplers to the end of the saved epoch."""
         states = saved.sampler_states
         assert states is not None
-        if self._checksum_at_load == states.now:  # they already have the saved state
+        checkpoint_checksum, fresh_checksum = states.now, states.origin
+        if self._checksum_at_load == checkpoint_checksum:  # the samplers already have the saved state
             return False
-        if self._checksum_at_load == states.origin:  # they are unchanged since their creation
+        if self._checksum_at_load == fresh_checksum:  # they are unchanged since their creation
             return True
         if saved.epoch is not None:  # if the program has set an epoch, we can read it and set it again afterwards
             return True
@@ -96,6 +96,8 @@ class History:
         if states is None or not is_stateful_after_epoch:
             # These two facts are enough here. Computing the remaining ones would call the samplers' state_dict.
             return Facts(mid_epoch=not saved.over, is_stateful=saved.has_sampler_states)
+        checkpoint_checksum = states.now  # when the checkpoint was saved
+        fresh_checksum = states.origin  # before the saved run's first iteration
         current_checksum = sampler_states.checksum_in(samplers, saved)
         changed_since_load = current_checksum != self._checksum_at_load
         is_untouched = (
@@ -108,11 +110,11 @@ class History:
             is_own=record.is_own(saved),
             shows_epoch=saved.epoch is not None,
             drew=saved.drew,
-            changed_in_run=states.now != states.origin,
-            changed_in_epoch=states.now != sampler_states.checksum(states.start),
-            matches_checkpoint=current_checksum == states.now,
-            is_fresh=current_checksum == states.origin,
-            matched_at_load=self._checksum_at_load == states.now,
+            changed_in_run=checkpoint_checksum != fresh_checksum,
+            changed_in_epoch=checkpoint_checksum != sampler_states.checksum(states.start),
+            matches_checkpoint=current_checksum == checkpoint_checksum,
+            is_fresh=current_checksum == fresh_checksum,
+            matched_at_load=self._checksum_at_load == checkpoint_checksum,
             changed_since_load=changed_since_load,
             finished_at_load=self._attributes_at_finish is not None,
             untouched_since_load=is_untouched,

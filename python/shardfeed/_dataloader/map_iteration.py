@@ -64,7 +64,7 @@ class MapIteration:
         self._position = position
         self._unrestored_generators = unrestored_generators
         self._shard = _shard(loader, samplers, record.rank)
-        self._indices: Iterator[Index] = iter(())
+        self._indices: Iterator[Index] = iter(())  # yields batches of indices; set by a replay, and by begin()
         self._pending: deque[BatchTask] = deque()  # tasks drawn while resuming, which are submitted first
         self._is_large = _has_many_rows(samplers)
         self._is_running = False  # False until begin(), and so while a saved iteration is being replayed
@@ -81,12 +81,11 @@ class MapIteration:
 
         owner is the iterator that iter(loader) returned. From now on, indices come from its _next_index, as in PyTorch.
         """
-        # owner._next_index reads from owner._sampler_iter. After resuming, that must be the replayed iterator.
-        if is_resumed:
+        if is_resumed:  # self._indices is the sampler's iterator, which the replay has advanced; give it to the owner
             owner._sampler_iter = iter(()) if self.record.exhausted else self._indices
         elif self._samplers.skip:  # Accelerate's skip_first_batches is in use
             owner._sampler_iter = _lazily(self._samplers.outer)
-        self._indices = indices_of(owner)
+        self._indices = indices_of(owner)  # calls owner._next_index, which reads from owner._sampler_iter
         self._is_running = True
         fetcher.begin(self)
 

@@ -112,9 +112,9 @@ class Position:
         """Set the epoch of the next iteration. A loaded position within that epoch is kept."""
         self._go_to(epoch)
         self._named = True
-        tracks_sampler_epoch = self._told is not None
-        # Reset the count of repeats only at the start of an epoch, so that a resumed epoch keeps its seeds.
-        if tracks_sampler_epoch and self._next_start()["batch"] == 0:
+        # Repeats are counted from _told. Move it only at the start of an epoch, so a resumed epoch keeps its seeds.
+        counts_repeats = self._told is not None
+        if counts_repeats and self._next_start()["batch"] == 0:
             self._told = epoch
 
     def _go_to(self, epoch: int) -> None:
@@ -131,24 +131,25 @@ class Position:
         """Report whether the program has set an epoch since it last loaded a state."""
         return self._named
 
-    def follow(self, sampler_epoch: int | None) -> None:
-        """Start the next iteration in the custom sampler's epoch, if the program has changed that epoch."""
-        if sampler_epoch is None or self.sampler_epoch is None:
+    def follow(self, new_epoch: int | None) -> None:
+        """Start the next iteration in the custom sampler's current epoch, new_epoch, if the program has changed it."""
+        previous_epoch = self.sampler_epoch  # what the sampler last reported, or its epoch in the loaded state
+        if new_epoch is None or previous_epoch is None:
             return
-        if sampler_epoch == self.sampler_epoch:
+        if new_epoch == previous_epoch:
             return
         # After a restart, a sampler that is behind the loaded state has just not been given its epoch yet.
-        if self._loaded and sampler_epoch < self.sampler_epoch:
+        if self._loaded and new_epoch < previous_epoch:
             return
         start = self._next_start()
         is_mid_epoch = start["batch"] and not note_of(start).last
         if is_mid_epoch:  # keep the loaded position; resuming will verify the sampler's indices against the digest
             return
         if self._loaded:
-            self._loaded = {**self._loaded, "epoch": sampler_epoch, "batch": 0}
-        self.sampler_epoch = sampler_epoch
-        self._told = sampler_epoch
-        self._go_to(sampler_epoch)
+            self._loaded = {**self._loaded, "epoch": new_epoch, "batch": 0}
+        self.sampler_epoch = new_epoch
+        self._told = new_epoch  # the program has set this epoch, so repeats are counted from it
+        self._go_to(new_epoch)
 
     def start(self, reader: Reader) -> ResumePoint:
         """Return where the next iteration starts."""

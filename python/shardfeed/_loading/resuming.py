@@ -130,9 +130,10 @@ def apply_data_change(state: State, reader: Reader) -> State:
     if is_endless(reader):
         return {**state, **run_settings(reader), "epoch": epoch, "batch": batch}
     if epoch != state["epoch"]:
-        # The saved epoch is finished, so choose a batch number at its end. The number must lie past the start of the
-        # last optimizer step, even if drop_last omits that step. For example, 100 rows with a global batch size of 32
-        # make 4 steps. With 2 batches per step, the last step starts at batch 6, so the number must be at least 7.
+        # The saved epoch is finished, so choose a batch number that Go will recognize as its end. The epoch's length
+        # may be too low for that, because Go also counts an optimizer step that drop_last omits. For example, 100 rows
+        # with a global batch size of 32 make 4 steps. With drop_last and 2 batches per step, the length is only 6.
+        # Go takes batch 6 for the start of the fourth step, and batch 7 for the end of the epoch.
         optimizer_steps = -(-reader.table["rows"] // reader.global_batch())  # rounded up
         first_batch_of_last_step = (optimizer_steps - 1) * reader.accumulation()
         batch = max(reader.table["batches"], first_batch_of_last_step + 1)
