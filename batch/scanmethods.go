@@ -65,23 +65,25 @@ func (s *scanner) formatSetter() setter {
 		}
 		return nil // encoding/json calls UnmarshalText only for strings, and so does the default
 	}
-	return s.setterIgnoringMethods(t) // for byDefault too, since t's elements may have methods
+	// No method of t is to be called. There may still be methods to bypass, on t itself or on its elements.
+	return s.setterIgnoringMethods(t)
 }
 
 // setterIgnoringMethods returns a setter that copies the column's data into type t, bypassing the Unmarshal methods of
 // t or of its elements. It returns nil if there are no methods to bypass. It also returns nil if the data cannot be
 // copied directly, as with a text column and an integer type.
 func (s *scanner) setterIgnoringMethods(t reflect.Type) setter {
-	// Take t = []net.IP, where net.IP is a []byte with UnmarshalText. The methods belong to net.IP, but the
-	// values to copy are bytes, inside two levels of lists.
-	methodOwner, _ := innermostItem(t) // net.IP
+	// Strip lists only as far as the first type with methods. For t = []net.IP, that is net.IP.
+	methodOwner, _ := innermostItem(t)
 	if decodingOf(methodOwner, s.format) != byIgnoringMethods {
 		return nil
 	}
 	if s.isByteStringColumn() {
 		return s.bytesSetterIgnoringMethods(t)
 	}
-	item, depth := innermostItemFor(t, s.format) // byte and 2
+	// This format ignores the methods, so now look inside that type too. A net.IP is a []byte, so the items of
+	// []net.IP are bytes, at depth 2.
+	item, depth := innermostItemFor(t, s.format)
 	isNumber := numberTypes[item.Kind()] != 0 && item != durationType
 	if isNumber && s.matchesDepth(depth) { // the column has enough dimensions for the lists
 		return s.setFromNumbers

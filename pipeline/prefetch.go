@@ -17,20 +17,22 @@ func (p *Pipeline) Prefetch() loader.Config {
 }
 
 // newLoaderConfig returns the configuration for the pipeline's loader. userPrefetch is the depth that the user has
-// set, or 0. By now, p.cfg.Prefetch has the initial depth: userPrefetch, or else the result of defaultPrefetch.
+// set, or 0.
 func (p *Pipeline) newLoaderConfig(userPrefetch int) loader.Config {
 	cfg := loader.Config{
 		Workers:       p.cfg.Workers,
 		AutoWorkers:   p.cfg.AutoWorkers,
-		Prefetch:      userPrefetch,
 		PrefetchBytes: p.cfg.PrefetchBytes,
 	}
-	// If cfg.Prefetch is 0, the loader starts at MinPrefetch and may increase the depth. Any other value fixes it.
-	if userPrefetch == 0 {
-		cfg.MinPrefetch = p.cfg.Prefetch
+	if userPrefetch != 0 {
+		cfg.Prefetch = userPrefetch // fixes the depth
+		return cfg
 	}
-	if p.set.HasStreams() { // streams size their buffers by the depth, so it must stay fixed
-		cfg.Prefetch = p.cfg.Prefetch
+	defaultDepth := p.cfg.Prefetch // the caller has set it to the result of defaultPrefetch
+	cfg.MinPrefetch = defaultDepth // the loader starts at this depth, and may increase it
+	// Streams size their buffers by the depth, so it must stay fixed.
+	if p.set.HasStreams() {
+		cfg.Prefetch = defaultDepth
 	}
 	return cfg
 }

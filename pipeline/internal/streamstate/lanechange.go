@@ -44,10 +44,11 @@ func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessSta
 	factor := n.splitFactor(d, changedIDs)
 	newSlots := n.Slots * factor
 	stage.Restarts = changedIDs
-	if slotsWereEverSplit := newSlots > n.firstSlots(); slotsWereEverSplit {
-		// The streams that this resume adds should use the split slots, but every stream uses the run's initial
-		// slots until it is restarted. So restart the added streams too. Their IDs follow the saved ones.
-		for id := len(saved); id < len(n.Sources); id++ {
+	// Until a stream is restarted, its files are divided among the run's initial slots. So if the run now has more
+	// slots than that, also restart the streams that this resume adds.
+	if newSlots > n.firstSlots() {
+		firstAddedID := len(saved)
+		for id := firstAddedID; id < len(n.Sources); id++ {
 			if isStream := n.Sources[id].Lanes > 0; isStream {
 				stage.Restarts = append(stage.Restarts, id)
 			}

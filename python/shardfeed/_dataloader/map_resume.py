@@ -142,7 +142,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         # Attempt 1: replay the samplers as the program created them.
         lockstep.enter(Stage.REPLAY)
         with lockstep.temporarily_reset() if must_replay_from_states else nullcontext():
-            used_rng = self._replay(saved)
+            used_rng = self._replay(saved)  # rebuilds `record` in place
             states_differed = may_load_states and sampler_states.differ(samplers, saved)
             if must_replay_from_states:
                 self._indices = iter(())  # close the iterator here, where its side effects are undone
@@ -158,11 +158,11 @@ class ResumedMapIteration(ReplayedMapIteration):
             if self._needs_latest_states(saved, problem, states_differed):
                 return self._continue_from_latest(saved, problem, skips_rest)
 
-        # Warn if the samplers are not in the saved states. If there is a problem, leave the reporting to resume, except
-        # after another rank's finished epoch, for which resume has no warning.
         is_other_ranks_finished_epoch = saved.over and not record.is_own(saved)
-        may_warn = not problem or is_other_ranks_finished_epoch
-        if may_warn and sampler_states.differ(samplers, saved):
+        if problem and not is_other_ranks_finished_epoch:
+            return problem  # self.resume() decides whether to raise or warn
+        # self.resume() has no warning for the remaining cases, so warn here if the saved states were not reached.
+        if sampler_states.differ(samplers, saved):
             resume_warnings.warn_of_lost_states(saved, record)
         return problem
 
@@ -225,20 +225,23 @@ class ResumedMapIteration(ReplayedMapIteration):
         if samplers.epoch_sampler is None:
             self._check_later_epochs(saved, same_first_batch)
         if not is_exact:
-            # If even the first batch differs, nothing confirms the order of the remaining ones.
-            is_unchecked = not same_first_batch and not saved.over
-            is_position_unknown = is_unchecked and not trial.findings.has_position
             # The replay produced different indices, so the prefetched batches must come from the saved record.
             prefetched = self._undelivered_batches(saved)
-            has_saved_indices = all(number in saved.recent for number in prefetched)
-            if not has_saved_indices or is_position_unknown:  # the remaining batches cannot be restored
-                return problem or resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
-            if is_unchecked:
+            if not all(number in saved.recent for number in prefetched):
+                return self._describe_failure(saved, problem)
+            # If even the first batch differs, the rest of the epoch can only come from a position in the states.
+            if not same_first_batch and not saved.over:
+                if not trial.findings.has_position:
+                    return self._describe_failure(saved, problem)
                 warn(sampler_trial.UNCHECKED)
             self._take_saved_draws(saved, prefetched)
         self._indices = trial.choose_iterator(self._indices, is_exact, skips_rest)
         record.length = saved.length
         return ""
+
+    def _describe_failure(self, saved: Record, earlier_problem: str) -> str:
+        """Return the problem of an earlier attempt, or else that of the latest replay."""
+        return earlier_problem or resume_checks.sampler_mismatch(saved, self.record, with_other_generators=False)
 
     def _check_later_epochs(self, saved: Record, same_first_batch: bool) -> None:
         """Decide whether to warn of repeated epochs. Without set_epoch, only the samplers' states distinguish them."""

@@ -112,34 +112,35 @@ class SamplerTrial:
         `skips_rest` means that the training loop will skip the rest of the epoch.
         """
         load_latest(self._samplers, self._saved)
-        if not self.findings.has_position:  # case 1
+        if not self.findings.has_position:  # case 1: a new iterator would start the epoch over
             will_deliver_batches = bool(self.findings.replayed_batches) and not skips_rest
             if will_deliver_batches and not is_exact:
                 warn(UNCHECKED)
             return replayed
 
+        # Case 2: trust the state if both iterators agree, or if the replayed one could not see the loaded state.
         iterators_agree = self.findings.same_batches and self.findings.same_final_states
-        only_new_iterator_sees_state = not self.findings.loads_immediately  # a disagreement then proves nothing
-        if iterators_agree or only_new_iterator_sees_state:  # case 2
+        if iterators_agree or not self.findings.loads_immediately:
             return self._start_new_iterator(skips_rest)
 
-        # The iterators disagree, so the state is incomplete. Only an exact replay is more reliable than the state.
+        # Either the batches or the final states differ, so the state is incomplete. Prefer the replay, if it was exact.
         if not is_exact:
             warn(UNCHECKED)
             return self._start_new_iterator(skips_rest)
         return self._keep_replayed_order(replayed, skips_rest)
 
     def _keep_replayed_order(self, replayed: Iterator[Index], skips_rest: bool) -> Iterator[Index]:
-        """Handle case 3: return an iterator over the replayed batches, which also consumes any loaded position."""
+        """Return an iterator over the replayed batches (case 3), which also consumes any loaded position."""
         if not self.findings.keeps_position:  # the loaded position will not affect the next epoch
             return replayed
 
-        # Case 3 explains different batches, but not different states at the end of the epoch.
+        # A recomputed order would explain different batches, but not different states at the end of the epoch.
         if not self.findings.same_final_states:
             warn(UNCHECKED)
-        # A new iterator must consume the loaded position. If it yields the replayed batches anyway, use it directly.
-        new = self._start_new_iterator(skips_rest)
-        return new if self.findings.same_batches else self._replay_while_advancing(new)
+        new = self._start_new_iterator(skips_rest)  # only a new iterator consumes the loaded position
+        if self.findings.same_batches:  # only the final states differed, so `new` has the replayed order too
+            return new
+        return self._replay_while_advancing(new)
 
     def _start_new_iterator(self, skips_rest: bool) -> Iterator[Index]:
         """Return iter(sampler). If the training loop will not read from it, make it consume the loaded position now."""
