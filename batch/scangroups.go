@@ -28,7 +28,7 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	}
 
 	// Any other field must be a struct, or a list of structs, that can be filled in field by field.
-	item, _ := innermostItemFor(t, format) // the innermost element type if t is a list, otherwise t
+	item, _ := innermostStoredItem(t, format) // the innermost element type if t is a list, otherwise t
 	isStruct := item.Kind() == reflect.Struct
 	if isStruct && methodsOf(item).json && format == traits.Unknown {
 		return nil, fmt.Errorf("batch: field %s: cannot tell whether to call UnmarshalJSON for type %v, "+

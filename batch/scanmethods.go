@@ -83,7 +83,7 @@ func (s *scanner) setterIgnoringMethods(t reflect.Type) setter {
 	}
 	// This format ignores the methods, so now look inside that type too. A net.IP is a []byte, so the items of
 	// []net.IP are bytes, at depth 2.
-	item, depth := innermostItemFor(t, s.format)
+	item, depth := innermostStoredItem(t, s.format)
 	isNumber := numberTypes[item.Kind()] != 0 && item != durationType
 	if isNumber && s.matchesDepth(depth) { // the column has enough dimensions for the lists
 		return s.setFromNumbers
@@ -114,10 +114,10 @@ func (s *scanner) bytesSetterIgnoringMethods(t reflect.Type) setter {
 	return nil
 }
 
-// innermostItemFor returns the innermost element type of t, and the number of lists around it. Unlike
+// innermostStoredItem returns the innermost element type of t, and the number of lists around it. Unlike
 // innermostItem, it also looks inside a list type with Unmarshal methods, if the format ignores those.
 // For []net.IP, it returns byte and 2 for Parquet, but net.IP and 1 for JSON.
-func innermostItemFor(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
+func innermostStoredItem(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
 	item, depth = innermostItem(t)
 	for isListType(item) && decodingOf(item, format) == byIgnoringMethods && depth < maxDimensions {
 		inner, innerDepth := innermostItem(item.Elem())

@@ -41,7 +41,7 @@ func (s *streamPlan) restoreStarts(saved streamCursor, at sampler.Cursor, cfg Co
 			Coverage:     saved.coverage(id),
 			Passed:       passed[id],
 			Reached:      reached[id],
-			Deals:        len(s.Sources[id].EarlierLanes), // how often the number of lanes has changed
+			LaneChanges:  len(s.Sources[id].EarlierLanes),
 			OwnOnly:      ownOnly,
 			AllowChanges: cfg.AllowChanges,
 		}

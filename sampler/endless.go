@@ -103,8 +103,7 @@ func (o *Endless) Validate() error {
 // The next three methods implement the interface slotted, so that Distributed gives each rank a contiguous range of
 // every step.
 
-// slots returns the global batch size, as slotted requires. It is unrelated to the field Slots.
-func (o *Endless) slots() int { return o.Global }
+func (o *Endless) rowsPerStep() int { return o.Global }
 
 func (o *Endless) streamsEvenly() bool { return false }
 

@@ -12,7 +12,7 @@ type slotMixture struct {
 	global int // global batch size, which is the number of slots
 }
 
-func (o slotMixture) slots() int          { return o.global }
+func (o slotMixture) rowsPerStep() int    { return o.global }
 func (o slotMixture) streamsEvenly() bool { return false }
 
 func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {

@@ -4,9 +4,9 @@ package sampler
 // row of the global batch: slot i is row i of every full step. Streaming orders are slotted, and so are
 // subsets and mixtures of them.
 type slotted interface {
-	// slots returns the global batch size. A subset or mixture without a streaming order also implements this
+	// rowsPerStep returns the global batch size. A subset or mixture without a streaming order also implements this
 	// interface, but returns 0 and does not count as slotted.
-	slots() int
+	rowsPerStep() int
 	// slotSequences returns the samples of all slots, epoch after epoch.
 	slotSequences(seed uint64) slotLookup
 	// streamsEvenly reports whether the order is, or contains, a StreamingEvenly order.
@@ -22,7 +22,7 @@ func (d Distributed) Contiguous() bool { return slotsOf(d.Order) > 0 }
 // slotsOf returns the global batch size of a slotted order, and 0 for other orders.
 func slotsOf(o Order) int {
 	if s, ok := o.(slotted); ok {
-		return s.slots()
+		return s.rowsPerStep()
 	}
 	return 0
 }

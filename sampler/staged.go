@@ -109,7 +109,7 @@ type staged struct {
 func (o *staged) lastStage() stage    { return o.stages[len(o.stages)-1] }
 func (o *staged) Len() int            { return o.lastStage().length }
 func (o *staged) String() string      { return o.name }
-func (o *staged) slots() int          { return o.global }
+func (o *staged) rowsPerStep() int    { return o.global }
 func (o *staged) streamsEvenly() bool { return o.evenly }
 
 func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {

@@ -64,7 +64,7 @@ type streaming struct {
 	slotsPerLane int  // only set by Streaming, where all lanes but the last have this many slots
 }
 
-func (o *streaming) slots() int          { return o.global }
+func (o *streaming) rowsPerStep() int    { return o.global }
 func (o *streaming) streamsEvenly() bool { return o.evenly }
 
 func (o *streaming) String() string {

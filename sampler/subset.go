@@ -45,7 +45,7 @@ func (o *subset) Epoch(seed uint64, epoch int) func(pos int) int {
 // A streaming order gives each slot (a row of the global batch) its own sequence of samples. The next three methods
 // forward that interface, slotted, so that a subset of a streaming order is a streaming order too.
 
-func (o *subset) slots() int          { return slotsOf(o.order) }
+func (o *subset) rowsPerStep() int    { return slotsOf(o.order) }
 func (o *subset) streamsEvenly() bool { return streamsEvenly(o.order) }
 
 func (o *subset) slotSequences(seed uint64) slotLookup {

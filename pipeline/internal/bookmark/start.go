@@ -36,7 +36,7 @@ type Start struct {
 	// state in a new process.
 	OwnOnly bool
 
-	Deals        int  // how often the number of lanes has changed during the run, including at this resume
+	LaneChanges  int  // how often the number of lanes has changed during the run, including at this resume
 	Changed      bool // whether the stream, such as its transform or a file, is known to have changed during the run
 	AllowChanges bool // whether a lane may restart, rather than fail, if its bookmarks do not match or are missing
 }
@@ -45,10 +45,10 @@ type Start struct {
 func (st Start) Owns(lane int) bool { return st.FirstLane <= lane && lane < st.EndLane }
 
 // LaneCountChanged reports whether the number of lanes has changed since the bookmarks were saved.
-func (st Start) LaneCountChanged() bool { return st.LaneChangesWhenSaved() < st.Deals }
+func (st Start) LaneCountChanged() bool { return st.LaneChangesWhenSaved() < st.LaneChanges }
 
 // LaneChangesWhenSaved returns how often the number of lanes had changed when the oldest bookmark was made.
-func (st Start) LaneChangesWhenSaved() int { return min(st.Deals, fewestLaneChanges(st.Marks)) }
+func (st Start) LaneChangesWhenSaved() int { return min(st.LaneChanges, fewestLaneChanges(st.Marks)) }
 
 // fewestLaneChanges returns the lowest Deal of the bookmarks, or math.MaxInt if there are none.
 func fewestLaneChanges(marks []Bookmark) int {

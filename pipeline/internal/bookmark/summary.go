@@ -19,7 +19,7 @@ const unknown = -1
 // current lane has delivered.
 func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	laneChangesNow := len(laneCounts) - 1
-	saved := Start{Marks: marks, Deals: laneChangesNow}
+	saved := Start{Marks: marks, LaneChanges: laneChangesNow}
 	laneChangesWhenSaved := saved.LaneChangesWhenSaved()
 	lanesWhenSaved := laneCounts[laneChangesWhenSaved]
 	byLane := saved.ByLane(lanesWhenSaved)

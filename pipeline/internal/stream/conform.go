@@ -11,8 +11,11 @@ import (
 // This file checks each result (the output of one call of the transform) against the stream's columns, which were
 // learned from the first rows.
 //
-// The columns of a packed stream are, in this order: the tokens, the other per-token columns such as labels, and the
-// per-document columns of Packing.Keep.
+// The columns of a packed stream are, in this order:
+//  1. The tokens.
+//  2. The other per-token columns that the first documents had, such as labels.
+//  3. The late columns: optional per-token columns that the first documents lacked (see AddOptional).
+//  4. The per-document columns of Packing.Keep.
 
 // conformColumns puts the columns of a result into the stream's order, so that later code can find them by index.
 // It fails if a required column is missing or has a different type. An extra column is dropped with packing, and is an
@@ -60,10 +63,11 @@ func (s *Stream) conformPacked(r *result) error {
 			return s.columnMismatchError(r)
 		}
 	}
-	// The per-token columns end with any late ones, which the stream's first documents did not have. Measure them,
-	// because the size limits for packing exclude them.
-	for _, late := range columns[len(columns)-s.numLateColumns:] {
-		r.lateColumnBytes += len(late.Data)
+	// Size limits decide which documents are packed together, and states saved by earlier releases assume sizes
+	// without the late columns. Count their bytes, so that they can be subtracted from the result's size.
+	lateColumns := columns[len(columns)-s.numLateColumns:]
+	for _, c := range lateColumns {
+		r.lateColumnBytes += len(c.Data)
 	}
 	if s.keepsColumns() {
 		kept, err := s.collectKeptColumns(r)

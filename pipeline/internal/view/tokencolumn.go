@@ -77,11 +77,11 @@ func (t *table) hasTensors(column string) bool {
 	return ok && files.HasTensors(column)
 }
 
-// measurableColumns returns a copy of the table's columns, from which to choose the column that determines the buckets.
+// relabeledColumns returns a copy of the table's columns, from which to choose the column that determines the buckets.
 // It changes Kind in two cases:
 //   - "value" (the generic encoded type) becomes "number", as for token lists, if the column has lists of one length.
 //   - Text in the user's own pipeline.Data becomes "binary", so that chooseTokens reports that it contains bytes.
-func (t *table) measurableColumns() []shards.Column {
+func (t *table) relabeledColumns() []shards.Column {
 	columns := slices.Clone(t.Columns())
 	files, hasFiles := t.Table.(*shards.Table)
 	for i, c := range columns {
@@ -99,21 +99,21 @@ func (t *table) measurableColumns() []shards.Column {
 // chooseBucketColumn is chooseTokens for bucketing. It also prepares t.lengths, the reader that measures the rows.
 // Options.Whole may hide lists behind a generic encoded type, and t.lengths then has to be opened separately.
 func (t *table) chooseBucketColumn(requested string) error {
-	measurable := t.measurableColumns()
+	relabeled := t.relabeledColumns()
 	isCandidate := isList
-	if requested == "" && slices.ContainsFunc(measurable, isRagged) { // when guessing, prefer lists of varying length
+	if requested == "" && slices.ContainsFunc(relabeled, isRagged) { // when guessing, prefer lists of varying length
 		isCandidate = isRagged
 	}
-	if err := t.chooseTokens(requested, measurable, isCandidate); err != nil {
+	if err := t.chooseTokens(requested, relabeled, isCandidate); err != nil {
 		if t.mayBeEncodedList(requested) { // the generic type may have caused the error, so try reading lists
 			return t.openForMeasuring(requested)
 		}
 		return err
 	}
-	// The chosen column is a list in measurable, but the table itself may read it as encoded values.
-	asRead := t.Columns()[columnIndex(t.Columns(), t.tokenColumn)]
-	if !isList(asRead) && t.mayBeEncodedList(asRead.Name) {
-		return t.openForMeasuring(asRead.Name)
+	original := t.Columns()[columnIndex(t.Columns(), t.tokenColumn)]
+	wasRelabeledAsList := !isList(original) // the table itself still reads the column as encoded values
+	if wasRelabeledAsList && t.mayBeEncodedList(original.Name) {
+		return t.openForMeasuring(original.Name)
 	}
 	return nil
 }

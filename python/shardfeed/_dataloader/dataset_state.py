@@ -5,7 +5,7 @@ are three ways to save a state, and each returns None if it fails:
 
   - take saves it during an iteration, and keeps the reason for a failure.
   - take_before_iter saves the opening state, and ignores errors, since some Datasets have no state yet.
-  - take_opening does the same, but only for a Dataset that can be rewound by loading that state.
+  - take_for_rewind does the same, but only for a Dataset that can be rewound by loading that state.
 
 Restoring takes three steps:
 
@@ -90,7 +90,7 @@ class DatasetState:
             return self._serialize()
         return None
 
-    def take_opening(self) -> str | None:
+    def take_for_rewind(self) -> str | None:
         """Return the opening state like take_before_iter, but only if it can serve to rewind the Dataset.
 
         Return None if the Dataset has no usable state, or is a Hugging Face dataset, which rewinds itself.
@@ -153,7 +153,7 @@ class DatasetState:
         return typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(loaded.dataset)
 
     def rewind(self, opening: str) -> None:
-        """Load a state returned by take_opening. Errors are ignored, so the caller must verify the next batch."""
+        """Load a state returned by take_for_rewind. Errors are ignored, so the caller must verify the next batch."""
         with suppress(Exception):
             self.load(opening)
         self.huggingface.reset_all()
@@ -161,7 +161,7 @@ class DatasetState:
     def initial_state(self) -> str | None:
         """Return the opening state that the Dataset had when any loader first called this method, or None."""
         if self.is_usable and _initial_states.get(self._dataset) is None:  # this is the first call
-            _initial_states.set(self._dataset, self.take_opening() or "")
+            _initial_states.set(self._dataset, self.take_for_rewind() or "")
         return _initial_states.get(self._dataset) or None
 
     def note_read(self) -> None:

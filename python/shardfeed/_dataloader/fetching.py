@@ -50,8 +50,8 @@ class InLoopFetcher:
 
     `warning` detects other threads that use the random number generators, and is None if the reader does not seed them.
 
-    `lifetime` releases the loader's resources when the loader is closed. One of them is the Go process that the reader
-    may start for image transforms (its engine). Between iterations, that process is left idle so that it can be reused.
+    The reader may start a Go process for image transforms (its engine). That process outlives the fetcher, so that the
+    next iteration can reuse it. It belongs to `lifetime`, which stops it when the loader is closed.
     """
 
     processes = ()  # the worker processes, of which there are none
@@ -62,10 +62,10 @@ class InLoopFetcher:
         self._reader = spec.start_in_loop()
         self._pacer = pacer
         self._stopwatch = Stopwatch()
+        # Closing the fetcher only leaves the Go process idle. Closing the loader stops it.
         self.close = weakref.finalize(self, _leave_idle, self._reader.runner.engine, self._reader.read_ahead, lifetime)
         self.close.atexit = False
-        # Make closing the loader call end_idle(lifetime), which stops the idle Go process.
-        lifetime.own(lifetime, end_idle)
+        _end_idle_when_loader_closes(lifetime)
         # The context in which batches are read. It watches other threads only if the reader may use random numbers.
         self._watching = warning.watching if warning is not None and spec.may_use_random_numbers() else nullcontext
         self._pin_memory = pin_memory
@@ -119,9 +119,15 @@ class InLoopFetcher:
 Fetcher = Union[InLoopFetcher, WorkerFetcher]
 
 
+def _end_idle_when_loader_closes(lifetime: Lifetime) -> None:
+    """Arrange for closing the loader to stop the Go process that _leave_idle has kept."""
+    process_owner = lifetime  # end_idle finds the process by the owner that was passed to Engine.leave_idle
+    lifetime.own(process_owner, release=end_idle)
+
+
 def _leave_idle(engine: Engine, read_ahead: Scheduler, lifetime: Lifetime) -> None:
     """Stop reading ahead, but keep the Go process for the next iteration unless the loader is closed."""
     read_ahead.close()
-    engine.leave_idle(lifetime)
+    engine.leave_idle(owner=lifetime)
     if lifetime.closed:
         end_idle(lifetime)

@@ -18,37 +18,37 @@ Facts, which select a rule in resume_rules.py.
 from __future__ import annotations
 
 from .._base.warning import warn
-from . import sampler_states
 from .record import Record, SamplerStates
 from .resume_rules import Action, Facts, rule_for
 from .sampler_stack import SamplerStack
+from .sampler_states import Attributes, checksum, checksum_in, take
 
 
 class History:
     """What a loader knows about the earlier states of its samplers, including those before the run was resumed."""
 
     def __init__(self) -> None:
-        self._initial_checksum: int | None = None  # the checksum of the samplers' states at the start of the run
+        self._fresh_checksum: int | None = None  # the checksum of the samplers' states before the run first iterated
         self._checksum_at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
         # The samplers' attributes, if load_state_dict has advanced them to the end of the saved iteration.
-        self._attributes_at_finish: sampler_states.Attributes | None = None
+        self._attributes_at_finish: Attributes | None = None
         self._has_iterated = False
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
         """Restore the history from a loaded record."""
-        self._checksum_at_load = sampler_states.checksum_in(samplers, saved)
+        self._checksum_at_load = checksum_in(samplers, saved)
         self._attributes_at_finish = None
         if saved.rank == rank and saved.sampler_states is not None:
-            self._initial_checksum = saved.sampler_states.origin
+            self._fresh_checksum = saved.sampler_states.fresh_checksum
 
     def states(self, samplers: SamplerStack) -> SamplerStates | None:
         """Return the samplers' states for an iteration that is about to begin, or None if they have none."""
-        start = sampler_states.take(samplers)
+        start = take(samplers)
         if not start:
             return None
-        if self._initial_checksum is None:
-            self._initial_checksum = sampler_states.checksum(start)
-        return SamplerStates(start, self._initial_checksum)
+        if self._fresh_checksum is None:
+            self._fresh_checksum = checksum(start)
+        return SamplerStates(start, self._fresh_checksum)
 
     def note_first_batch(self) -> None:
         """Note that an iteration has taken its first batch from the samplers."""
@@ -58,10 +58,9 @@ class History:
         """Report whether load_state_dict should advance the samplers to the end of the saved epoch."""
         states = saved.sampler_states
         assert states is not None
-        checkpoint_checksum, fresh_checksum = states.now, states.origin
-        if self._checksum_at_load == checkpoint_checksum:  # the samplers already have the saved state
+        if self._checksum_at_load == states.checkpoint_checksum:  # the samplers already have the saved state
             return False
-        if self._checksum_at_load == fresh_checksum:  # they are unchanged since their creation
+        if self._checksum_at_load == states.fresh_checksum:  # they are unchanged since their creation
             return True
         if saved.epoch is not None:  # if the program has set an epoch, we can read it and set it again afterwards
             return True
@@ -70,8 +69,8 @@ class History:
 
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
         """Note that load_state_dict has replayed the saved iteration. `has_finished` means that no batch was left."""
-        self._checksum_at_load = sampler_states.checksum_in(samplers, saved)
-        self._attributes_at_finish = sampler_states.Attributes(samplers) if has_finished else None
+        self._checksum_at_load = checksum_in(samplers, saved)
+        self._attributes_at_finish = Attributes(samplers) if has_finished else None
 
     def _program_may_have_set_epoch(self, samplers: SamplerStack) -> bool:
         """Report whether a change in the samplers' states may come from the program's call to set_epoch.
@@ -96,9 +95,10 @@ class History:
         if states is None or not is_stateful_after_epoch:
             # These two facts are enough here. Computing the remaining ones would call the samplers' state_dict.
             return Facts(mid_epoch=not saved.over, is_stateful=saved.has_sampler_states)
-        checkpoint_checksum = states.now  # when the checkpoint was saved
-        fresh_checksum = states.origin  # before the saved run's first iteration
-        current_checksum = sampler_states.checksum_in(samplers, saved)
+        # The samplers' checksums, from the oldest to the newest.
+        fresh_checksum = states.fresh_checksum  # before the saved run's first iteration
+        checkpoint_checksum = states.checkpoint_checksum
+        current_checksum = checksum_in(samplers, saved)
         changed_since_load = current_checksum != self._checksum_at_load
         is_untouched = (
             not changed_since_load
@@ -111,7 +111,7 @@ class History:
             shows_epoch=saved.epoch is not None,
             drew=saved.drew,
             changed_in_run=checkpoint_checksum != fresh_checksum,
-            changed_in_epoch=checkpoint_checksum != sampler_states.checksum(states.start),
+            changed_in_epoch=checkpoint_checksum != checksum(states.start),
             matches_checkpoint=current_checksum == checkpoint_checksum,
             is_fresh=current_checksum == fresh_checksum,
             matched_at_load=self._checksum_at_load == checkpoint_checksum,

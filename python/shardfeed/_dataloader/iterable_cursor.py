@@ -65,7 +65,7 @@ class Cursor:
         """Start at the first row, and make the opening bookmark."""
         self.reads = self.checksum = 0
         # Without workers, this is the program's own Dataset, which a later resume may have to rewind to this state.
-        state = None if self._context.workers else self.state.take_opening()
+        state = None if self._context.workers else self.state.take_for_rewind()
         self.bookmark = Bookmark(0, 0, self.samplers.snapshot(), state=state)
         self._create_iterator()
         self.used_rng = self.samplers.snapshot().has_drawn_since(self.bookmark.opening)

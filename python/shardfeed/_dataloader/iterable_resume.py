@@ -117,7 +117,7 @@ class Resumer:
 
     def _has_advanced_from(self, opening_state: str) -> bool:
         """Report whether this process has already read from the Dataset, and changed its state by doing so."""
-        return self._state.was_read() and opening_state != self._state.take_opening()
+        return self._state.was_read() and opening_state != self._state.take_for_rewind()
 
     def _try_replay_or_rewind(self, mark: Mark, task: ReadTask, opening_state: str) -> bool:
         """Replay, and if that misses the mark, rewind the Dataset and replay again. Report whether either reached it.

@@ -97,6 +97,16 @@ class SamplerStates(NamedTuple):
     is_loaded: bool = False  # whether `start` is a mid-epoch state from torchdata, which every replay must load
     latest: list[str | None] | None = None  # the states when the record was saved; v0.5.0 did not store them
 
+    @property
+    def fresh_checksum(self) -> int:
+        """A clearer name for the stored field `origin`."""
+        return self.origin
+
+    @property
+    def checkpoint_checksum(self) -> int | None:
+        """A clearer name for the stored field `now`."""
+        return self.now
+
 
 @dataclass
 class Record:

@@ -50,8 +50,8 @@ def take(samplers: SamplerStack) -> list[str | None]:
 
 def _serialized_state(sampler: Any) -> str | None:
     """Return a sampler's state_dict as a string, or None on failure."""
-    # Despite its name, DatasetState serializes any object with a state_dict. take_opening returns None on any error.
-    return DatasetState(sampler).take_opening()
+    # Despite its name, DatasetState serializes any object with a state_dict.
+    return DatasetState(sampler).take_for_rewind()
 
 
 def load(samplers: SamplerStack, states: list[str | None], always: bool = False) -> str:
@@ -94,7 +94,7 @@ def differ(samplers: SamplerStack, saved: Record) -> bool:
     """Report whether the samplers' current states differ from their states when the record was saved."""
     if saved.sampler_states is None or not saved.has_sampler_states:
         return False
-    saved_checksum = saved.sampler_states.now
+    saved_checksum = saved.sampler_states.checkpoint_checksum
     current_checksum = checksum_in(samplers, saved)
     return saved_checksum is not None and saved_checksum != current_checksum
 

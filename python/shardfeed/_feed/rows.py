@@ -39,7 +39,7 @@ class Undecoded(NamedTuple):
     """An image that has yet to be decoded and turned upright."""
 
     file: memoryview
-    rgb: bool  # whether it is converted to RGB, or keeps its own mode
+    convert_to_rgb: bool  # if false, the image keeps its own color mode
     has_info: bool  # whether the decoded image should have the file's metadata, as it does if Pillow decodes it
 
 

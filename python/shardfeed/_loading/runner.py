@@ -56,7 +56,7 @@ class Runner:
     """Owns a Loader's workers, which start with the first iteration. A copy of a Runner starts its own workers."""
 
     # Only shardfeed.write sets these three (in stepper.py).
-    drops = False  # whether this Runner works for shardfeed.write
+    is_for_write = False  # whether this Runner works for shardfeed.write
     seed_warning = ""  # the warning to issue if the first row uses random numbers
     has_one_worker = False  # whether to start at most one worker, which then receives all steps
 
@@ -150,7 +150,6 @@ class Runner:
         """Collect the user's code and the settings that a BatchBuilder requires."""
         source, request = reader.source, reader.request
         native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
-        is_for_write = self.drops
         return BatchSpec(
             source=source,
             length=reader.table["samples"],
@@ -159,11 +158,11 @@ class Runner:
             own_sampler=request["OwnSampler"],
             tensors=reader.tensors,
             native=native,
-            for_write=is_for_write,
+            for_write=self.is_for_write,
             drop_bad=request.get("DropBad", False),
             checks_random_use=bool(self.seed_warning),
             # A stateful transform matters only to shardfeed.write and to Streams.
-            checks_state=is_for_write or bool(source.files and source.files.streams()),
+            checks_state=self.is_for_write or bool(source.files and source.files.streams()),
             origins=request.get("Origins", False),
             epoch=epoch,
             init=self._init,
@@ -241,8 +240,8 @@ class Runner:
         """Return the Pacer's settings: the initial workers and prefetch depth, and whether each may grow."""
         request, table = reader.request, reader.table
         workers = 1 if self.has_one_worker else table["workers"]
-        is_for_write = self.drops
-        if table["streams"] or is_for_write:  # Streams buffer rows for a fixed depth, and write limits its own memory
+        # Streams buffer rows for a fixed depth, and write limits its own memory.
+        if table["streams"] or self.is_for_write:
             return Settings(workers, self._ahead)
         auto = request.get("AutoWorkers", False)  # num_workers="auto", which lets the Pacer add workers
         # The depth cannot exceed how far ahead a custom sampler is read: prefetch_factor times the maximum number of
@@ -288,8 +287,7 @@ class Runner:
         if result.used_new_seeds:  # it uses a generator that had to be reseeded after a resume
             self._warn_once("%s", init_generators.WARNING)
         self.finding = max(self.finding, result.finding)
-        is_for_write = self.drops  # shardfeed.write has its own warning about stateful transforms
-        if self.finding.is_certain and not is_for_write:
+        if self.finding.is_certain and not self.is_for_write:  # write has its own warning about stateful transforms
             self._warn_once(_STATEFUL_WARNING, self.finding.warning("the Loader's transform"))
         if result.used_random:  # checked only for the first row
             warn(self.seed_warning)

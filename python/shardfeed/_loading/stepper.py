@@ -27,7 +27,7 @@ class Stepper:
         self.table: dict[str, Any] = reader.table  # the Go process's description of the data
         self.options = reader.source.files.options if reader.source.files else {}  # how the files are read
         self.skip_bad = reader.source.skip_bad  # the number of bad rows that may be skipped
-        runner.drops = True  # the collator receives None in place of each dropped or bad row
+        runner.is_for_write = True  # the collator receives None in place of each dropped or bad row
 
     @property
     def finding(self) -> Finding:

@@ -76,15 +76,14 @@ class NativeColumns:
     def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
         """Return the job for each row's image in a column, or None for an image that Python must transform."""
         images = undecoded(payload, name)  # one entry per row, which is None if the row has no encoded image
-        # image.rgb asks for a conversion to RGB, which the plans in self._plans perform. The other images must keep
-        # their color mode, so their plan rejects any file that would need converting, and Python transforms that file.
+        # The plans in self._plans convert to RGB. An image without convert_to_rgb must keep its color mode, so its
+        # plan rejects any file that would need converting, and Python transforms that file.
         keep_mode_plan = None
-        if any(image and not image.rgb for image in images):
+        if any(image and not image.convert_to_rgb for image in images):
             keep_mode_plan = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
         jobs: list[SampleJob | None] = []
         for image, seed in zip(images, seeds):
-            converts_to_rgb = image and image.rgb
-            plan = self._plans[name] if converts_to_rgb else keep_mode_plan
+            plan = self._plans[name] if image and image.convert_to_rgb else keep_mode_plan
             if image is None or plan is None:
                 jobs.append(None)
                 continue

@@ -172,7 +172,7 @@ class WriteTransform(NamedTuple):
     def of_row(self, row: Sample) -> Sample:
         """Transform one row into a row, a list of rows, or None if there is no output.
 
-        With has_one_column, an empty list is returned as it is, because it may be the column's value.
+        With has_one_column, the function may also return the column's value as a list, such as token IDs.
         """
         try:
             result = self.function(row)
@@ -183,17 +183,19 @@ class WriteTransform(NamedTuple):
             return result
         if not isinstance(result, (list, Iterator)):  # another kind of single row, or None
             return result
-        if self.has_one_column and isinstance(result, list):  # the list may be a value, such as token IDs
-            if not result:
+        if self.has_one_column and isinstance(result, list):
+            if not result:  # an empty value, or no rows? _writing/transforms.py decides from the other results
                 return []
             first_item = next((item for item in result if item is not None), None)
             if _is_tensor_item(first_item):
-                return (result,)  # a tuple is a row, here with the list as its only column
-        return rows_of(drained(result)) or None  # a list or generator of rows
+                row_with_one_column = (result,)  # a bare list would be mistaken for several rows
+                return row_with_one_column
+        output_rows = rows_of(drained(result))
+        return output_rows or None
 
     def of_rows(self, rows: list[Sample]) -> list[Sample]:
         """Transform several rows, and return copies of the output rows."""
-        if not self.batched:
+        if not self.batched:  # rows_of finds no rows in None or [], and one row in a dict or tuple
             return [copy_row(output) for row in rows for output in rows_of(self.of_row(row))]
         return list(map(copy_row, self.of_batch(rows)))
 

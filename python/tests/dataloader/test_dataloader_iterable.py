@@ -429,7 +429,7 @@ def test_rollback_to_the_start_warns_if_own_state_is_ignored():
 @pytest.mark.parametrize("stop", [0, 1])
 def test_rollback_to_a_state_without_an_opening_state(stop, monkeypatch):
     with monkeypatch.context() as patch:  # as earlier releases saved it
-        patch.setattr(DatasetState, "take_opening", lambda self: None)
+        patch.setattr(DatasetState, "take_for_rewind", lambda self: None)
         loader = DataLoader(Counted(), 2)
         batches = iter(loader)
         lists(batches, stop)
