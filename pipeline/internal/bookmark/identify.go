@@ -61,7 +61,8 @@ func alignSubsequence(before, now []uint32, width int) []int {
 //
 // A match provides shortLen*width bits of evidence. But the short sequence can be placed in the long one in many
 // ways, and each doubling of that number costs one bit. For example, 9 fingerprints of 7 bits provide 63 bits.
-// There are 10 ways to place them among 10, which costs about 4 bits. The rest must be at least minMatchBits (32).
+// There are 10 ways to place them among 10, which log2Binomial overestimates as 6 bits. The remaining 57 are more than
+// the required minMatchBits.
 func isSignificant(shortLen, longLen, width int) bool {
 	return shortLen*width-log2Binomial(longLen, shortLen) >= minMatchBits
 }

@@ -48,8 +48,8 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 		outcome.isApproximate = coverageErr != nil
 	case start.Changed:
 		// Nothing differs now, but the stream changed at an earlier resume. It can continue exactly only if each lane
-		// that has delivered rows has a bookmark.
-		if resumesFromOwnState := start.OwnOnly; !resumesFromOwnState {
+		// that has delivered rows has a bookmark. A rank that resumes from its own state (OwnOnly) skips that check.
+		if !start.OwnOnly {
 			lacksBookmarks := start.CanGoOn() != nil
 			outcome.isApproximate = lacksBookmarks
 		}

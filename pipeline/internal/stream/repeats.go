@@ -112,6 +112,9 @@ func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 
 // CompareBookmarks warns if the lanes' saved positions (bookmarks) show uneven yields. After a resume from the
 // states of all ranks, this also covers the lanes that other ranks read.
+//
+// A lane's upper bound is compared with both bounds of the other lanes. So the warning can be a false alarm, if one
+// lane has just begun a file while another is near the end of one.
 func (s *Stream) CompareBookmarks() {
 	var yields groupYields
 	for _, l := range s.laneSet.Load().lanes {

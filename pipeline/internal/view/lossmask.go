@@ -139,7 +139,7 @@ func (r *Reader) checkSuspectedMask(m lossMask, targets []int64, g *gather, s se
 	}
 	// If the data has its own labels and the mask would exclude all of them, the mask must mean something else.
 	t := g.tables[s.table]
-	if wouldExcludeAll := !keepsSome; wouldExcludeAll && hasColumn(t.Columns(), labels) {
+	if !keepsSome && hasColumn(t.Columns(), labels) {
 		return nil
 	}
 	r.warnOfUnappliedMask(t, column.Name)
