@@ -68,7 +68,7 @@ func (s *scanner) appendNumbers(text []byte, row int) ([]byte, error) {
 // appendNonFinite appends NaN or an infinity as the text of a CSV cell. It fails for other formats, which need valid JSON.
 func (s *scanner) appendNonFinite(text []byte, x float64) ([]byte, error) {
 	if s.format != traits.CSV {
-		return nil, fmt.Errorf("cannot pass the value %v to the field's UnmarshalJSON method because JSON has no NaN or infinity; "+
+		return nil, fmt.Errorf("the field is decoded by its UnmarshalJSON method, but JSON cannot represent the value %v; "+
 			"use a float64 field", x)
 	}
 	return strconv.AppendFloat(text, x, 'g', -1, 64), nil

@@ -41,7 +41,8 @@ func (h *Host) Copy(dst Mem, src []byte) (Fence, error) {
 		return nil, fmt.Errorf("pinned: cannot copy %d bytes to a device buffer of %d bytes", len(src), dst.Len)
 	}
 	if !h.isDeviceMemory(dst) {
-		return nil, fmt.Errorf("pinned: cannot copy %d bytes to memory that is not allocated on the device", len(src))
+		return nil, fmt.Errorf("pinned: cannot copy %d bytes: the destination is not allocated on the device, "+
+			"or its Len does not match its Bytes", len(src))
 	}
 	f := &hostFence{h, make(chan struct{})}
 	if !h.copies.push(func() { copy(dst.Bytes, src); close(f.done) }) {

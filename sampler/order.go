@@ -50,6 +50,10 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	if lanes == 0 {
 		name, lanes = cutLanes(name)
 	}
+	if name == "streaming:auto" && lanes != 0 {
+		return nil, errors.New("sampler: the sampling order \"streaming:auto\" chooses its own number of lanes " +
+			"(shards read at a time); omit the number of lanes, or use \"streaming\"")
+	}
 	if name == "streaming:auto" {
 		return nil, errors.New("sampler: the sampling order \"streaming:auto\" requires a pipeline that reads files; " +
 			"replace \"auto\" with the number of shards to read at a time, for example \"streaming:64\"")

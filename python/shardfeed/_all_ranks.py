@@ -41,7 +41,7 @@ class AllRanks:
 
     def __init__(self, loader: Loader | DataLoader[Any], group: ProcessGroup | None = None) -> None:
         if not _is_supported(loader):
-            raise TypeError(f"Expected a shardfeed.Loader or shardfeed.DataLoader, but got {type(loader).__name__}.")
+            raise TypeError(f"Expected a shardfeed.Loader or shardfeed.DataLoader, but got {type(loader)}.")
         if hasattr(group, "mesh_dim_names"):
             raise TypeError(
                 "group must be a process group, but got a DeviceMesh. Omit group, or pass the process group of all "

@@ -56,6 +56,10 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 	if dropsLast(p) {
 		r.DropLast = true
 	} else if r.DropLast && hasStreams(p) && !p.(streamPipeline).Endless() && epochSteps(own, true) < own.Steps() {
+		if epochSteps(own, true) == 0 {
+			return errors.New("loop: Run.DropLast would discard the whole epoch, which is shorter than one global batch; " +
+				"use a longer epoch or a smaller batch, or disable DropLast")
+		}
 		return errors.New("loop: Run.DropLast would lose the last rows of each epoch because Run.Data is a stream; " +
 			"set the pipeline's Config.DropLast instead, which keeps those rows for the next epoch")
 	}

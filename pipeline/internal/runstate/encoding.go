@@ -102,8 +102,12 @@ func (s State) check() error {
 		// Alone means a single dataset rather than a mixture. Only a run's first stage can be Alone.
 		mayBeAlone := i == 0 && len(stage.Components) == 1
 		isWronglyAlone := stage.Alone && !mayBeAlone
-		if isMalformed || isWronglyAlone {
+		if isMalformed {
 			return fmt.Errorf("entry %d in the saved history of dataset settings has an invalid epoch length (%d) or number of sources (%d)", i, stage.Length, len(stage.Components))
+		}
+		if isWronglyAlone {
+			return fmt.Errorf("entry %d in the saved history of dataset settings is marked as a single dataset, "+
+				"but belongs to a mixture", i)
 		}
 		seen := map[int]bool{}
 		for _, component := range stage.Components {

@@ -17,7 +17,7 @@ import (
 //
 // In each function, saved describes the source as it was saved, and now as it is now.
 
-const newSourceAdvice = "restrict the dataset to its original files, and add the new files to a mixture as a separate source"
+const newSourceAdvice = "restrict the dataset to its original files and rows, and add the new data to a mixture as a separate source"
 
 // checkSourceGrowth is checkGrowth for a source of a mixture, which has stricter rules: the source must read files
 // directly, and still begin with its original files. It returns the original row count. set is the source's current data.

@@ -36,7 +36,8 @@ func (s *Stream) newMismatchError(sec *section, produced bookmark.Bookmark) erro
 		"at the end of an optimizer step"
 	if s.Transform == nil {
 		return &mismatchError{produced, fault.Optionf("pipeline: the rows in the shuffle window starting at row %d of "+
-			"file %s have changed since they were last read; restore the original file and read options; %s",
+			"file %s have changed since they were last read; restore the original files and read options, "+
+			"and the transform if there was one; %s",
 			sec.Row, sec.file, advice)}
 	}
 	return &mismatchError{produced, fault.Optionf("pipeline: cannot resume exactly because the output of transform %s has "+

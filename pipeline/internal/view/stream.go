@@ -121,7 +121,7 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 	totalLength := 0
 	for i, child := range s.children {
 		if child.streams && child.children != nil {
-			return s.errorf("source %d is a mixture that contains streams, which cannot be nested; "+
+			return s.errorf("source %d is itself a mixture, but mixtures that contain streams cannot be nested; "+
 				"pass all sources to a single mixture", i)
 		}
 		totalLength = min(totalLength+child.Len(), endlessLength)

@@ -77,9 +77,7 @@ class WorkerGroup:
                 self._start_polling(worker)
         except (ConnectionError, EOFError) as error:
             if method == "forkserver":  # the usual cause is a main module that fails when it is imported again
-                raise RuntimeError(
-                    f"Worker {number} exited unexpectedly during startup. {REIMPORT_ADVICE % method}"
-                ) from error
+                raise RuntimeError(f"Worker {number} failed during startup. {REIMPORT_ADVICE % method}") from error
             raise
 
     def start_template(self, context: Any, spec: WorkerSpec) -> None:

@@ -188,8 +188,9 @@ class _Driver:
         if self._length is not None and used != self._length:
             raise ValueError(
                 f"The Dataset has {self._length} rows, but the executor's workers read {used} rows from its files. "
-                "This can happen with skip_bad if column types differ between files. Run `shardfeed index` and pass "
-                "the index to write(), so that all workers use the same column types."
+                "This can happen with skip_bad if column types differ between files. Run `shardfeed index` with "
+                "--skip-bad and the Dataset's other reading options, and pass the index to write(), so that all "
+                "workers use the same column types."
             )
 
     def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:

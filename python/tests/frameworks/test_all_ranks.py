@@ -38,7 +38,7 @@ def test_ranks_that_no_group_has_are_refused(tmp_path):
 
 
 def test_only_our_loaders_are_taken():
-    with pytest.raises(TypeError, match="Expected a shardfeed.Loader .* but got list"):
+    with pytest.raises(TypeError, match="Expected a shardfeed.Loader .* but got <class 'list'>"):
         AllRanks([])
 
 

@@ -309,7 +309,7 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 
 // lostHub returns the error for a call that failed because the hub has ended.
 func (g *Group) lostHub(c *Call, number uint64) error {
-	return g.Reason(fmt.Errorf("%s: %v (call %d): rank 0 has left the group", g.name, c.Op, number))
+	return g.Reason(fmt.Errorf("%s: %v (call %d): rank 0 has left the group, or is unreachable", g.name, c.Op, number))
 }
 
 // Reason returns why the group has failed. The store soon knows if a rank has

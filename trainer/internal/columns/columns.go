@@ -38,7 +38,7 @@ func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width
 			missing := null.Row || i < len(null.Values) && null.Values[i]
 			if missing && v == 0 {
 				return fmt.Errorf("column %q is null in sample %d and would be treated as 0; "+
-					"skip the sample with sampler.Exclude, or replace nulls by setting Options.Fill instead of Options.Nulls; "+
+					"replace nulls by setting Options.Fill instead of Options.Nulls, or remove the sample from the data; "+
 					"if 0 is the intended value, delete the column from Batch.Nulls",
 					name, b.Samples[row])
 			}

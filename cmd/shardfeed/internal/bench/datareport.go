@@ -113,7 +113,8 @@ func parseDataResults(from io.Reader) (speeds []bench.Result, err error) {
 		}
 		speed, err := r.speed()
 		if err != nil {
-			return nil, fmt.Errorf("line %d: %w", i+1, err)
+			return nil, fmt.Errorf("the saved run on line %d ended before it measured steady-state throughput; "+
+				"remove that line, or record the run again with a larger --time", i+1)
 		}
 		speeds = append(speeds, speed)
 	}

@@ -55,8 +55,8 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 	if len(links.columns) == 0 && len(all) > 0 {
 		table := metadataFiles()[path.Base(tables[0].Name)]
 		if d.zipped != nil || path.Ext(tables[0].Name) != ".parquet" && len(format.FilesWith(d.Files, format.IsCommonImage)) > 0 {
-			return nil, fmt.Errorf("metadata file %s must have a file_name column with the relative paths of the data files",
-				tables[0].Name)
+			return nil, fmt.Errorf("metadata file %s must have a file_name column with the relative paths of the data files; "+
+				"if it has that column, see the preceding warning", tables[0].Name)
 		}
 		warnUnread(ctx, d.Files, tables, "to read these files, list their paths in a file_name column of "+tables[0].Name)
 		plain := *d.Set
