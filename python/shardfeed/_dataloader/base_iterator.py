@@ -70,7 +70,7 @@ class BaseIterator(_BaseDataLoaderIter):
         torchdata_state = position.pending if isinstance(position.pending, TorchdataState) else None
         if torchdata_state is not None:
             position.pending = self._convert_torchdata_state(torchdata_state, loader, samplers)
-        self._began_from = position.pending if isinstance(position.pending, Record) else None
+        self._began_from = position.loaded  # the pending state, which is now a Record or None
         self._setup = LoaderSetup(loader, samplers)
         self._samplers = samplers
         is_iterable = isinstance(loader.dataset, IterableDataset)

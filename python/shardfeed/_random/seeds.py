@@ -21,6 +21,7 @@ import numpy.random
 from .._base.warning import warn
 from .states import get_states, keep_states, seed_torch
 from .threads import BySample, claim_warning, claiming_generators, owns_generators
+from .twisters import RANDOM
 
 _IN_THREAD = (
     "This loader has no workers and is being iterated outside the main thread, so shardfeed cannot seed it without "
@@ -34,8 +35,7 @@ _BORROWED = (
 )
 
 _split = struct.Struct("<QQII").unpack  # splits a 24-byte hash into two 64-bit and two 32-bit seeds
-_generator = vars(random)["_inst"]  # the instance behind the random module's functions
-_seed_random = super(random.Random, _generator).seed  # like random.seed, but without its slow type checks
+_seed_random = super(random.Random, RANDOM).seed  # like random.seed, but without its slow type checks
 _current: BySample[int] = BySample()  # the value that sample_seed returns
 _uses = 0  # the number of calls of sample_seed
 
@@ -97,7 +97,7 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
     if not owns_generators():
         return
     _seed_random(for_random)
-    _generator.gauss_next = None  # discards the number that random.gauss may have cached
+    RANDOM.gauss_next = None  # discards the number that random.gauss may have cached
     numpy.random.seed(for_numpy)
     seed_torch(for_torch & torch_mask)
 
