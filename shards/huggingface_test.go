@@ -178,7 +178,7 @@ func TestDatasetFolders(t *testing.T) {
 		t.Errorf("%v rows, want the order of state.json", s.Rows())
 	}
 	for state, want := range map[string]string{
-		`{"_data_files": [{"filename": "../a.arrow"}]}`:                    "must refer to a file in the same directory",
+		`{"_data_files": [{"filename": "../a.arrow"}]}`:                    "must be a file in the dataset's directory",
 		`{"_data_files": [{"filename": "gone.arrow"}]}`:                    "gone.arrow: no such file",
 		`{"_data_files": []}`:                                              "has no rows",
 		`{"_data_files": [`:                                                "state.json: malformed",

@@ -188,7 +188,7 @@ func checkIceberg(ctx context.Context, t *loggedTable) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("Iceberg metadata file %s has no file count for the current snapshot", f.Name)
+	return fmt.Errorf("the Iceberg metadata file %s has no file count for the current snapshot", f.Name)
 }
 
 var (
