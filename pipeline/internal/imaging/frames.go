@@ -45,8 +45,8 @@ func (f Frames) Of(column string, file []byte) image.Point {
 // has masks, for the first image of the column that they belong to.
 func (f Frames) sizeOf(column string, file []byte) image.Point {
 	imageColumn := column
-	if maskedColumn := f.aligner.decoders[column].Photo; maskedColumn != "" {
-		imageColumn = maskedColumn
+	if primary := f.aligner.decoders[column].Photo; primary != "" { // set only for masks
+		imageColumn = primary
 	}
 	first := f.first(imageColumn)
 	if file == nil {

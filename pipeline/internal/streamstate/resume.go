@@ -63,7 +63,7 @@ func (p position) before(other position) bool { return slices.Compare(p[:], othe
 func (s State) positionOf(c sampler.Cursor) (position, error) {
 	last := s.last()
 	rowsPerStep := c.Global // the global batch size
-	if last.Global != 0 {   // the stage is tied to one batch size
+	if isTiedToBatchSize(last) {
 		rowsPerStep = last.Global
 	}
 	at := position(last.Position(rowsPerStep, c.Epoch, c.Step))
@@ -83,8 +83,8 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 
 // allowsBatchSize reports whether the last stage can be read with a global batch size.
 func (s State) allowsBatchSize(global int) bool {
-	if onlySize := s.last().Global; onlySize != 0 { // the stage is tied to one batch size
-		return global == onlySize
+	if last := s.last(); isTiedToBatchSize(last) {
+		return global == last.Global
 	}
 	return global%s.Slots == 0 // the batch must divide into s.Slots equal shares
 }

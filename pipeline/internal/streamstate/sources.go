@@ -87,7 +87,7 @@ func (s Source) isValid() bool {
 func pathOf(source view.Source) string { return source.Paths()[0] }
 
 // facts returns the text for Source.Facts: a stream's settings, or a counted dataset's row count and a checksum
-// of its settings and order. slots is the global batch size.
+// of its settings and order. slots is the run's initial number of slots, for which that order is built.
 func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, error) {
 	facts := strings.Join(source.Facts(), ", ")
 	if source.Stream() == nil {
