@@ -36,6 +36,10 @@ func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]hist
 		}
 	}
 	for _, name := range columns {
+		if len(ragged) == 0 {
+			return nil, fmt.Errorf("%s: cannot store sequence lengths of column %q: no column contains lists of numbers; "+
+				"tokenize the text first", x.Path, name)
+		}
 		if _, ok := ragged[name]; !ok {
 			return nil, fmt.Errorf("%s: cannot store sequence lengths: column %q is missing or does not contain lists of numbers; "+
 				"choose one of %q, or tokenize the column first if it contains text", x.Path, name, slices.Sorted(maps.Keys(ragged)))

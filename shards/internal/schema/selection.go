@@ -110,7 +110,7 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 		c := columns[i]
 		if c.Ragged() {
 			return f, fault.Optionf("shards: Options.Matrices: matrix %q cannot include variable-length column %v; "+
-				"list the matrix columns explicitly, or set text columns to type category (Options.Types)", name, c)
+				"list the matrix columns without this column, or set text columns to type category (Options.Types)", name, c)
 		}
 		if c.Type != f.Type || c.Type >= batch.Float16 {
 			f.Type = batch.Float32
