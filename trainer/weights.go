@@ -126,8 +126,11 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 	note("missing tensors: %s", missing)
 	note("excluded layers not found in the model or the tensors: %s", unused)
 	if faults != nil {
-		return nil, fmt.Errorf("trainer: cannot load weights: %s; "+
-			"to skip a layer, such as a new head, pass its name as an extra argument to Load", strings.Join(faults, "; "))
+		advice := "to skip a layer, such as a new head, pass its name as an extra argument to Load"
+		if len(unused) > 0 {
+			advice = "check the layer names passed to Load"
+		}
+		return nil, fmt.Errorf("trainer: cannot load weights: %s; %s", strings.Join(faults, "; "), advice)
 	}
 	if len(given) == 0 {
 		return nil, errors.New("trainer: cannot load weights: no model tensors were provided, or all of them were excluded")

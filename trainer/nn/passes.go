@@ -91,7 +91,7 @@ func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 	}
 	if train && m.initialized != nil && !slices.Equal(params, m.initialized) {
 		return errors.New("nn: the model's parameter list changed after trainer.New or trainer.Load; " +
-			"call trainer.New again and use the DDP that it returns")
+			"call trainer.New again with KeepWeights set in trainer.Config, and use the DDP that it returns")
 	}
 	if err := checkValues(params); err != nil {
 		return err

@@ -26,8 +26,11 @@ var system = sync.OnceValues(func() (library, error) {
 	l.has = func(f string) bool { return l.Extensions().LookupSymbol(f) == nil }
 	// If Init fails, no other function may be called.
 	if code := l.Init(); code != nvml.SUCCESS {
-		return l, fmt.Errorf("inventory: failed to initialize NVML: %w; "+
-			"install the NVIDIA driver, which provides libnvidia-ml.so.1", code)
+		advice := "check that nvidia-smi works"
+		if code == nvml.ERROR_LIBRARY_NOT_FOUND {
+			advice = "install the NVIDIA driver, which provides libnvidia-ml.so.1"
+		}
+		return l, fmt.Errorf("inventory: failed to initialize NVML: %w; %s", code, advice)
 	}
 	return l, nil
 })

@@ -64,8 +64,7 @@ func openPort(host string, port int) (*net.TCPListener, error) {
 		return nil, fmt.Errorf("launch: port %d on %s is in use%s; choose a different port, or omit it to use a free one",
 			port, host, by)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return nil, fmt.Errorf("launch: %s is not an address of this machine; "+
-			"specify a local address, or omit it to use 127.0.0.1", host)
+		return nil, fmt.Errorf("launch: %s is not an address of this machine, which runs rank 0; specify a local address", host)
 	}
 	return nil, fmt.Errorf("launch: %w", err)
 }

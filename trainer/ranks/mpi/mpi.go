@@ -151,7 +151,7 @@ func (g *Group) connect(ctx context.Context) error {
 			}
 			if _, size := comm.World(); size != g.Size() {
 				return fmt.Errorf("MPI started %d processes, but the world size is %d; "+
-					"use the mpirun from the MPI installation that this program was built with", size, g.Size())
+					"start the ranks with the mpirun from the MPI installation that this program was built with", size, g.Size())
 			}
 			if g.world, err = comm.Split(0, g.Rank()); err != nil {
 				return err

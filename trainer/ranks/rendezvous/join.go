@@ -238,7 +238,8 @@ func (w World) listen() (net.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("rendezvous: rank 0 cannot listen on %s: %w; "+
-			"on all ranks, specify a free port in MASTER_PORT or the rendezvous URL, or let shardfeed launch choose one", w.Addr, err)
+			"on all ranks, specify a free port in MASTER_PORT (or in SHARDFEED_ADDR or the rendezvous URL, if you use one), "+
+			"or let shardfeed launch choose one", w.Addr, err)
 	}
 	return l, nil
 }
@@ -305,7 +306,8 @@ func (s *Store) dialAddr(ctx context.Context) (first wire.Message, retry, err er
 	s.link, first, retry = wire.Dial(ctx, s.world.Addr, s.world.hello(), s.secrets)
 	if errors.Is(retry, wire.ErrForeign) {
 		return first, nil, fmt.Errorf("rendezvous: a program other than rank 0 is listening at %s (%w); "+
-			"on all ranks, specify a different port in MASTER_PORT or the rendezvous URL", s.world.Addr, retry)
+			"on all ranks, specify a different port in MASTER_PORT (or in SHARDFEED_ADDR or the rendezvous URL, if you use one)",
+			s.world.Addr, retry)
 	}
 	return first, retry, s.rejected(first)
 }

@@ -12,7 +12,7 @@ import (
 func vek() (*Engine, error) {
 	if !lib.Info().Acceleration {
 		return nil, errors.New("the vek backend requires a processor with AVX2 and FMA and does not support macOS; " +
-			"select the go or openblas backend with SHARDFEED_BLAS or nn.SetBLAS")
+			"select the go backend with SHARDFEED_BLAS or nn.SetBLAS")
 	}
 	threads := 1
 	return &Engine{"vek (AVX2)", func() Multiplier { return &vekGemm{team: newTeam(threads)} }, func(n int) { threads = n }}, nil

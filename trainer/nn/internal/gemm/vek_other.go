@@ -5,5 +5,5 @@ package gemm
 import "errors"
 
 func vek() (*Engine, error) {
-	return nil, errors.New("the vek backend requires an x86 processor with AVX2 and FMA; select the go or openblas backend with SHARDFEED_BLAS or nn.SetBLAS")
+	return nil, errors.New("the vek backend requires an x86 processor with AVX2 and FMA; select the go backend with SHARDFEED_BLAS or nn.SetBLAS")
 }
