@@ -120,6 +120,11 @@ class Columns:
         """Raise an error unless all rows are dicts with the same columns, including those to pad."""
         for row in rows:
             if not isinstance(row, Mapping):
+                if self.pad:
+                    raise TypeError(
+                        f"The pad option requires each row to be a dict, but got {type(row).__name__}. Return a dict "
+                        "from the transform or from the dataset's __getitem__."
+                    )
                 raise TypeError(
                     f"Expected the transform to return a dict, but got {type(row).__name__}. Return each row as a "
                     "dict, or pass collate_rows to the Loader."

@@ -554,8 +554,8 @@ def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: obje
     files = _operation(name, sets, timeout, **arguments)
     if files.streams():
         raise TypeError(
-            f"{name}() does not support Streams because they are endless. Use shardfeed.mix, or a single Stream with "
-            "a glob pattern that matches all files."
+            f"{name}() does not support Streams because their rows are not counted in advance. Use shardfeed.mix, or a "
+            "single Stream with a glob pattern that matches all files."
         )
     return _opened(files)
 

@@ -65,7 +65,7 @@ def warn_of_other_rows(dataset: Any, columns: Optional[Sequence[str]]) -> None:
         if kind and (columns is None or name in columns):
             warn(
                 f"Loader does not decode or resample {kind} features, so column {name!r} contains the raw bytes and "
-                f"path of each file. {cure}. If your code decodes the bytes, cast the column to {kind}(decode=False)."
+                f"path of each file. {cure}. If your code decodes the bytes, change the feature to {kind}(decode=False)."
             )
             return
 

@@ -121,7 +121,7 @@ def _merge_options(parts: Sequence[Files]) -> dict[str, Any]:
         elif name.startswith("image") or name == "pad_multiple":
             raise ValueError(
                 f"All sources must use the same value for {name}, but source 0 has {values[0]!r} and source {other} "
-                f"has {values[other]!r}. Set this option on the Loader instead."
+                f"has {values[other]!r}. Set this option on the Loader instead of on the sources."
             )
     return common
 

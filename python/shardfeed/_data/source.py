@@ -164,6 +164,11 @@ class Source:
                     "each path as a sample and does not open it. To read the files, pass a glob pattern such as "
                     '"data/*.parquet", or use shardfeed.concat(paths).'
                 )
+            if name == "max_length":
+                raise ValueError(
+                    f"The max_length option requires the pad option when the dataset has type {type(data).__name__}. "
+                    'Specify the columns to pad, as in pad={"input_ids": 0}, or truncate in __getitem__ instead.'
+                )
             raise ValueError(
                 f"The {name} option only applies to files, but the dataset has type {type(data).__name__}. Implement "
                 "this step in the dataset's __getitem__ or in a transform instead."

@@ -160,10 +160,8 @@ class Stream:
             )
 
         def column(self, *arguments: object, **keywords: object) -> NoReturn:
-            """Raise TypeError, because a Stream is endless."""
-            raise TypeError(
-                "A Stream does not support column() because it is endless. Use shardfeed.Dataset(path) instead."
-            )
+            """Raise TypeError, because a Stream has no row indices."""
+            raise TypeError("A Stream does not support column(). Use shardfeed.Dataset(path) instead.")
 
         def select(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError, because a Stream has no row indices."""

@@ -163,7 +163,7 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 			return s, err
 		}
 		err := fmt.Errorf("image shapes do not match: got %v in %s, but %v in %s", s.train.shape, train, s.test.shape, path)
-		if s.train.decoding.Width > 0 {
+		if s.train.decoding.Width > 0 && s.test.decoding.Width > 0 { // only image files are resized
 			err = fmt.Errorf("%w; use --image-size to resize all images", err)
 		}
 		return s, err

@@ -222,7 +222,7 @@ func (o *options) chooseDevice(f *pflag.FlagSet) error {
 	}
 	if o.launch.Nodes > 1 && !on.GPU {
 		return fmt.Errorf("training on %d machines uses NCCL and requires one GPU per rank, but the CPU was selected (%s); "+
-			"check the GPUs with shardfeed doctor, or launch the job with mpirun to train on CPUs", o.launch.Nodes, on.Why)
+			"use --device cuda, or to train on CPUs, build with -tags mpi and launch the job with mpirun", o.launch.Nodes, on.Why)
 	}
 	o.why = on.Why
 	o.device.Hint()

@@ -70,6 +70,7 @@ func (o *options) validate() error {
 	refuse(o.out == "", "--compare requires --out DIR")
 	refuse(o.checkpoint != "" || o.samplesLog != "", "--compare cannot be combined with --checkpoint or --samples-log")
 	refuse(o.syncBN, "--syncbn cannot be combined with --compare; add +syncbn to individual entries instead, such as 1,2,2+syncbn")
-	refuse(o.isRank(), "--compare starts its own ranks and cannot run inside a distributed job; unset RANK and omit --init-method")
+	refuse(o.isRank(), "--compare starts its own ranks and cannot run inside a distributed job; "+
+		"run it without --init-method and without a launcher such as torchrun, mpirun or srun")
 	return errors.Join(errs...)
 }
