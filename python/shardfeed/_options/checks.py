@@ -22,6 +22,11 @@ def path_of(data: Any) -> str:
     try:
         return with_home(os.fsdecode(data))
     except TypeError:
+        if hasattr(data, "__len__") and hasattr(data, "__getitem__"):
+            raise TypeError(
+                f"Expected a path, but got {type(data).__name__}. Pass a custom Dataset directly to the Loader, or "
+                "save the rows with shardfeed.write first."
+            ) from None
         raise TypeError(
             f"Expected a path or a Dataset with __len__ and __getitem__, but got {type(data).__name__}. Save other "
             "kinds of data with shardfeed.write first."

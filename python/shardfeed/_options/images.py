@@ -235,7 +235,7 @@ def bfloat16(bits: Any, tensors: bool) -> Any:
     try:
         library = importlib.import_module(name)
     except ImportError as error:
-        raise ImportError(f'NumPy has no built-in bfloat16 type. Install {name}, or use "float16" instead.') from error
+        raise ImportError(f"NumPy has no built-in bfloat16 type. Install {name} to read bfloat16 data.") from error
     return (library.as_tensor(bits) if tensors else bits).view(library.bfloat16)
 
 
