@@ -93,7 +93,7 @@ func Load(dir, name string, state any) (Checkpoint, error) {
 	c, path, err := peek(dir, name, state)
 	if err == nil {
 		if c.Tensors, err = readModel(filepath.Join(path, modelName), readTensors); err != nil {
-			err = damaged(dir, err)
+			err = damaged(dir, name, err)
 		}
 	}
 	if err != nil {
@@ -241,7 +241,7 @@ func latest(dir string, steps []int) (step int, err error) {
 		err = fmt.Errorf("file %s refers to checkpoint %s, which is missing", filepath.Join(dir, Latest), stepName(step))
 	}
 	if err != nil {
-		return none, damaged(dir, err)
+		return none, damaged(dir, Latest, err)
 	}
 	return step, nil
 }
@@ -259,9 +259,9 @@ func readName(path string) (step int, err error) {
 	return step, nil
 }
 
-// damaged adds the names of undamaged checkpoints to an error. The result is
-// not fs.ErrNotExist.
-func damaged(dir string, err error) error {
+// damaged adds the names of undamaged checkpoints to the error for the checkpoint
+// that was requested by name. The result is not fs.ErrNotExist.
+func damaged(dir, name string, err error) error {
 	all, _ := intact(dir)
 	if len(all) == 0 {
 		return fmt.Errorf("%v; directory %s contains no valid checkpoint to fall back to; use a different directory", err, dir)
@@ -269,6 +269,9 @@ func damaged(dir string, err error) error {
 	var names []string
 	for _, c := range all {
 		names = append(names, stepName(c.Step))
+	}
+	if name != Latest {
+		return fmt.Errorf("%v; load one of the valid checkpoints instead: %s", err, strings.Join(names, ", "))
 	}
 	return fmt.Errorf("%v; to fall back to a valid checkpoint, write one of these names to the file %s: %s",
 		err, filepath.Join(dir, Latest), strings.Join(names, ", "))
@@ -324,7 +327,7 @@ func peek(dir, name string, state any) (c Checkpoint, path string, err error) {
 	path = pathOf(dir, step)
 	file, err := readState(filepath.Join(path, stateName), step)
 	if err != nil {
-		return Checkpoint{}, "", damaged(dir, err)
+		return Checkpoint{}, "", damaged(dir, name, err)
 	}
 	if state != nil {
 		if err := strict(file.State, state); err != nil {
@@ -349,7 +352,7 @@ func open(path string) (f *os.File, size int64, err error) {
 		return nil, 0, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, 0, fmt.Errorf("%s is not a regular file; remove it", path)
+		return nil, 0, fmt.Errorf("%s is not a regular file", path)
 	}
 	f, err = os.Open(path)
 	return f, info.Size(), err

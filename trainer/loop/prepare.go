@@ -81,8 +81,8 @@ func (r *Run) checkSteps() error {
 		return fmt.Errorf("loop: the epoch is empty because sampler.Drop discards all %d samples when they are "+
 			"split across %d ranks; use fewer ranks or a different Tail setting", samples, r.Order.World)
 	case epochSteps(r.Order, r.DropLast) == 0 || isPipeline && dropsLast(p) && p.Steps() == 0:
-		return fmt.Errorf("loop: the epoch is empty because DropLast discards all %d samples; "+
-			"use a global batch size below %d, or disable DropLast", samples, r.Order.Global)
+		return fmt.Errorf("loop: the epoch is empty because DropLast discards all %d samples, "+
+			"which do not fill one global batch of %d; use a smaller batch size, or disable DropLast", samples, r.Order.Global)
 	}
 	return nil
 }

@@ -95,7 +95,10 @@ func (l *BatchNorm) Init(*rand.Rand) {
 func (l *BatchNorm) name() string { return cmp.Or(l.Name, "BatchNorm") }
 
 func (l *BatchNorm) output(in shape) (shape, error) {
-	if l.Channels < 1 || in.known() && (in.values == 0 || in.values%l.Channels != 0) {
+	if l.Channels < 1 {
+		return shape{}, fmt.Errorf("layer %s has invalid Channels %d: must be at least 1", l.name(), l.Channels)
+	}
+	if in.known() && (in.values == 0 || in.values%l.Channels != 0) {
 		return shape{}, fmt.Errorf("layer %s expects %d channels of equal size, but got %d values per row; "+
 			"the row length must be a positive multiple of Channels",
 			l.name(), l.Channels, in.values)

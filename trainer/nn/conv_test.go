@@ -235,7 +235,7 @@ func TestBadRows(t *testing.T) {
 		"layer MaxPool2D: invalid window 0×0 for input size 7×7":            &MaxPool2D{Height: 7, Width: 7},
 		"layer l expects 3 channels of equal size, but got 49":              &BatchNorm{Name: "l", Channels: 3},
 		"layer l: In (3), Out (5) and Kernel (0) must all be at least 1":    &Conv2D{Name: "l", In: 3, Out: 5, Height: 4, Width: 4},
-		"layer l expects 0 channels of equal size":                          &BatchNorm{Name: "l"},
+		"layer l has invalid Channels 0: must be at least 1":                &BatchNorm{Name: "l"},
 		"layer Dropout: invalid probability P=1.5: must be between 0 and 1": &Dropout{P: 1.5},
 		"layer Dropout: invalid probability P=-0.1":                         &Dropout{P: -0.1},
 		"layer Dropout: invalid probability P=NaN":                          &Dropout{P: math.NaN()},

@@ -54,7 +54,7 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 			return v, fmt.Errorf("%s and %s are in different storage locations; create a separate index for each",
 				files[0].Name, f.Name)
 		case !utf8.ValidString(name):
-			return v, fmt.Errorf("file name %q is not valid UTF-8; rename the file", name)
+			return v, fmt.Errorf("path %q is not valid UTF-8; rename the file or directory", name)
 		case len(web.Selectors(f.address)) > 0 && (path.Ext(name) == "" || strings.Contains(name, "?") || i > 0 && f.Name == files[i-1].Name):
 			return v, fmt.Errorf("%s: an index cannot store URL query strings; download the files and index the local copies", name)
 		case f.Root != f.Name:
