@@ -42,7 +42,7 @@ func Check(target string) error {
 	}
 	if err := d.tryRename(1); cannotRename(err) {
 		return fmt.Errorf("cannot write to %s: the file system cannot rename directories (%v), which is common for mounted buckets; "+
-			"write to a local disk and copy or upload the result, or mount gcsfuse with --rename-dir-limit", target, cause(err))
+			"write to a local disk and copy or upload the result, or mount gcsfuse with --rename-dir-limit=1000", target, cause(err))
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ func Move(from, to string) error {
 		return err
 	}
 	if err := moveFiles(from, to); err != nil {
-		return fmt.Errorf("cannot create %s: the file system cannot rename directories or files (%v): %w; "+
+		return fmt.Errorf("cannot create %s: the file system cannot rename directories, and moving the files one by one %s: %w; "+
 			"copy the remaining files from %s manually, and write to a local disk next time", to, cause(err), ErrKept, from)
 	}
 	_ = os.RemoveAll(from) // it has only empty directories

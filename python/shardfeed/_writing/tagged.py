@@ -168,6 +168,5 @@ def _array(value: Any) -> object:
         if array.dtype.kind in "biuf" and array.dtype.itemsize <= 8:
             data = array.astype(array.dtype.newbyteorder("=")).tobytes()
             return tag("tensor", array.dtype.name, to_plain(data), *array.shape) if array.ndim else array.item()
-    raise TypeError(
-        f"Cannot store a value of type {type(value).__name__}. Convert it to a number, str, bytes, list or dict."
-    )
+    what = f"an array of {value.dtype}" if type(value) is numpy.ndarray else f"a value of type {type(value).__name__}"
+    raise TypeError(f"Cannot store {what}. Convert it to an int, float, str, bytes, list or dict.")

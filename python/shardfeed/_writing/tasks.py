@@ -27,7 +27,7 @@ from .images import ImageFormat
 from .probes import ProbeRecord, check_own, is_repeatable
 from .program import Overtaken
 from .rows import Identity, Rows, TransformMemory
-from .target import PartStatus, StatusWatcher
+from .target import PartStatus, StatusWatcher, is_url
 
 TOKEN = "executor"  # the plan's key for a random token, which tells this write's tasks from those of an earlier write
 
@@ -131,9 +131,13 @@ class Check(WriteTask):
         with closing(StatusWatcher(path, was_reached=token in _code_hashes)) as watch:
             status = watch.status()
         if not status.parts or status.plan.get(TOKEN) != token:
+            advice = (
+                "Make sure that all machines use the same storage endpoint and credentials."
+                if is_url(path)
+                else "Write to a directory shared by all machines, or to a URL such as s3://bucket/data."
+            )
             raise FileNotFoundError(
-                f"This worker cannot find the output that the driver process created at {path}. Write to a directory "
-                "shared by all machines, or to a URL such as s3://bucket/data."
+                f"This worker cannot find the output that the driver process created at {path}. {advice}"
             )
         if self.stored is None:
             return

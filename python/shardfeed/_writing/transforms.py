@@ -33,7 +33,7 @@ def joined(data: object, transform: object, batched: bool, names: Sequence[str] 
         for name in data._files.options.keys() & {"pad", "pad_multiple", "max_length"}:
             raise ValueError(
                 f"write() does not support a Stream that has both a transform and {name}, because {name} applies to "
-                f"batches. Pass {name} to the Loader instead."
+                f"batches. Pass {name} to the Loader that reads the output instead."
             )
         transforms.append(WriteTransform(data._files.function, data._files.batched))
     if callable(transform):

@@ -82,8 +82,12 @@ func (o RandomCrop) apply(c *canvas.Canvas) error {
 	size := image.Pt(o.Width, o.Height)
 	room := c.Size().Sub(size)
 	if room.X < 0 || room.Y < 0 {
-		return fmt.Errorf("RandomCrop: image size %d×%d is smaller than crop size %d×%d; "+
-			"set PadIfNeeded, or resize the image first", c.Size().X, c.Size().Y, size.X, size.Y)
+		advice := "set PadIfNeeded, or resize the image first"
+		if c.IsFloat() { // floats can't be padded or resized
+			advice = "resize the image before converting it to floats"
+		}
+		return fmt.Errorf("RandomCrop: image size %d×%d is smaller than crop size %d×%d; %s",
+			c.Size().X, c.Size().Y, size.X, size.Y, advice)
 	}
 	// v1 draws both coordinates or none. v2 draws only those that have a choice.
 	both := !o.V2 && room != image.Point{}

@@ -105,10 +105,10 @@ func (s *search) configs(ctx context.Context) (configs []config, err error) {
 	card, ok := s.file("README.md")
 	if ok && card.Size > 0 {
 		text, err := download(ctx, card)
-		if err == nil {
-			configs, err = parseCard(text)
-		}
 		if err != nil {
+			return nil, fmt.Errorf("shards: %s: cannot read the dataset card: %w", card.Name, err)
+		}
+		if configs, err = parseCard(text); err != nil {
 			return nil, fmt.Errorf("shards: %s: cannot read the dataset card: %w; "+
 				"fix the card, or specify the data files directly", card.Name, err)
 		}

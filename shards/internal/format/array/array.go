@@ -103,7 +103,7 @@ func sideBySide(arrays []array) (format.Part, error) {
 	for _, a := range arrays {
 		if a.rows != first.rows {
 			return p, fmt.Errorf("array %s has %d rows, but array %s has %d; "+
-				"store arrays of a different length (such as a test split) in separate files", first.file, first.rows, a.file, a.rows)
+				"arrays that are read together must have the same number of rows", first.file, first.rows, a.file, a.rows)
 		}
 		if a.RowBytes() == 0 || a.RowBytes() > format.MaxBlockBytes {
 			return p, fmt.Errorf("%s: invalid row shape %v: the size of a row must be between 1 byte and 1 GiB", a.file, a.Shape)
