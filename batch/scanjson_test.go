@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
 // scansAsJSON compares Scan with encoding/json, for a type that takes any null.
@@ -40,6 +41,43 @@ func FuzzScanJSON(f *testing.F) {
 			scansAsJSON[[]*struct{ Name *string }](t, text)
 		}
 	})
+}
+
+// withFields records the argument of UnmarshalJSON, but can also be filled in field by field.
+type withFields struct{ Text string }
+
+func (w *withFields) UnmarshalJSON(text []byte) error {
+	w.Text = string(text)
+	return nil
+}
+
+// withoutFields records the argument of UnmarshalJSON, which is the only way to set it.
+type withoutFields struct{ text string }
+
+func (w *withoutFields) UnmarshalJSON(text []byte) error {
+	w.text = string(text)
+	return nil
+}
+
+// checkNestedParquetValue scans a nested Parquet value, given as the JSON that the reader converts it to.
+func checkNestedParquetValue[T any](t *testing.T, text string, want T) {
+	t.Helper()
+	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Strings("x", []string{text}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.Kinds = map[string]string{"x": "json"}
+	b.Traits.Format = traits.Binary
+	got, err := batch.Scan[struct{ X T }](b)
+	if err != nil || !reflect.DeepEqual(got[0].X, want) {
+		t.Errorf("%s: got %+v, %v, want %+v", text, got, err, want)
+	}
+}
+
+func TestScanCallsUnmarshalJSONForParquetOnlyIfItCannotSetTheFields(t *testing.T) {
+	checkNestedParquetValue(t, `[{"Text":"a"}]`, []withFields{{"a"}})
+	checkNestedParquetValue(t, `[[1,2]]`, []withFields{{`[1,2]`}})
+	checkNestedParquetValue(t, `[{"Text":"a"}]`, []withoutFields{{`{"Text":"a"}`}})
 }
 
 func TestScanReadsWordsWithFewAllocations(t *testing.T) {

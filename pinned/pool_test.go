@@ -99,6 +99,23 @@ func TestPoolLimit(t *testing.T) {
 	}
 }
 
+func TestPoolKeepsFreeSlabsIfFreeingThemWouldNotHelp(t *testing.T) {
+	h := pinned.NewHost()
+	p := pinned.NewPool(h, pinned.PoolConfig{Limit: 3000})
+	defer closeAll(t, p, h)
+	inUse := get(t, p, 1024)
+	defer p.Put(inUse)
+	p.Put(get(t, p, 1024))
+
+	before := p.Stats()
+	if _, err := p.Get(2048); err == nil {
+		t.Fatal("Get(2048) succeeded with 1024 of 3000 bytes in use")
+	}
+	if after := p.Stats(); after != before {
+		t.Errorf("after a failed Get, Stats = %+v, want %+v", after, before)
+	}
+}
+
 func TestPoolMisuse(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{})

@@ -139,7 +139,8 @@ func TestWaste(t *testing.T) {
 		{must(sampler.Packed(lengths, 5)), 1, 1 - 8.0/10},
 		{must(sampler.Packed([]int{-1, -1}, 5)), 1, 0},
 	} {
-		if got := (sampler.Distributed{Order: tt.order, World: tt.world, Global: 2}).Waste(0, lengths); math.Abs(got-tt.want) > 1e-9 {
+		got := sampler.Distributed{Order: tt.order, World: tt.world, Global: 2}.Waste(0, lengths)
+		if math.IsNaN(got) || math.Abs(got-tt.want) > 1e-9 {
 			t.Errorf("%v: %v of a batch is padding, want %v", tt.order, got, tt.want)
 		}
 	}
