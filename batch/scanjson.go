@@ -101,8 +101,7 @@ func (p *parser) decodeList(dst reflect.Value) error {
 		}
 	}
 	if n != dst.Len() {
-		return fmt.Errorf("cannot store a list of %d items in array type %v; use a slice, "+
-			"or an array of the same length as the list", n, dst.Type())
+		return arrayLengthError(n, dst.Type())
 	}
 	if n == 0 && dst.Kind() == reflect.Slice {
 		dst.Set(reflect.MakeSlice(dst.Type(), 0, 0)) // an empty list gives an empty slice; only null gives nil

@@ -115,10 +115,15 @@ func setLength(dst reflect.Value, n int) error {
 		dst.Set(reflect.MakeSlice(dst.Type(), n, n))
 	}
 	if dst.Len() != n {
-		return fmt.Errorf("cannot store a list of %d items in array type %v; use a slice, "+
-			"or an array of the same length as the list", n, dst.Type())
+		return arrayLengthError(n, dst.Type())
 	}
 	return nil
+}
+
+// arrayLengthError returns the error for a list of n items and an array type of a different length.
+func arrayLengthError(n int, array reflect.Type) error {
+	return fmt.Errorf("cannot store a list of %d items in array type %v; use a slice, "+
+		"or an array of the same length as the list", n, array)
 }
 
 // setNumber stores a value of type t, given as raw bytes, in a number or a bool.

@@ -37,7 +37,7 @@ func cutIntoBuckets(samples, lengths []int, tokens int) (bucketEnds, batchStarts
 	for next := 0; next < n; {
 		// The bucket's first sample is its longest, and so determines its batch size.
 		batchSize := tokens / max(1, lengths[samples[next]])
-		// A bucket has perBucket batches. The last one takes whatever is left.
+		// A bucket has perBucket batches. The last bucket takes whatever is left.
 		bucketEnd := n
 		remaining := n - next
 		if batchSize <= remaining/perBucket { // batchSize*perBucket <= remaining, without overflow
