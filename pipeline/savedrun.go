@@ -67,7 +67,7 @@ func (r savedStreamRun) checkRanks() error {
 		return nil
 	}
 	if err := r.counts.Conflict(); err != nil {
-		return fmt.Errorf("pipeline: the saved states are from different runs: %w; "+
+		return fmt.Errorf("pipeline: the saved states are from different runs or checkpoints: %w; "+
 			"pass the states of all ranks from the same checkpoint", err)
 	}
 	if missing := r.counts.MissingRanks(); missing != nil {

@@ -30,8 +30,12 @@ func (d *openData) warnOfUnevenBuckets(p *plan) {
 	// With buckets, each sample is a whole bucket, so the batch size counts buckets.
 	bucketsPerBatch := p.batches.Size
 	if hasBuckets && !sortedByLength && bucketsPerBatch > 1 {
+		advice := "set Config.BatchSize to 1"
+		if d.cfg.GlobalBatch != 0 { // the two options cannot be combined
+			advice = "set Config.GlobalBatch to the number of ranks"
+		}
 		d.cfg.Warn("a batch contains buckets of very different lengths, which are all padded to the longest; " +
-			"set Config.BatchSize to 1 and use gradient accumulation in the training loop")
+			advice + " and use gradient accumulation in the training loop")
 	}
 }
 

@@ -53,7 +53,7 @@ func Check(c shards.Column) error {
 	switch {
 	case !isNumeric:
 		return fault.Optionf("column %q contains %s values, but Packing.Keep supports only numbers and arrays; "+
-			"convert the column in a transform", c.Name, c.Kind)
+			"convert the column to numbers before packing, or remove it from Packing.Keep", c.Name, c.Kind)
 	case len(c.Shape) > maxAxes:
 		return fault.Optionf("column %q has %d dimensions, but Packing.Keep supports at most %d; "+
 			"flatten some of the dimensions", c.Name, len(c.Shape), maxAxes)

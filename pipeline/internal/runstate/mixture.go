@@ -71,7 +71,8 @@ func (c *comparison) addSource(i int) {
 		sameDescription := slices.Equal(old.Paths, source.Paths) && slices.Equal(old.Facts, source.Facts)
 		if sameFiles && sameDescription {
 			c.warn("%s appears to contain the same data as %s in the saved state, "+
-				"but is treated as a new source and starts from its first row; to resume the source, use its original name",
+				"but is treated as a new source and starts from its first row; "+
+				"if it is meant to be the same source, restore its original name or position",
 				source.label(i), old.label(id))
 			return
 		}

@@ -103,7 +103,7 @@ func (c *comparison) checkFiles(id int, saved, now Source, set *view.Set) error 
 	}
 	if hasMoved(saved, now) {
 		return fmt.Errorf("%s refers to different files than when the state was saved (saved: %s, current: %s); "+
-			"use a new source name for different data",
+			"restore the original path, and add the different data to the mixture as a new source",
 			saved.label(id), strings.Join(saved.Paths, ", "), strings.Join(now.Paths, ", "))
 	}
 	c.warn("the files of %s have changed since the state was saved; "+
@@ -117,7 +117,8 @@ func (c *comparison) warnIfMoved(label string, saved, now Source) {
 	moved := len(saved.Paths) > 0 && !slices.Equal(saved.Paths, now.Paths)
 	hasSeveralPaths := len(c.now.Sources) > 1 || len(now.Paths) > 1
 	if moved && hasSeveralPaths {
-		c.warn("the path of %s has changed from %s to %s since the state was saved; resuming because the size is unchanged",
+		c.warn("the path of %s has changed from %s to %s since the state was saved; "+
+			"resuming on the assumption that the new path contains the original rows",
 			label, strings.Join(saved.Paths, ", "), strings.Join(now.Paths, ", "))
 	}
 }

@@ -54,8 +54,12 @@ func (s *Stream) noRowsError(rows string) error {
 	hasSeenTokens := s.columns != nil // a packed stream learns its columns from the first document with tokens
 	switch {
 	case dropsLong && hasSeenTokens:
-		return fault.Optionf("pipeline: stream %s has nothing to pack: every document in %s is empty or longer than %d tokens; "+
-			"increase the packed length, or unset Packing.TooLong to keep long documents", s.name, rows, s.packing.Length)
+		advice := "increase the packed length"
+		if len(s.packing.Keep) == 0 { // a document with values in kept columns cannot be split
+			advice += ", or unset Packing.TooLong to keep long documents"
+		}
+		return fault.Optionf("pipeline: stream %s has nothing to pack: every document in %s is empty or longer than %d tokens; %s",
+			s.name, rows, s.packing.Length, advice)
 	case s.Transform == nil: // then only packing can have dropped the rows
 		return fault.Optionf("pipeline: stream %s has no tokens to pack in %s; check that the token column is not empty",
 			s.name, rows)

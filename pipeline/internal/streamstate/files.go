@@ -60,7 +60,7 @@ func (n *Next) checkFileList(source view.Source, diff difference) error {
 	}
 	if len(diff.removed) > source.Stream().Options.SkipBad {
 		return fault.Optionf("the file list of %s has changed: %v; restore the missing files, "+
-			"or set Options.SkipBad to resume without them", source.Label(), diff)
+			"or set Options.SkipBad to %d or more to resume without them", source.Label(), diff, len(diff.removed))
 	}
 	if len(diff.removed) > 0 {
 		n.Warnings = append(n.Warnings, fmt.Sprintf("resuming %s without some of its files: %v. "+
