@@ -240,7 +240,7 @@ func (c *Classifier) prepare(train bool) error {
 	params := c.Params()
 	if train && c.initialized != nil && !slices.Equal(params, c.initialized) {
 		return errors.New("gpu: the model's parameter list changed after trainer.New or trainer.Load; " +
-			"call trainer.New again and use the DDP that it returns")
+			"call trainer.New again with KeepWeights set in trainer.Config, and use the DDP that it returns")
 	}
 	if err := checkAllocated(params); err != nil {
 		return err

@@ -30,7 +30,7 @@ func checkGradients(params []*trainer.Param) error {
 	for _, p := range params {
 		if trained(p) && (p.Grad.Device() == nil || p.Grad.Len() != p.Len()) {
 			return fmt.Errorf("gpu: trainable parameter %s has no gradient buffer on the GPU; "+
-				"call trainer.New with an NCCL group before training, and again after unfreezing a parameter", p.Name)
+				"call trainer.New with an NCCL group before training, and again with KeepWeights set after unfreezing a parameter", p.Name)
 		}
 	}
 	return nil
