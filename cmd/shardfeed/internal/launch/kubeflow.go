@@ -36,7 +36,7 @@ func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
 		}
 		if n > 0 {
 			values["nproc"] = strconv.Itoa(n)
-		} else if each == "gpu" {
+		} else if each == "gpu" && !f.Changed("nproc") {
 			return fmt.Errorf("PET_NPROC_PER_NODE is set to gpu, but no GPU is available in this pod: %w; "+
 				"request a GPU for the pod, or set PET_NPROC_PER_NODE to a number",
 				cmp.Or(err, errors.New("the driver did not find any GPU")))
