@@ -46,7 +46,7 @@ func startedStage(given Stage, i int) (stage, error) {
 	validEpoch := given.Epoch >= 0 && given.Epoch < s.epochLimit()
 	if !validEpoch || given.Position < 0 {
 		return stage{}, fmt.Errorf("sampler: mixture stage %d cannot start at position %d of epoch %d: "+
-			"the position must not be negative, and the epoch must be between 0 and %d",
+			"Stage.Position must be at least 0, and Stage.Epoch must be between 0 and %d",
 			i, given.Position, given.Epoch, s.epochLimit()-1)
 	}
 	s.startAt(given.Epoch, given.Position)

@@ -82,8 +82,8 @@ func (o *Endless) FirstSlots() int {
 // Validate returns an error if the fields are inconsistent, as they may be if they come from a corrupt cursor.
 func (o *Endless) Validate() error {
 	if o.Slots < 1 || len(o.Stages) == 0 {
-		return fmt.Errorf("sampler: the stream's saved state is incomplete "+
-			"(%d slots and %d stages, expected at least one of each); the checkpoint may be corrupt", o.Slots, len(o.Stages))
+		return fmt.Errorf("sampler: cannot resume the stream because the checkpoint is incomplete or corrupt: "+
+			"its Slots field is %d and it lists %d stages, but both must be at least 1", o.Slots, len(o.Stages))
 	}
 	if !o.currentStage().supports(o.Global, o.Slots) {
 		return fmt.Errorf("sampler: global batch size %d does not match the stream's saved state; "+
@@ -108,5 +108,5 @@ func (o *Endless) rowsPerStep() int { return o.Global }
 func (o *Endless) streamsEvenly() bool { return false }
 
 func (o *Endless) slotSequences(uint64) slotLookup {
-	panic("sampler: an Endless order cannot be used in a mixture")
+	panic("sampler: a sampling order of type Endless cannot be combined with other orders in a mixture")
 }

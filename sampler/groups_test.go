@@ -269,7 +269,7 @@ func TestGroupsErrors(t *testing.T) {
 			return sampler.Packed([]int{5, 6}, 5)
 		},
 		"sampler: invalid token limit 0: must be at least 1": func() (sampler.Order, error) { return sampler.Bucketed([]int{0}, 0) },
-		"cannot be passed to Subset, Exclude or Mixture; set a sample's length to -1 to skip it": func() (sampler.Order, error) {
+		"cannot be passed to Subset, Exclude or Mixture; to skip a sample, set its length to -1": func() (sampler.Order, error) {
 			return sampler.Exclude(must(sampler.Packed([]int{5}, 5)), []int{0})
 		},
 	} {

@@ -70,7 +70,8 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	switch name {
 	case "streaming":
 		if global < 1 {
-			return nil, errors.New("sampler: the streaming order requires a global batch size; pass one to ForBatch or Streaming")
+			return nil, errors.New("sampler: the streaming order requires a global batch size; " +
+				"create the order with sampler.ForBatch or sampler.Streaming, and pass a positive batch size")
 		}
 		return Streaming(rows, global, lanes), nil
 	case "interleaved", "lanes":

@@ -77,8 +77,9 @@ func (s *stage) endAt(epoch, position int) error {
 	validEpoch := epoch >= 0 && epoch < s.epochLimit()
 	validPosition := position >= 0 && position <= s.length
 	if !validEpoch || !validPosition || s.endTime < s.startTime {
-		return fmt.Errorf("sampler: a mixture stage cannot start at position %d of epoch %d: stages must be in order, "+
-			"with positions from 0 to %d and epochs from 0 to %d", position, epoch, s.length, s.epochLimit()-1)
+		return fmt.Errorf("sampler: a mixture stage cannot start at position %d of epoch %d: "+
+			"the position must be 0 to %d, the epoch must be 0 to %d, and a stage must not start before the previous one",
+			position, epoch, s.length, s.epochLimit()-1)
 	}
 	return nil
 }

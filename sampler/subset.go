@@ -67,7 +67,7 @@ func Exclude(order Order, samples []int) (Order, error) {
 	// In a streaming order, which has slots, removing a sample would move the later ones to other ranks.
 	if !ok || slotsOf(order) > 0 {
 		return nil, fmt.Errorf("sampler: Exclude does not support sampling order %v; "+
-			"use Shuffled, Interleaved, Torch or Sequential, or leave the samples out with Subset or a weight of 0", order)
+			"use an order such as Shuffled or Sequential, or pass only the samples to keep to Subset", order)
 	}
 	sorted := slices.Compact(slices.Sorted(slices.Values(samples)))
 	if n := len(sorted); n > 0 && (sorted[0] < 0 || sorted[n-1] >= order.Len()) {
@@ -118,8 +118,8 @@ func (o *exclusion) gaps(seed uint64, epoch int) []int {
 // checkUngrouped returns an error if the order yields groups instead of samples, as Bucketed and Packed do.
 func checkUngrouped(order Order) error {
 	if _, ok := order.(*groups); ok {
-		return fmt.Errorf("sampler: the Bucketed or Packed order %v cannot be passed to Subset, Exclude or Mixture; "+
-			"set a sample's length to -1 to skip it, or use pipeline.Mix to mix packed data", order)
+		return fmt.Errorf("sampler: sampling order %v groups samples by length, so it cannot be passed to Subset, Exclude or Mixture; "+
+			"to skip a sample, set its length to -1; to mix packed datasets, use pipeline.Mix", order)
 	}
 	return nil
 }

@@ -31,13 +31,15 @@ func ParseTail(name string) (Tail, error) {
 			return Tail(t), nil
 		}
 	}
-	return 0, fmt.Errorf("sampler: invalid tail %q: the policy for the last samples of an epoch must be pad, drop or uneven", name)
+	return 0, fmt.Errorf("sampler: invalid tail %q: must be pad, drop or uneven "+
+		"(this option sets how to handle the samples left over at the end of an epoch)", name)
 }
 
 // MarshalText returns the name of the tail.
 func (t Tail) MarshalText() ([]byte, error) {
 	if !t.valid() {
-		return nil, fmt.Errorf("sampler: invalid tail %v: the policy for the last samples of an epoch must be Pad, Drop or Uneven", t)
+		return nil, fmt.Errorf("sampler: invalid tail %v: must be Pad, Drop or Uneven "+
+			"(this option sets how to handle the samples left over at the end of an epoch)", t)
 	}
 	return []byte(tails[t]), nil
 }

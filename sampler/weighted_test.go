@@ -121,7 +121,7 @@ func TestSubsetErrors(t *testing.T) {
 		"sampler: excluded sample indices range from 3 to 10, but valid indices for order keyed/1(10) are 0 to 9": func() (sampler.Order, error) {
 			return sampler.Exclude(sampler.Shuffled(10), []int{10, 3})
 		},
-		"sampler: Exclude does not support sampling order subset/1(keyed/1(1), af5570f5a1810b7a); use Shuffled, Interleaved, Torch or Sequential, or leave the samples out with Subset or a weight of 0": func() (sampler.Order, error) {
+		"sampler: Exclude does not support sampling order subset/1(keyed/1(1), af5570f5a1810b7a); use an order such as Shuffled or Sequential, or pass only the samples to keep to Subset": func() (sampler.Order, error) {
 			return sampler.Exclude(must(sampler.Subset(sampler.Shuffled(1), []int{0})), nil)
 		},
 	} {

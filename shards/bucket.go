@@ -18,8 +18,8 @@ func warnOfUnknownTime(ctx context.Context, found *discover.Found, warn func(str
 		return false
 	}
 	warn(first + ": cached rows may be stale because the mount does not seem to report real modification times; " +
-		"run shardfeed cache --remove --all whenever the files change, " +
-		"or mount with rclone's --use-server-modtime instead of --no-modtime")
+		"remount with rclone's --use-server-modtime option, " +
+		"or clear the cache whenever the files change (shardfeed cache --remove --all)")
 	return true
 }
 

@@ -97,8 +97,8 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 		return false, fmt.Errorf("shards: index file %s would be mistaken for a data file of %s; "+
 			"use the extension .index, or a different directory", file, job.Path)
 	} else if slices.ContainsFunc(found.Files, source.File.HasSecret) {
-		o.Warn(job.Path + ": passwords and query strings are not stored in an index; " +
-			"upload the index to the same host as the data, and add the password or query string to the index URL when you open it")
+		o.Warn(job.Path + ": the data URL has a password or query string, which will not be saved in the index; " +
+			"upload the index to the same host as the data, and open it with the same password or query string")
 	}
 	if source.IsRemote(file) && len(found.Files) > 0 && !strings.HasPrefix(found.Files[0].Name, bucketOf(file)) {
 		advice := "upload the data next to the index"
@@ -108,9 +108,9 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 		o.Warn(file + ": an index in object storage can only refer to files in the same bucket; " + advice + ", or open a local copy of the index")
 	}
 	if slices.ContainsFunc(found.Files, func(f source.File) bool { return f.Tag == "" }) {
-		o.Warn(job.Path + ": the server sends no ETag or Last-Modified header, " +
-			"so a modified file may go unnoticed if its size is unchanged; " +
-			"to detect changes with checksums, index a local copy of the data and upload that index")
+		o.Warn(job.Path + ": the index cannot detect file changes that keep the same size, " +
+			"because the server sends no ETag or Last-Modified header; " +
+			"to record checksums, index a local copy of the data and upload that index")
 	}
 	warnOfUnknownTime(o.Context, found, o.Warn)
 	defer source.TrimCache(o.Context, o.CacheSize)

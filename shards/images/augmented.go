@@ -31,7 +31,7 @@ func (d Decoder) validateAugment() error {
 		return errors.New("images: Decoder.Augment requires a random number generator; set Decoder.AugmentRand")
 	case d.Frame != image.Point{} && d.Augment.Geometric() != "":
 		return fmt.Errorf("images: Decoder.Augment cannot contain %s when Decoder.Frame is set, "+
-			"because paired images would no longer be aligned; remove that operation", d.Augment.Geometric())
+			"because moving pixels would misalign the image and its mask or other paired image; remove that operation", d.Augment.Geometric())
 	}
 	for op := range d.Augment.All() {
 		switch op := op.(type) {

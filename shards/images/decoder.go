@@ -168,8 +168,8 @@ func wrong(err error) error {
 		return errors.New("images: the file is truncated")
 	}
 	if errors.Is(err, errWideTIFF) {
-		return fmt.Errorf("images: cannot decode the image: %w; decode it yourself in a transform, "+
-			"and do not set a mode, type or layout for this column", err)
+		return fmt.Errorf("images: cannot decode the image: %w; remove the column's mode, type and layout options, "+
+			"and decode it yourself in a transform", err)
 	}
 	if strings.Contains(err.Error(), "unsupported") {
 		return fmt.Errorf("images: %w; convert the image to PNG so that it can be decoded", err)

@@ -46,7 +46,7 @@ func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) 
 		return augment.Result{}, err
 	}
 	if r.OnlyRGB && !s.isRGB() {
-		return augment.Result{}, errors.New("images: the image is not in RGB mode, and mode conversion is disabled")
+		return augment.Result{}, errors.New("images: the image is not in RGB mode, but Recipe.OnlyRGB accepts only RGB images")
 	}
 	if r.OnlyJPEG && (s.format != jpegFormat || s.cmyk) {
 		return augment.Result{}, errors.New("images: the file is not a grayscale or RGB JPEG image")

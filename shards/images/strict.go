@@ -6,10 +6,10 @@ import (
 )
 
 // ErrNotAsPillow indicates that Pillow might decode a file differently, or fail to decode it.
-var ErrNotAsPillow = errors.New("cannot guarantee the same result as Pillow for this file")
+var ErrNotAsPillow = errors.New("shardfeed may decode this image file differently from Pillow")
 
 var (
-	errNotPlain     = errors.New("expected a valid JPEG, PNG, WebP or PPM file with a single image and no unusual metadata")
+	errNotPlain     = errors.New("the file is not a valid single-image JPEG, PNG, WebP or PPM file, or it has unusual metadata")
 	errNeedsLibrary = errors.New("cannot decode the image with libjpeg-turbo or libwebp: " +
 		"the library is unavailable or rejected the file")
 )

@@ -106,7 +106,7 @@ def test_python_goes_on_after_noise(root):
 def test_go_names_what_it_cant_run(root):
     stats = same_as_python(ImageFolder(root, training(v1.Resize(20))))
     assert stats["samples"] == ROWS and stats["reason"].startswith(
-        "Resize: this image operation does not support floating-point images"
+        "Resize: the image has already been converted to floats, but the operation requires 8-bit pixels"
     )
 
 

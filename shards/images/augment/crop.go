@@ -129,7 +129,7 @@ func pad(c *canvas.Canvas, sides [4]int, mode pixels.Padding, fill Color) error 
 		return nil
 	}
 	if c.IsFloat() {
-		return errors.New("cannot pad a floating-point image that is smaller than the crop; " +
+		return errors.New("the crop requires padding, but shardfeed cannot pad a floating-point image; " +
 			"crop the image before converting it to floats")
 	}
 	left, top, right, bottom := sides[0], sides[1], sides[2], sides[3]

@@ -89,7 +89,7 @@ func (s *state) setSize(height, width int) error {
 // needPicture returns an error if the image is a tensor. torchvision computes other values for tensors.
 func (s *state) needPicture() error {
 	if s.Form != Picture {
-		return errors.New("this image operation is only supported on Pillow images, not on tensors; " +
+		return errors.New("the image is already a tensor, but the operation is only supported on Pillow images; " +
 			"move the operation before the conversion to a tensor")
 	}
 	return nil
@@ -98,7 +98,8 @@ func (s *state) needPicture() error {
 // needBytes returns an error if the image has floats.
 func (s *state) needBytes() error {
 	if s.Form == Floats {
-		return errors.New("this image operation does not support floating-point images; move it before the conversion to floats")
+		return errors.New("the image has already been converted to floats, but the operation requires 8-bit pixels; " +
+			"move the operation before the conversion")
 	}
 	return nil
 }
@@ -106,7 +107,7 @@ func (s *state) needBytes() error {
 // needMovable returns an error if pixels can't move any more.
 func (s *state) needMovable() error {
 	if s.erased {
-		return errors.New("this image operation cannot follow RandomErasing on a floating-point image; move it before RandomErasing")
+		return errors.New("a crop or flip cannot follow RandomErasing on a floating-point image; move it before RandomErasing")
 	}
 	return nil
 }
@@ -211,7 +212,7 @@ func (o RandomApply) check(s *state) error {
 	}
 	if after.Form != s.Form || after.Channels != s.Channels {
 		return errors.New("operations in RandomApply must not change the image type or the number of channels; " +
-			"move any that do out of RandomApply")
+			"move conversions such as ToFloats or Grayscale outside RandomApply")
 	}
 	if after.Shape != s.Shape {
 		after.Height = 0

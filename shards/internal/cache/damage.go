@@ -34,6 +34,6 @@ func (d *dataset) discard(ctx context.Context, dir string, checkErr error) error
 
 // unrepaired returns the error for a damaged file whose rows could not be decoded again.
 func (d *dataset) unrepaired(damage, err error) error {
-	return fmt.Errorf("%s: cannot read from the cache: %v; rebuilding the file also failed: %w; check that the "+
-		"source data is available and the cache directory (SHARDFEED_CACHE) is writable", d.path, damage, err)
+	return fmt.Errorf("%s: a cache file is unreadable (%v) and could not be rebuilt: %w; "+
+		"check that the source data is available and the cache directory (SHARDFEED_CACHE) is writable", d.path, damage, err)
 }

@@ -47,7 +47,7 @@ func FindKeys(ctx context.Context, path string, x *index.Index, opts Options, ty
 
 // readKeys reads the rows of an index until they have had some keys, and returns all their keys.
 func readKeys(ctx context.Context, path string, x *index.Index, opts Options, wanted []format.Key) (keys []format.Key, err error) {
-	enough := errors.New("stopped scanning the dataset because all requested nested fields were found")
+	enough := errors.New("internal error: the signal to stop searching for nested fields was not handled")
 	opts.Skipped = nil
 	ctx, parts, err := IndexedParts(ctx, path, x, opts)
 	for len(parts) > 0 && (err == nil || errors.Is(err, format.ErrAgain)) {

@@ -67,8 +67,8 @@ func (d *dataset) loss(ctx context.Context, i int, err error) error {
 		return fmt.Errorf("%w; %v", err, why)
 	}
 	if d.index == nil && d.opts.Counts == nil {
-		err = fmt.Errorf("%w (to resume from a checkpoint saved in this epoch, restore the missing file first: "+
-			"without an index, the file's row count is unknown)", err)
+		err = fmt.Errorf("%w (checkpoints saved in this epoch cannot be resumed until you restore the missing file, "+
+			"because the dataset has no index that records the file's row count)", err)
 	}
 	lost := &LostError{File: missing.Name, First: -1, Err: err}
 	rows := 0

@@ -37,7 +37,7 @@ type scan struct {
 type partRange struct{ first, end int }
 
 // errShareDone ends a scan that does only a share of the work.
-var errShareDone = errors.New("scan stopped early because this process has read all the data assigned to it")
+var errShareDone = errors.New("internal error: the dataset scan is incomplete because this process read only its own share of the files")
 
 // isMine reports whether this process reads file or chunk i.
 func (s *scan) isMine(i int) bool { return s.opts.survey == nil || s.opts.survey.Has(i) }

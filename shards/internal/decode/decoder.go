@@ -18,7 +18,7 @@ import (
 )
 
 // errWider means that a row needs a wider type than the rows that were written.
-var errWider = errors.New("a value cannot be represented in the column type inferred from earlier rows")
+var errWider = errors.New("internal error: a column needs a wider type than the one inferred from earlier rows")
 
 // Decoder writes one chunk.
 type Decoder struct {

@@ -92,7 +92,7 @@ func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogr
 		}
 	}
 	if len(found) < len(index.Shards) {
-		format.Warn(ctx, name+": ignoring this file because its sequence lengths were computed for different shards")
+		format.Warn(ctx, name+": ignoring this file of precomputed sequence lengths because it does not match the dataset's current shards")
 		return nil, nil
 	}
 	return found, nil

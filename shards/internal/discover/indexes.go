@@ -186,7 +186,7 @@ func fromWids(ctx context.Context, list source.File) (*Found, error) {
 	}
 	files, err := source.BesideAll(ctx, list, names)
 	if err != nil {
-		return nil, fmt.Errorf("%s: the listed archives must be in the same directory as the shard list: %w", list.Name, err)
+		return nil, fmt.Errorf("%s: cannot access a tar file named in this shard list (the tar files must be in the list's directory): %w", list.Name, err)
 	}
 	return &Found{Files: files, Format: webdataset.Format, Counts: widsCounts(ctx, shards, list, files)}, nil
 }

@@ -212,7 +212,7 @@ func checkHudi(_ context.Context, t *loggedTable) error {
 		if m == nil || !committed[m[2]] {
 			return fmt.Errorf("the Hudi timeline has no commit for file %s", f.Name)
 		} else if groups[m[1]] {
-			return fmt.Errorf("the Hudi file group %s has several versions", m[1])
+			return fmt.Errorf("the Hudi table contains several versions of the same data file (file group %s)", m[1])
 		}
 		groups[m[1]] = true
 	}

@@ -71,7 +71,7 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 		name := strings.TrimPrefix(filepath.ToSlash(f.Name), t.dir)
 		live := state.files[name]
 		if live == nil {
-			return fmt.Errorf("file %s is not part of table version %d", name, last)
+			return fmt.Errorf("file %s is not part of table version %d, the latest in the Delta log", name, last)
 		} else if live.DeletionVector != nil {
 			return fmt.Errorf("file %s has a deletion vector, which is not supported", name)
 		}

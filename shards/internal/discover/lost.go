@@ -76,7 +76,7 @@ func positionOf(name string, n int, other func(i int) string) (position int) {
 // missingShard returns the error for a shard that an index.json lists.
 func missingShard(name string, index *manifest.Manifest, advice string) error {
 	dir, _ := filepath.Split(name)
-	err := fmt.Errorf("file is missing, but is listed in %s; %s; to read only the remaining files, open '%s*.arrow'",
+	err := fmt.Errorf("file is missing, but is listed in %s; %s; to read the dataset without the missing file, open '%s*.arrow'",
 		index.Path(), advice, dir)
 	return fault.MarkUnreadable(&ipcfile.Error{File: name, Batch: -1, Err: err})
 }

@@ -16,7 +16,7 @@ import (
 // maxSide limits the width and the height of images, and coordinates.
 const maxSide = 1 << 16
 
-var errArguments = errors.New("the arguments of the image operation are invalid or too large")
+var errArguments = errors.New("cannot transform the image: a size, coordinate or other argument is out of range")
 
 // An argument is the range of a number.
 type argument struct {
@@ -115,7 +115,7 @@ func apply(c *canvas.Canvas, o *deferred.Operation, widthFirst bool) error {
 	case op == "gaussian_blur" && match(a, distance, distance):
 		return c.Change(func(m *pixels.Image) { pixels.BoxBlur(m, float32(a[0]), float32(a[1])) })
 	}
-	return errors.New("unsupported image operation or argument values")
+	return errors.New("cannot transform the image: shardfeed does not support the requested operation with the given arguments")
 }
 
 // crop keeps the part r. Pixels outside the image get the color fill.

@@ -66,7 +66,8 @@ func storeStrided(r *deferred.Result, m *pixels.Image) error {
 // checkAxes returns an error unless the loops of a result stay within the channels of an image of
 // size bytes, and end with the output.
 func checkAxes(r *deferred.Result, size int) error {
-	errOutside := errors.New("cannot copy the image to the output array: the shape and strides do not match the buffers")
+	errOutside := errors.New("internal error: cannot copy the image to the output array: " +
+		"the requested shape and strides do not match the size of the image or the array")
 	values := len(r.Output) / r.ValueSize()
 	if len(r.Axes) > maxAxes || len(r.Output)%r.ValueSize() != 0 || r.Origin < 0 || r.Origin >= size {
 		return errOutside

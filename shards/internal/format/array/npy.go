@@ -97,8 +97,8 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 			firstIn[dir] = some[0]
 		} else if !shareColumn(first, some[0]) {
 			return nil, fmt.Errorf("cannot combine %s and %s: the files are numbered differently and share no columns; "+
-				"if they are columns of the same rows, give them the same number (image_0.npy, label_0.npy); "+
-				"otherwise select files with a pattern such as image_*.npy", first.Name, some[0].Name)
+				"to read them as columns of the same rows, give them the same number (image_0.npy, label_0.npy), "+
+				"or use a pattern such as image_*.npy to read only one set", first.Name, some[0].Name)
 		}
 		parts = append(parts, some...)
 		columns[key] = nil

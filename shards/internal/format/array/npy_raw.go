@@ -34,8 +34,8 @@ func (f *tokenFile) checkHeadless(ctx context.Context, head []byte, typed bool) 
 	case hasRemainsOfHeader(head):
 		return errors.New("the .npy header is corrupt; copy the file again")
 	case !typed:
-		return fault.Optionf("the file has no .npy header; if it contains raw tokens, set Options.TokenType; " +
-			"otherwise copy it again")
+		return fault.Optionf("the file has no .npy header, so it is either corrupt or a raw token file; " +
+			"to read it as raw tokens, set Options.TokenType")
 	}
 	return nil
 }
@@ -57,6 +57,6 @@ func adviseOnHeadless(err error) error {
 	if !errors.Is(err, errNotNPY) {
 		return err
 	}
-	return fmt.Errorf("%w; if the file contains raw tokens, open it separately from the files that have a .npy header; "+
-		"otherwise copy it again", err)
+	return fmt.Errorf("%w; it is either corrupt or a raw token file; "+
+		"to read it as raw tokens, open it separately from the files that have a .npy header", err)
 }

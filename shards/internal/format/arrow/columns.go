@@ -435,8 +435,8 @@ func itemsOf(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.
 			}
 			end = begin
 		case begin < 0 || begin > end || end > int64(values.Len()):
-			return nil, &format.RowError{Row: i, Err: fmt.Errorf("malformed list: offsets %d to %d are out of "+
-				"range for %d items", begin, end, values.Len())}
+			return nil, &format.RowError{Row: i, Err: fmt.Errorf("the Arrow data is corrupt: "+
+				"list offsets %d to %d are out of range for %d items", begin, end, values.Len())}
 		case size > 0 && end-begin != int64(size):
 			return nil, nil
 		case begin == end:

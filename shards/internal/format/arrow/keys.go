@@ -192,7 +192,7 @@ func (k *key) asJSON(c format.Column, columns []arrow.Array, within []string, as
 			c.Data = append(c.Data, after...)
 		}
 		if len(c.Data) > format.MaxBlockBytes {
-			return c, fmt.Errorf("column %q: a block of rows exceeds the size limit of %d bytes when encoded as JSON",
+			return c, fmt.Errorf("column %q is too large to read as JSON: the rows that are read together exceed the size limit of %d bytes",
 				c.Name, format.MaxBlockBytes)
 		}
 		c.Offsets[row+1] = int32(len(c.Data))

@@ -175,11 +175,11 @@ func (m messages) checkViews(schema *arrow.Schema) error {
 	all := arrow.StructOf(schema.Fields()...)
 	need := viewsIn(all)
 	if need.Records > m.views.Records {
-		return fmt.Errorf("malformed record batch: found %d string view or binary view arrays, "+
+		return fmt.Errorf("the Arrow data is corrupt: a record batch has %d string_view or binary_view arrays, "+
 			"but the schema requires %d",
 			m.views.Records, need.Records)
 	} else if need.Dictionaries > m.views.Dictionaries || need.Dictionaries > 0 && m.others != nil && len(m.dictionaries) < dictionariesIn(all) {
-		return errors.New("a dictionary-encoded string or binary view column is missing buffers; " +
+		return errors.New("cannot read the Arrow data: a dictionary-encoded string_view or binary_view column is incomplete; " +
 			"write the column without dictionary encoding")
 	}
 	return nil
