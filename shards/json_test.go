@@ -174,7 +174,7 @@ func TestJSONLayouts(t *testing.T) {
 		{`[[1,"x"],[2,"y"]]`, "", "", "0=[1 2] 1=string|x|y", ""},
 		{`["x","y"]`, "", "", "text=string|x|y", ""},
 		{`{"a":[1,2],"b":["x","y"]}`, "", "columns", want, ""},
-		{`{"a":[1,2],"b":["x"]}`, "", "columns", "", "do not match the first column"},
+		{`{"a":[1,2],"b":["x"]}`, "", "columns", "", "differs from the first column"},
 		{`{"p":{"a":1},"q":{"a":2}}`, "", "", "p.a=[1] q.a=[2]", "Options.Orient"},
 		{`{"p":{"a":1},"q":{"a":2}}`, "", "index", "a=[1 2] __key__=string|p|q", ""},
 		{"{\"version\": 1,\n\"data\": " + rows + "}", "", "", want, ""},

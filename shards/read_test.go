@@ -284,8 +284,8 @@ func TestManifestDisagrees(t *testing.T) {
 			"part-00001.arrow", "truncated Arrow file: no footer "},
 		{"another shard with its name", func(dir string) error {
 			return copyFile(filepath.Join(dir, "part-00002.arrow"), filepath.Join(dir, "part-00001.arrow"))
-		}, "part-00001.arrow", " according to DIR/index.json: it was truncated or replaced"},
-		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "file has 2 rows, but should have 3 according to DIR/index.json"},
+		}, "part-00001.arrow", " listed in DIR/index.json, so it was truncated or replaced"},
+		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "file has 2 rows, but DIR/index.json lists 3"},
 		{"another schema", replace(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in file DIR/index.json, but label int32 in file DIR/part-00000.arrow"},
 		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: expected version 1 or 2"},
 		{"no JSON", replace(`{`, `<`), "index.json", "malformed JSON: invalid character"},

@@ -58,7 +58,7 @@ func TestZstdWindow(t *testing.T) {
 	}
 	checkWarning(t, putFiles(t, t.TempDir(), map[string]string{"a.jsonl.zst": frame(27)}), shards.Options{}, 1, "")
 	_, _, err := readAndListen(t, putFiles(t, t.TempDir(), map[string]string{"a.jsonl.zst": frame(31)}), shards.Options{})
-	if err == nil || !strings.Contains(err.Error(), "a.jsonl.zst: the zstd window is larger than 1 GiB") {
+	if err == nil || !strings.Contains(err.Error(), "a.jsonl.zst: cannot decompress the file because its zstd window is larger than 1 GiB") {
 		t.Error(err)
 	}
 }

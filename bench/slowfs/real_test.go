@@ -451,7 +451,7 @@ func TestArrowFilesOfOneSizeAndTime(t *testing.T) {
 	sameAsLocal(t, job.table, j, v, folder)
 	write("/a.arrow", 128, 64)
 	v.send(t, failure{Remount: true})
-	if _, err := j.table(t); err == nil || !strings.Contains(err.Error(), "a.arrow") || !strings.Contains(err.Error(), "run touch on it") {
+	if _, err := j.table(t); err == nil || !strings.Contains(err.Error(), "a.arrow") || !strings.Contains(err.Error(), "run touch on the file") {
 		t.Errorf("a file that was replaced with its old time gives %v", err)
 	}
 }

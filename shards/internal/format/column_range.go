@@ -77,7 +77,7 @@ func (c Column) Convert(to Column) (Column, error) {
 		if c.FinestUnit() > to.Unit || slices.ContainsFunc(times, func(t int64) bool { return t%down != 0 }) {
 			return c, fmt.Errorf("column %q mixes time units %v and %v, "+
 				"and some values are out of range for the smaller unit; "+
-				"write all files with the same unit, and do not use Parquet's INT96 timestamps",
+				"write all files with the same time unit (Parquet's INT96 timestamps are always in nanoseconds)",
 				c.Name, max(c.Unit, to.Unit), min(c.Unit, to.Unit))
 		}
 		for i, t := range times {

@@ -52,8 +52,8 @@ func isZstd(head []byte) bool {
 // maxWindow limits the memory for each zstd file that is being read.
 const maxWindow = 1 << 30
 
-var errWindow = errors.New("the zstd window is larger than 1 GiB (as with --long=31), which is not supported; " +
-	"recompress the file, for example with zstd -dc --long=31 old.zst | zstd -o new.zst")
+var errWindow = errors.New("cannot decompress the file because its zstd window is larger than 1 GiB; " +
+	"recompress it with the default settings: zstd -dc --long=31 old.zst | zstd -o new.zst")
 
 // zstdReader explains the error for a large window.
 type zstdReader struct{ io.ReadCloser }

@@ -21,9 +21,10 @@ type Plan struct {
 
 var (
 	// ErrIrregular marks the errors that a Plan avoids.
-	ErrIrregular = errors.New("cannot infer the columns in one pass because the JSON rows differ in keys or value types")
+	ErrIrregular = errors.New("the JSON rows have different keys or value types, " +
+		"so the columns cannot be inferred without scanning the data first")
 	// ErrInColumn marks the errors that a Plan for other columns avoids.
-	ErrInColumn = errors.New("the JSON data contains an invalid or too deeply nested value, or has too many columns")
+	ErrInColumn = errors.New("cannot read the JSON data: it has invalid text, too many levels of nesting or too many keys")
 )
 
 // Hides reports whether a column is in a member that stays JSON.

@@ -132,7 +132,7 @@ func (x *Index) parse(body []byte) error {
 	}
 	size := int64(binary.LittleEndian.Uint32(body[len(body)-4:])) // gzip ends with it
 	if size > min(maxSize, 1100*int64(len(body))) {
-		return fmt.Errorf("the gzip trailer declares an uncompressed size of %d bytes, which is too large", size)
+		return fmt.Errorf("the index file declares an implausibly large uncompressed size (%d bytes)", size)
 	}
 	text := make([]byte, size)
 	if _, err := io.ReadFull(z, text); err != nil {

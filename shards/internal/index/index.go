@@ -82,11 +82,11 @@ func (x *Index) check() error {
 	if err := x.Files.Check(); err != nil {
 		return err
 	} else if f.Folder && !x.Groups.All || x.Groups.All && x.Groups.Lists != nil {
-		return fmt.Errorf("the file groups in the index are not valid for data format %q", x.Format)
+		return fmt.Errorf("the index groups the data files in a way that format %q does not support", x.Format)
 	}
 	for _, list := range x.Groups.Lists {
 		if len(list) == 0 || slices.Min(list) < 0 || slices.Max(list) >= x.Listed() {
-			return errors.New("a file group is empty or refers to a file that is not in the index")
+			return errors.New("an entry in the index refers to no data files, or to a file that the index does not list")
 		}
 	}
 	err := x.Flat.check(x.Groups.Len(x.Listed()))
@@ -100,12 +100,13 @@ func (v *View) check(groups int) error {
 	p, n := v.Parts, len(v.Parts.Groups)
 	switch {
 	case n == 0 || len(v.Columns) == 0 || len(v.Shards) == 0:
-		return fmt.Errorf("the index is incomplete: it lists %d data entries, %d columns and %d shards, but needs at least one of each",
+		return fmt.Errorf("the index must list at least one data entry, one column and one shard, "+
+			"but it lists %d entries, %d columns and %d shards",
 			n, len(v.Columns), len(v.Shards))
 	case len(p.Rows) != n || len(p.Bytes) != n:
 		return fmt.Errorf("the index has %d row counts and %d byte counts, expected %d of each", len(p.Rows), len(p.Bytes), n)
 	case !slices.IsSorted(p.Groups) || p.Groups[0] < 0 || p.Groups[n-1] >= groups:
-		return fmt.Errorf("the file numbers in the index must be sorted and in the range [0, %d)", groups)
+		return fmt.Errorf("the index refers to its data files out of order, or by a number outside the range [0, %d)", groups)
 	case total(p.Rows) < 0 || total(p.Bytes) < 0 || total(p.Rows) != total(v.Shards), v.Units != nil && total(v.Units) != total(v.Shards):
 		return errors.New("the row or byte counts in the index are inconsistent")
 	}

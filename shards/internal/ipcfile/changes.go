@@ -15,12 +15,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-const rewritten = "the file was truncated, replaced or touched after it was opened; open the dataset again, and "
+const rewritten = "the file was truncated, replaced or touched after it was opened; "
 
 var (
-	errRewrittenOnDisk  = errors.New(rewritten + "next time write the new data to a temporary file and rename it")
-	errRewrittenOnMount = errors.New(rewritten + "do not modify files on a mounted file system during a run; " +
-		"if the file was replaced earlier without a change in size or modification time, run touch on it so that the change is detected")
+	errRewrittenOnDisk = errors.New(rewritten + "open the dataset again; " +
+		"to update a file that is in use, write a temporary file and rename it")
+	errRewrittenOnMount = errors.New(rewritten + "files on a mounted file system must not change during a run; " +
+		"open the dataset again, and if the error persists, run touch on the file so that the change is detected")
 )
 
 // errRewritten returns the error for a file that has changed. A server may drop a replaced file although it is open.

@@ -241,7 +241,7 @@ func Message(message []byte, views *Views) (rows, size int64, dictionary bool, e
 		}
 		for ; len(counts) > 0; counts = counts[8:] {
 			if n := binary.LittleEndian.Uint64(counts); n > uint64(len(buffers)/16) {
-				return fmt.Errorf("malformed record batch: invalid buffer count %d for a view array", n)
+				return fmt.Errorf("the Arrow data is corrupt: a string or binary column declares an invalid buffer count %d", n)
 			}
 		}
 		return nil
@@ -301,7 +301,7 @@ func ReadSchema(stream, datasets []byte) (*File, error) {
 // their metadata have more bytes than left. Tables can share the same bytes, and Arrow's
 // reader copies them for each.
 func checkFields(t table, fields, values flatbuffers.VOffsetT, depth int, left *int) error {
-	wrong := errors.New("malformed schema: the fields are nested too deeply, or their total size exceeds the size of the schema")
+	wrong := errors.New("the Arrow schema is corrupt or nested too deeply to read")
 	n, field := t.tables(fields)
 	pairs, pair := t.tables(values)
 	if *left -= 16 * (n + pairs); *left < 0 || depth == 0 {

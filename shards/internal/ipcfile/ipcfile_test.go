@@ -482,11 +482,11 @@ func TestRefused(t *testing.T) {
 		{"values after the body", func(f *forged) { f.buffers[1][0] = 24 }, false, "malformed record batch: the 16-byte values buffer at offset 24 is out of range for a body of 32"},
 		{"values of a negative length", func(f *forged) { f.buffers[1][1] = -1 }, false, "values buffer at offset 8 is out of range for a body of 32"},
 		{"values of the largest length", func(f *forged) { f.buffers[1] = [2]int64{8, math.MaxInt64} }, false, "values buffer at offset 8 is out of range for a body of 32"},
-		{"no node", func(f *forged) { f.nodes = nil }, false, "malformed record batch: found 0 nodes and 2 buffers, expected 1 and 2"},
-		{"a buffer more", func(f *forged) { f.buffers = append(f.buffers, [2]int64{0, 0}) }, false, "malformed record batch: found 1 nodes and 3 buffers, expected 1 and 2"},
-		{"no node, a newer type after it", func(f *forged) { f.nodes, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "missing field node for the column"},
-		{"no buffer, a newer type after it", func(f *forged) { f.buffers, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "missing buffer for the column"},
-		{"views without buffer counts", func(f *forged) { f.fields = []fieldOf{{name: "v", kind: utf8View}, f.fields[0]} }, false, "buffer counts for 0 view arrays, expected 1"},
+		{"no node", func(f *forged) { f.nodes = nil }, false, "corrupt: a record batch has 0 arrays and 2 buffers, but the schema requires 1 and 2"},
+		{"a buffer more", func(f *forged) { f.buffers = append(f.buffers, [2]int64{0, 0}) }, false, "corrupt: a record batch has 1 arrays and 3 buffers, but the schema requires 1 and 2"},
+		{"no node, a newer type after it", func(f *forged) { f.nodes, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "the metadata of a column is missing"},
+		{"no buffer, a newer type after it", func(f *forged) { f.buffers, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "a data buffer of a column is missing"},
+		{"views without buffer counts", func(f *forged) { f.fields = []fieldOf{{name: "v", kind: utf8View}, f.fields[0]} }, false, "describes 0 string view or binary view columns, expected 1"},
 		{"a view of many buffers", func(f *forged) {
 			f.fields, f.variadic = []fieldOf{{name: "v", kind: utf8View}, f.fields[0]}, []int64{-1}
 		}, false, "invalid buffer count 18446744073709551615"},

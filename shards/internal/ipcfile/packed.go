@@ -186,7 +186,7 @@ func (f *File) findRows(last table) {
 		c.column.rows = rows
 		size, offset := c.column.Field.RowBytes(), c.column.offset
 		if rows == nil {
-			c.err = errors.New("malformed schema: the column is marked as packed, but the file's packed data is missing or invalid")
+			c.err = errors.New("the Arrow file is corrupt: the data that its schema declares for this column is missing or invalid")
 		} else if all := rows.Field.RowBytes(); size < 1 || offset < 0 || size > all || offset > all-size || offset%c.column.Field.Type.Size() != 0 || all%packedUnit != 0 {
 			c.err = fmt.Errorf("malformed packed column: invalid size %d or offset %d for a row of %d bytes", size, offset, all)
 		}

@@ -97,7 +97,7 @@ func TestPackedDamaged(t *testing.T) {
 		{`"uint8"`, `"uint9"`, `column "a": malformed packed column: invalid metadata: batch: unknown data type "uint9"`},
 		{`"type":"uint8"`, `"Kind":"uint8"`, `column "a": malformed packed column: invalid size 0 or offset 8`},
 		{`"kind":"bool"`, `"kind":"text"`, `column "a": malformed packed column: expected numbers or booleans, but got "text"`},
-		{"rows\x00", "rosw\x00", `column "a": malformed schema: the column is marked as packed, but the file's packed data is missing`},
+		{"rows\x00", "rosw\x00", `column "a": the Arrow file is corrupt: the data that its schema declares for this column is missing`},
 	} {
 		if !bytes.Contains(content, []byte(c.old)) {
 			t.Fatalf("the file has no %s", c.old)

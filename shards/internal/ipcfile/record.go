@@ -154,7 +154,7 @@ func (s *File) record(b batchLocation) (r record, err error) {
 	// If the counts are wrong, columns would be read from the buffers of others.
 	buffers, err := r.buffersOf(s.total)
 	if err == nil && s.unknown == nil && (len(r.nodes)/16 != s.total.nodes || len(r.buffers)/16 != buffers) {
-		err = fmt.Errorf("malformed record batch: found %d nodes and %d buffers, expected %d and %d",
+		err = fmt.Errorf("the Arrow data is corrupt: a record batch has %d arrays and %d buffers, but the schema requires %d and %d",
 			len(r.nodes)/16, len(r.buffers)/16, s.total.nodes, buffers)
 	}
 	return r, err
@@ -163,7 +163,7 @@ func (s *File) record(b batchLocation) (r record, err error) {
 // buffersOf returns how many buffers some columns have in this record batch.
 func (r record) buffersOf(columns counts) (buffers int, err error) {
 	if columns.views > len(r.variadic)/8 {
-		return 0, fmt.Errorf("malformed record batch: found buffer counts for %d view arrays, expected %d",
+		return 0, fmt.Errorf("the Arrow data is corrupt: a record batch describes %d string view or binary view columns, expected %d",
 			len(r.variadic)/8, columns.views)
 	}
 	if buffers = columns.buffers; r.version < 4 { // the footer may have another version
@@ -172,7 +172,7 @@ func (r record) buffersOf(columns counts) (buffers int, err error) {
 	for i := range columns.views {
 		n := binary.LittleEndian.Uint64(r.variadic[8*i:])
 		if n > uint64(len(r.buffers)) {
-			return 0, fmt.Errorf("malformed record batch: invalid buffer count %d for a view array", n)
+			return 0, fmt.Errorf("the Arrow data is corrupt: a string or binary column declares an invalid buffer count %d", n)
 		}
 		buffers += int(n)
 	}
@@ -396,7 +396,7 @@ func (w *levelWalk) leaf(c *Column, r *record, l *level, buffer int) (err error)
 func (r record) node(i int, want int64) (length, nulls int64, err error) {
 	at := 16 * i
 	if at+16 > len(r.nodes) {
-		return 0, 0, errors.New("malformed record batch: missing field node for the column")
+		return 0, 0, errors.New("the Arrow data is corrupt: the metadata of a column is missing")
 	}
 	length, nulls = int64(binary.LittleEndian.Uint64(r.nodes[at:])), int64(binary.LittleEndian.Uint64(r.nodes[at+8:]))
 	if length < 0 || want >= 0 && length != want || nulls < 0 {
@@ -410,7 +410,7 @@ func (r record) node(i int, want int64) (length, nulls int64, err error) {
 func (r record) buffer(i int, what string) ([]byte, error) {
 	at := 16 * i
 	if at+16 > len(r.buffers) {
-		return nil, errors.New("malformed record batch: missing buffer for the column")
+		return nil, errors.New("the Arrow data is corrupt: a data buffer of a column is missing")
 	}
 	offset, length := int64(binary.LittleEndian.Uint64(r.buffers[at:])), int64(binary.LittleEndian.Uint64(r.buffers[at+8:]))
 	if offset < 0 || length < 0 || offset > int64(len(r.body)) || length > int64(len(r.body))-offset {

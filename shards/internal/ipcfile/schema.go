@@ -165,8 +165,8 @@ func (s *schema) add(t table, p partialColumn) error {
 	p.extra = p.extra || meaning.Hidden
 	p.typed = p.typed || meaning.Typed
 	if meaning.AsJSON {
-		s.append(p, Column{}, fmt.Errorf("%w: cannot read the Arrow column from a memory-mapped file "+
-			"because its values must be converted to JSON first", ErrEncoding))
+		s.append(p, Column{}, fmt.Errorf("%w: this Arrow column is read as JSON, which requires a conversion, "+
+			"so it cannot be memory-mapped", ErrEncoding))
 		return s.skip(t, len(p.levels))
 	}
 	kind, before := t.byte(kindOf), s.counts

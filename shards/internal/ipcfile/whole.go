@@ -53,8 +53,8 @@ type Tree struct {
 // isn't nil. In a batch, their rows are empty: Values.AddWhole reads them.
 func (f *File) SetTrees(trees []Tree) error {
 	if len(trees) != len(f.tops) || f.unknown != nil {
-		return fmt.Errorf("%w: cannot memory-map the Arrow file: its schema has an unknown column type "+
-			"or an unexpected number of columns", ErrEncoding)
+		return fmt.Errorf("%w: cannot memory-map the Arrow file "+
+			"because shardfeed does not recognize all columns in its schema", ErrEncoding)
 	}
 	end := len(f.fields)
 	for i, t := range slices.Backward(trees) {

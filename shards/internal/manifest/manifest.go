@@ -71,7 +71,8 @@ func read(path string) (*Manifest, error) {
 		return nil, errors.New("the shard list is not a regular file")
 	} else if info.Size() > MaxSize {
 		return nil, fmt.Errorf("the shard list is too large: %d bytes (the limit is %d); "+
-			"write fewer, larger shards, or move the file if shardfeed did not write it", info.Size(), MaxSize)
+			"write the dataset with fewer, larger shards, or move this file elsewhere if another program created it",
+			info.Size(), MaxSize)
 	}
 	f, err := os.Open(path)
 	if err != nil {

@@ -116,8 +116,8 @@ func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcf
 		}
 	}
 	if columns = withRows(columns); !slices.EqualFunc(columns, t.columns, samePackedOffset) {
-		return nil, fmt.Errorf("shards: files %s and %s have different row layouts (the same columns are stored "+
-			"at different byte offsets); open them separately, or rewrite both with shardfeed convert",
+		return nil, fmt.Errorf("shards: files %s and %s cannot be read as one dataset because they have different row layouts; "+
+			"open them separately, or rewrite both with shardfeed convert",
 			t.shards[0].Name, file.Name)
 	}
 	return columns, nil

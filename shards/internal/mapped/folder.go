@@ -40,7 +40,7 @@ func (t *Table) readFiles(ctx context.Context, reads []fileRead) error {
 	for _, r := range reads {
 		if errors.Is(r.err, fs.ErrNotExist) {
 			r.err = fault.Optionf("%w; this media file was moved or deleted after the dataset's files were listed; "+
-				"restore the file; to read cached copies instead of the originals, set Options.CopyFiles", r.err)
+				"restore the file; to avoid this in future runs, set Options.CopyFiles, which reads from cached copies", r.err)
 		}
 		if r.err != nil {
 			return &batch.SampleError{Sample: r.sample, Err: fmt.Errorf("shards: %w", r.err)}

@@ -224,8 +224,8 @@ func (t *Table) add(file *ipcfile.File, files Files) error {
 		return err
 	}
 	if entry != nil && entry.Rows != s.rows {
-		return fault.MarkUnreadable(file.Err(fmt.Errorf("file has %d rows, but should have %d according to %s",
-			s.rows, entry.Rows, index.Path())))
+		return fault.MarkUnreadable(file.Err(fmt.Errorf("file has %d rows, but %s lists %d",
+			s.rows, index.Path(), entry.Rows)))
 	}
 	return nil
 }
@@ -257,7 +257,8 @@ func (t *Table) checkShard(s *shard, files Files, index *manifest.Manifest, entr
 		err = s.Err(fmt.Errorf("file has no checksum because it is not listed in an %s file in its directory",
 			manifest.Name))
 	case index != nil && files.Indexes.Whole[filepath.Dir(s.Name)]:
-		err = s.Err(fmt.Errorf("file is not listed in %s; move the file to a different directory, or remove the index", index.Path()))
+		err = s.Err(fmt.Errorf("file is not listed in %s, the index of its directory; "+
+			"move the file to a different directory, or delete that index", index.Path()))
 	}
 	return err
 }
@@ -307,7 +308,7 @@ func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
 // compare compares a file's size and columns with its manifest.
 func compare(f *ipcfile.File, stored func() ([]ipcfile.Column, error), index *manifest.Manifest, entry *manifest.Shard) error {
 	if entry.Bytes != int64(len(f.Data)) {
-		return f.Err(fmt.Errorf("file has %d bytes, but should have %d according to %s: it was truncated or replaced",
+		return f.Err(fmt.Errorf("file has %d bytes instead of the %d listed in %s, so it was truncated or replaced",
 			len(f.Data), entry.Bytes, index.Path()))
 	}
 	columns, err := stored()

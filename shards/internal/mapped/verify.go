@@ -128,7 +128,7 @@ func (b *BadImages) Find(column string, first, rows int, decode func(row int) er
 func (b BadImages) Sum() error {
 	err := fmt.Errorf("row %d: column %q: %w", b[0].Row, b[0].Column, b[0].Err)
 	if len(b) > 1 {
-		err = fmt.Errorf("%w (and %d more images)", err, len(b)-1)
+		err = fmt.Errorf("%w (%d more images are also invalid)", err, len(b)-1)
 	}
 	return err
 }
@@ -174,8 +174,8 @@ func (c checksum) check(ctx context.Context, name string) error {
 	}
 	if got := manifest.Checksum(sum); got != c.crc32c {
 		return &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("file is corrupt: its checksum is %s, "+
-			"but expected %s according to %s; copy or convert it again, and run shardfeed verify to list all corrupt files",
-			got, c.crc32c, c.manifest)}
+			"but %s lists %s; copy or convert the file again, and run shardfeed verify to find other corrupt files",
+			got, c.manifest, c.crc32c)}
 	}
 	return nil
 }

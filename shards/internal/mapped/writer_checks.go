@@ -90,7 +90,8 @@ func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) err
 func checkRagged(c *batch.Column, item int) error {
 	if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 || int(c.Offsets[c.Rows])*item != len(c.Data) || !slices.IsSorted(c.Offsets) {
 		return fmt.Errorf("shards: column %s has invalid offsets: "+
-			"expected %d non-decreasing values from 0 to the number of items (%d bytes per item)", c.Name, c.Rows+1, item)
+			"expected %d non-decreasing values from 0 to the number of items, which is len(Data) / %d",
+			c.Name, c.Rows+1, item)
 	}
 	for i := 0; i < c.Rows && len(c.Data) > maxBytes; i++ {
 		if n := int(c.Offsets[i+1]-c.Offsets[i]) * item; n > maxBytes {

@@ -53,7 +53,8 @@ type Store interface {
 }
 
 // ErrRoomLost means that another account had reserved the room of a chunk, and has given it up.
-var ErrRoomLost = errors.New("cannot cache the data: another reader released the disk space that was reserved for it")
+var ErrRoomLost = errors.New("cannot cache the data: its disk space had been reserved by another reader of the cache, " +
+	"which has since released that space")
 
 // Mapping is one chunk, or all of them, mapped into memory.
 type Mapping struct {

@@ -19,7 +19,8 @@ import (
 // separatorLine is a first line that tells Excel the separator.
 var separatorLine = lazy.Regexp(`^"?(?i:sep)=([\t -!#-~])"?[,;\t]*\r?\n`)
 
-var errEncoding = badOption("%w, or specify the encoding in the csv option, such as encoding=cp1252", text.ErrEncoding)
+var errEncoding = badOption("%w; to read the CSV file without converting it, "+
+	"specify its encoding in the csv option, such as encoding=cp1252", text.ErrEncoding)
 
 // head returns the next lines: 64 KiB, or a few lines if they are long. whole reports whether
 // the file ends with them.

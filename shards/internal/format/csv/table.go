@@ -178,7 +178,7 @@ func (t *table) suspectTruncation(err error, line int) error {
 	if int64(line) != t.unfinished.Load() {
 		return err
 	}
-	return fmt.Errorf("%w; the file ends in the middle of this row and may be truncated; if so, copy it again", err)
+	return fmt.Errorf("%w; the file ends in the middle of this row, so it may be truncated; try copying it again", err)
 }
 
 // misfit returns the error for a row that has another number of fields than the header.
@@ -190,15 +190,15 @@ func (t *table) misfit(fields int, text []byte, first bool) error {
 	case bytes.HasPrefix(text, []byte("```")):
 		return errors.New("the line is a Markdown code fence; remove it")
 	case multiline(text):
-		cause = "a quoted field spans several lines; to read quotes as text, set quoting=none"
+		cause = "a quoted field spans several lines; to read quotes as text, set quoting=none in the csv option"
 	case first && fields == len(t.names)+1 && bytes.HasSuffix(bytes.TrimRight(text, "\r\n"), []byte{t.separator}):
-		cause = "the row ends with a separator; add one to the header, or set skiprows=1 and header=none"
+		cause = "the row ends with a separator; add one to the header, or set skiprows=1 and header=none in the csv option"
 	case first:
-		cause = "if the first line is a title or the file uses a different separator, set skiprows or sep"
+		cause = "if the first line is a title or the file uses a different separator, set skiprows or sep in the csv option"
 	case fields > len(t.names):
-		cause = "quote values that contain the separator, or set sep"
+		cause = "quote values that contain the separator, or set sep in the csv option"
 	default:
-		cause = "if the row is a comment, a total or a footer, set skiprows or skipfooter"
+		cause = "if the row is a comment, a total or a footer, set skiprows or skipfooter in the csv option"
 	}
-	return badOption("the row has %d fields, but the first line has %d; %s in the csv option", fields, len(t.names), cause)
+	return badOption("the row has %d fields, but the first line has %d; %s", fields, len(t.names), cause)
 }

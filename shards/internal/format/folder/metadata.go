@@ -55,10 +55,11 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 	if len(links.columns) == 0 && len(all) > 0 {
 		table := metadataFiles()[path.Base(tables[0].Name)]
 		if d.zipped != nil || path.Ext(tables[0].Name) != ".parquet" && len(format.FilesWith(d.Files, format.IsCommonImage)) > 0 {
-			return nil, fmt.Errorf("metadata file %s must have a file_name column with the relative paths of the data files; "+
-				"if it has that column, see the preceding warning", tables[0].Name)
+			return nil, fmt.Errorf("metadata file %s has no usable column of file paths; "+
+				"list the data files in a file_name column, with paths relative to the metadata file", tables[0].Name)
 		}
-		warnUnread(ctx, d.Files, tables, "to read these files, list their paths in a file_name column of "+tables[0].Name)
+		warnUnread(ctx, d.Files, tables, "the metadata file "+tables[0].Name+" has no usable column of file paths; "+
+			"list the files to read in a file_name column")
 		plain := *d.Set
 		plain.Files = tables
 		return table.Open(ctx, &plain)
@@ -97,7 +98,8 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 	if err != nil {
 		return nil, err
 	}
-	warnUnread(ctx, unnamed, tables, "these files are not listed in "+format.FirstAndMore(tables[0].Name, len(tables)))
+	warnUnread(ctx, unnamed, tables, "a file is read only if it is listed in the metadata ("+
+		format.FirstAndMore(tables[0].Name, len(tables))+")")
 	return d.parts(len(rows), func(i int) sample { return rows[i] }), nil
 }
 

@@ -51,7 +51,8 @@ func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	default:
 		d.Files = withCaptions(all, format.FilesWith(all, m.Has))
 	}
-	warnUnread(ctx, all, d.Files, "to read these files, unzip the archive and pass their paths")
+	warnUnread(ctx, all, d.Files, "the zip archive is read as a dataset of media files; "+
+		"to read its other files, unzip it and pass their paths")
 	// The classes begin below the directories that all files have in common.
 	common := path.Dir(d.Files[0].Below())
 	for _, f := range d.Files {

@@ -149,8 +149,8 @@ func transpose(s *tokenReader, emit func([]byte)) {
 			if i == 0 {
 				label = key
 			} else if err == nil && (!bytes.Equal(key, label) || (value == nil) != (len(row) == 0)) {
-				err = fault.Optionf("the length or row labels of this JSON column do not match the first column; " +
-					"check Options.Orient")
+				err = fault.Optionf("all columns in column-oriented JSON must have the same length and row labels, " +
+					"but this one differs from the first column; check Options.Orient")
 			}
 			if err != nil {
 				s.fail(fmt.Errorf("column %q: row %d: %w", names[i], n, err))

@@ -64,8 +64,8 @@ func floatRounds(i int64) bool { return float64(i) >= 1<<63 || int64(float64(i))
 
 // tooManyNames returns the error for rows whose own keys are data.
 func tooManyNames(count string) error {
-	return format.Mark(fault.Optionf("too many JSON keys to read as columns: the rows have %s; select columns with "+
-		"Options.Columns, or move the keys that vary between rows into a nested object", count), format.ErrInColumn)
+	return format.Mark(fault.Optionf("too many JSON keys to read each as a column: the rows have %s; "+
+		"select the keys that you need with Options.Columns", count), format.ErrInColumn)
 }
 
 // onlyColumns returns Plan.Only for some columns.

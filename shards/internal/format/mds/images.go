@@ -81,8 +81,8 @@ func pilFile(data []byte) (format.Image, error) {
 		}
 		m = &image.NRGBA{Pix: pix, Stride: 4 * size.Dx(), Rect: size}
 	default:
-		return nil, fmt.Errorf("images in mode %s cannot be read if they differ in width or are stored in a list; "+
-			"convert them to RGB, or store them as TIFF files with the bytes encoding", mode)
+		return nil, fmt.Errorf("MDS images in Pillow mode %s are not supported in lists or with varying widths; "+
+			"convert the images to RGB before you write the dataset", mode)
 	}
 	var file bytes.Buffer
 	err = (&png.Encoder{CompressionLevel: png.NoCompression}).Encode(&file, m)

@@ -68,7 +68,7 @@ func open(ctx context.Context, set *format.Set) (parts []format.Part, err error)
 	}
 	if left := format.FilesWith(set.Files, func(name string) bool { return !listed[name] && !isIndex(name) }); left != nil {
 		format.Warn(ctx, format.FirstAndMore(left[0].Name, len(left))+": skipping files that are not listed in the "+
-			"top-level index.json; if they are in subdirectories, merge the index.json files of the subdirectories again")
+			"MDS dataset's top-level index.json; to include shards from subdirectories, merge their index.json files into it")
 	}
 	return parts, nil
 }

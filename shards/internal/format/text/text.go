@@ -69,7 +69,7 @@ func readLines(ctx context.Context, in *format.File, mode format.Mode, write fun
 // encodingError returns the error for a record that isn't UTF-8. Only the last record of a file lacks a line break.
 func encodingError(record []byte) error {
 	if EndsWithinCharacter(record) {
-		return fmt.Errorf("the file ends in the middle of a character and may be truncated (if so, copy it again): %w", ErrEncoding)
+		return fmt.Errorf("the file ends in the middle of a character, so it may be truncated and need to be copied again: %w", ErrEncoding)
 	}
 	return ErrEncoding
 }

@@ -58,8 +58,8 @@ func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part,
 					all[name] |= traitsOf(steps, inSequence)
 					n++
 					if widest = max(widest, n); len(all) > widest+format.MaxAbsent {
-						return fmt.Errorf("the TFRecord file has too many distinct feature names (such as %q), so each row "+
-							"would have more than %d null columns; use the same feature names in all records",
+						return fmt.Errorf("the TFRecord file has too many distinct feature names (such as %q): "+
+							"every record lacks more than %d of them; use the same feature names in all records",
 							name, format.MaxAbsent)
 					}
 					return nil
