@@ -329,7 +329,7 @@ func TestErrors(t *testing.T) {
 		{name: "panic with an error", at: func() error { panic(cause) }, want: "panic: no such file\n", is: cause},
 		{name: "panic of the runtime", at: func() error { return fmt.Errorf("%d", index[3]) }, want: "panic: runtime error: index out of range [3] with length 0\n"},
 		{name: "panic with nil", at: func() error { panic(nil) }, want: "panic: panic called with nil argument"},
-		{name: "goexit", at: func() error { runtime.Goexit(); return nil }, want: "the fetch function called runtime.Goexit"},
+		{name: "goexit", at: func() error { runtime.Goexit(); return nil }, want: "cannot load the batch because the fetch function called runtime.Goexit instead of returning"},
 	} {
 		for _, workers := range []int{1, 2, 5} {
 			for _, late := range []int{0, 4, 6} { // this step is slow
@@ -399,7 +399,7 @@ func TestPlanErrors(t *testing.T) {
 	}{
 		{"panic", after(3, func() { panic("boom") }), 3, "loader: epoch 1, step 3: panic: boom\n"},
 		{"panic at once", after(0, func() { panic("boom") }), 0, "loader: epoch 1, step 0: panic: boom\n"},
-		{"goexit", after(3, runtime.Goexit), 3, "loader: epoch 1, step 3: the iterator that supplies the loader's steps called runtime.Goexit"},
+		{"goexit", after(3, runtime.Goexit), 3, "loader: epoch 1, step 3: cannot get the next step because the step iterator called runtime.Goexit instead of returning"},
 		{"panic before the first step", batch.Plan{}, 0, "loader: epoch 1, step 0: panic: batch: invalid Plan.Size 0"},
 		{"no plan", nil, 0, "loader: epoch 1, step 0: panic: runtime error: invalid memory address"},
 	} {

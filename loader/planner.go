@@ -18,7 +18,7 @@ type stepPosition struct{ Epoch, Step int }
 // runPlanner runs a planner, beginning at step at. It then tells the workers and the loop that no more steps follow.
 func (r *run[T]) runPlanner(ctx context.Context, at stepPosition, plan planner[T]) {
 	// This error remains only if plan neither returns nor panics.
-	err := errors.New("the iterator that supplies the loader's steps called runtime.Goexit")
+	err := errors.New("cannot get the next step because the step iterator called runtime.Goexit instead of returning")
 	defer func() {
 		if p := recover(); p != nil {
 			err = panicError(p)

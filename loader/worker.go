@@ -42,7 +42,7 @@ func (r *run[T]) work(ctx context.Context) {
 // complete fetches a task's batch, and sends the result to t.done even if the fetch panics. It also returns that
 // result. idle is how long the worker waited for the task, and began is when that wait ended.
 func (r *run[T]) complete(ctx context.Context, t *task[T], idle time.Duration, began time.Time) (res result[T]) {
-	res.err = errors.New("the fetch function called runtime.Goexit") // replaced if it returns or panics
+	res.err = errors.New("cannot load the batch because the fetch function called runtime.Goexit instead of returning") // replaced if it returns or panics
 	defer func() {
 		if p := recover(); p != nil {
 			res.err = panicError(p)

@@ -58,7 +58,7 @@ func (b *deviceBuffers) awaitCompute() error {
 		return nil // nothing was copied yet
 	}
 	if err := b.dev.DelayCopies(); err != nil {
-		return fmt.Errorf("failed to make the copy stream wait for the compute stream: %w", err)
+		return fmt.Errorf("failed to synchronize data transfers with computation on the device: %w", err)
 	}
 	// Copies now wait for the compute stream, so an empty copy finishes when that stream does.
 	fence, err := b.dev.Copy(b.mem[allocated], nil)

@@ -52,7 +52,7 @@ func (it *iteration) run(first, skip, end int) {
 	// Compute from the previous loop may still read the buffers, so new copies must wait for it.
 	// That loop normally arranged this already, but its call to DelayCopies may have failed.
 	if err := it.dev.DelayCopies(); err != nil {
-		it.fail(fmt.Errorf("pinned: epoch %d: failed to make the copy stream wait for the compute stream: %w", first, err))
+		it.fail(fmt.Errorf("pinned: epoch %d: failed to synchronize data transfers with computation on the device: %w", first, err))
 		return
 	}
 	heldBack := it.copyAndDeliver(first, skip, end)
@@ -190,7 +190,7 @@ func (it *iteration) makeReadable(oldest pendingCopy) error {
 func (it *iteration) runBody(b *batch.Batch) (err error) {
 	defer func() {
 		if err = it.dev.DelayCopies(); err != nil {
-			err = stepError(b.Step, "failed to make the copy stream wait for the compute stream", err)
+			err = stepError(b.Step, "failed to synchronize data transfers with computation on the device", err)
 		}
 		if bodyPanicked := it.body.running; bodyPanicked { // then the caller never sees err
 			it.saveForClose(err)

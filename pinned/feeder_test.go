@@ -401,7 +401,7 @@ func deviceFails(t *testing.T, method, how string, k int) (reached bool) {
 	if method == "AllocHost" {
 		place = "batch: "
 	} else if method == "DelayCopies" && k == 1 {
-		place = "pinned: epoch 0: failed to make the copy stream wait for the compute stream: "
+		place = "pinned: epoch 0: failed to synchronize data transfers with computation on the device: "
 	}
 	if err != nil && !strings.HasPrefix(err.Error(), place) {
 		t.Errorf("the error is %q, want it to begin with %q", err, place)

@@ -41,8 +41,8 @@ func (h *Host) Copy(dst Mem, src []byte) (Fence, error) {
 		return nil, fmt.Errorf("pinned: cannot copy %d bytes to a device buffer of %d bytes", len(src), dst.Len)
 	}
 	if !h.isDeviceMemory(dst) {
-		return nil, fmt.Errorf("pinned: cannot copy %d bytes: the destination is not allocated on the device, "+
-			"or its Len does not match its Bytes", len(src))
+		return nil, fmt.Errorf("pinned: cannot copy %d bytes: the destination is not a valid device buffer; "+
+			"pass a buffer that was returned by Alloc and has not been freed", len(src))
 	}
 	f := &hostFence{h, make(chan struct{})}
 	if !h.copies.push(func() { copy(dst.Bytes, src); close(f.done) }) {
@@ -122,7 +122,7 @@ func (h *Host) Run(f func()) {
 }
 
 // errGoexit stands in for the panic value of a function that called runtime.Goexit.
-var errGoexit = errors.New("the function passed to Host.Queue called runtime.Goexit")
+var errGoexit = errors.New("the function passed to Host.Queue did not finish because it called runtime.Goexit")
 
 // queueCompute queues f on the compute stream. After f, it calls ended with the value of f's panic, or nil.
 // If f calls runtime.Goexit, the value is errGoexit.

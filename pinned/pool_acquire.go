@@ -107,8 +107,8 @@ func (p *Pool) allocate(size int) (*slab, error) {
 	available := p.cfg.Limit - p.stats.SlabBytes - p.pendingBytes
 	if p.cfg.Limit > 0 && size > available {
 		return nil, fmt.Errorf("pinned: allocating %d bytes would exceed the pool's limit of %d bytes "+
-			"(%d buffers totaling %d bytes, %d in use); raise the limit, prefetch fewer batches, "+
-			"or release batches sooner",
+			"(it has %d buffers totaling %d bytes, of which %d buffers are in use); "+
+			"raise the limit, or hold fewer batches at a time",
 			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes+p.pendingBytes, p.stats.InUse)
 	}
 	var mem []byte

@@ -34,7 +34,7 @@ type Dataset struct {
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
 // orders "streaming" and "interleaved". The caller must not change rows afterwards.
 func (d Dataset) Select(rows []int) Dataset {
-	d = freeze(d).refusingStreams("select", "filter rows in the stream's transform, or pass fewer files")
+	d = freeze(d).refusingStreams("select", "to read only part of a stream, filter rows in the stream's transform, or open fewer files")
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
 }
 
@@ -80,7 +80,8 @@ func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, 
 // Weighted draws length samples in each epoch, with replacement, as sampler.Weighted does. A length
 // of 0 means as many as d has. The samples of a batch keep the numbers that they have in d.
 func (d Dataset) Weighted(weights []float64, length int) Dataset {
-	d = freeze(d).refusingStreams("weighted", "mix streams by weight, or drop and repeat rows in the stream's transform")
+	d = freeze(d).refusingStreams("weighted", "to sample some rows more often than others, "+
+		"put them in a separate stream and mix streams by weight")
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
 }
 
@@ -217,7 +218,7 @@ type Bucketing struct {
 // Options.PadMultiple still pads the batches. That padding does not count toward Size if the lengths come from a
 // numeric column or from Lengths, since their unit may not be tokens.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
-	d = d.refusingStreams("bucket", "pack the stream or pad its batches instead")
+	d = d.refusingStreams("bucket", "to batch rows of different lengths, pack the stream or pad its batches")
 	return d.then(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
 }
 

@@ -102,7 +102,7 @@ func (f *failureLog) addLoss(lost *shards.LostError) error {
 		if f.cfg.DropBad {
 			outcome = "drop them"
 		}
-		return fault.Optionf("the file's %d rows cannot be read; restore the file, or set Options.SkipBad to %d or more to %s",
+		return fault.Optionf("a missing or corrupt file makes %d rows unreadable; restore the file, or set Options.SkipBad to %d or more to %s",
 			rows, needed, outcome)
 	}
 	if f.cfg.DropBad {

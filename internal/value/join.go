@@ -9,7 +9,7 @@ import (
 
 var (
 	errLengths = errors.New("cannot rebuild a list of structs from its flattened columns: the fields have different lengths")
-	errShapes  = errors.New("cannot rebuild a struct from its flattened columns: the same field is both a plain value and a struct")
+	errShapes  = errors.New("cannot read a nested column: the stored data has conflicting types for the same field")
 )
 
 // Joined is a nested value that is put together from the flat columns of its fields.

@@ -63,7 +63,8 @@ const MaxDepth = 1024
 const header = 5
 
 // ErrMalformed is the error for bytes that are no value.
-var ErrMalformed = errors.New("cannot decode a nested column value: the stored bytes are malformed; if the source file is intact, clear the cache")
+var ErrMalformed = errors.New("a value in a nested column is corrupt, either in the data file or in its cached copy; " +
+	"clear the cache and try again")
 
 // Next splits off the first value.
 func Next(values []byte) (tag Tag, body, rest []byte, err error) {

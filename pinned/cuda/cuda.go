@@ -157,7 +157,7 @@ func (d *Device) request(f func(t *Thread) error) error {
 }
 
 // errGoexit stands in for the panic value of a function that called runtime.Goexit.
-var errGoexit = errors.New("the function passed to Device.Do called runtime.Goexit")
+var errGoexit = errors.New("the function passed to Device.Do did not finish because it called runtime.Goexit")
 
 // replaceThread starts a new device thread, because runtime.Goexit is terminating the current one.
 func (d *Device) replaceThread() {

@@ -121,8 +121,8 @@ func (c *conversion) firstIdentity(ctx context.Context) (first identity, sumsDir
 // parseIdentity parses an identity that is stored in dir.
 func parseIdentity(text []byte, dir string) (id identity, err error) {
 	if len(text) > 0 && !json.Valid(text) { // earlier releases did not store JSON here
-		return id, fmt.Errorf("output %s is complete, but cannot be verified because it was written by an earlier "+
-			"version of shardfeed; use the existing output, or specify a different directory", dir)
+		return id, fmt.Errorf("output %s already exists, but was written by an earlier version of shardfeed, "+
+			"so its source and options cannot be checked; use it as it is, or specify a different directory", dir)
 	}
 	if json.Unmarshal(text, &id) != nil || id.Layout == "" {
 		return id, fmt.Errorf("directory %s contains data that was not written by convert; specify a different output", dir)

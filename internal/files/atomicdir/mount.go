@@ -13,7 +13,7 @@ import (
 )
 
 // ErrKept marks the error of Rename if the file system can't move the files. The files are left in place.
-var ErrKept = errors.New("the move failed, but the written files are kept")
+var ErrKept = errors.New("the output is incomplete, but the written files are kept")
 
 // rename is os.Rename. Tests replace it.
 var rename = os.Rename
@@ -42,7 +42,7 @@ func Check(target string) error {
 	}
 	if err := d.tryRename(1); cannotRename(err) {
 		return fmt.Errorf("cannot write to %s: the file system cannot rename directories (%v), which is common for mounted buckets; "+
-			"write to a local disk and copy or upload the result, or mount gcsfuse with --rename-dir-limit=1000", target, cause(err))
+			"write to a local disk instead, or remount with --rename-dir-limit=1000 if you use gcsfuse", target, cause(err))
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func RenameInside(from, to string) error {
 
 func refusal(dir string, err error) error {
 	return fmt.Errorf("%s is on a file system that cannot rename directories (%v), which is common for mounted buckets; "+
-		"use a local disk or a network file system such as NFS, or mount gcsfuse with --rename-dir-limit=1000", dir, cause(err))
+		"use a local disk or NFS instead, or remount with --rename-dir-limit=1000 if you use gcsfuse", dir, cause(err))
 }
 
 // tryRename renames a new directory with some files, and returns the error of that. It returns nil if it can't create them.
@@ -109,8 +109,8 @@ func Move(from, to string) error {
 		return err
 	}
 	if err := moveFiles(from, to); err != nil {
-		return fmt.Errorf("cannot create %s: the file system cannot rename directories, and moving the files one by one %s: %w; "+
-			"copy the remaining files from %s manually, and write to a local disk next time", to, cause(err), ErrKept, from)
+		return fmt.Errorf("cannot create %s: moving the files into it %s: %w; "+
+			"copy the remaining files from %s manually", to, cause(err), ErrKept, from)
 	}
 	_ = os.RemoveAll(from) // it has only empty directories
 	return nil

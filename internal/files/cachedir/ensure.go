@@ -47,7 +47,8 @@ func explain(entry string, err error) error {
 	if e, ok := errors.AsType[*fs.PathError](err); ok && inEntry(e.Path) && e.Err == syscall.EACCES {
 		if info, missing := os.Stat(entry); missing == nil {
 			return fmt.Errorf("cannot access the cache: %w; ask user %d, who owns this cache entry, to run "+
-				"`chmod -R g+rwX %s` and to use umask 002, or set SHARDFEED_CACHE to a different directory", err, owner(info), entry)
+				"`chmod -R g+rwX %s` and to use umask 002 from now on; "+
+				"alternatively, set SHARDFEED_CACHE to a different directory", err, owner(info), entry)
 		}
 	}
 	var operation string

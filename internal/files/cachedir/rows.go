@@ -27,7 +27,7 @@ var (
 	rowsContent = owned.Match(`about\.json|source\.json|` + rowsFiles)
 )
 
-var errNoRoom = errors.New("not enough cache space to store a copy of the Arrow files for faster row access")
+var errNoRoom = errors.New("the cache does not have enough space for an optional copy of the Arrow files that speeds up reading")
 
 // Rows describes a row-wise copy of local Arrow files. Readers can do without it, so it never
 // exceeds the budget, and evicts only other row-wise copies.

@@ -64,7 +64,7 @@ func ExplainMissing(name string, err error) error {
 	if url == "" {
 		return err
 	}
-	return fmt.Errorf("URL %s was interpreted as a local path: %w; %s", redact.Path(url), fs.ErrNotExist, lostSlash)
+	return fmt.Errorf("cannot open URL %s, which was mistaken for a local path: %w; %s", redact.Path(url), fs.ErrNotExist, lostSlash)
 }
 
 func checkLocal(name, advice string) error {

@@ -27,8 +27,8 @@ func shareOrNot(mmap func(sharing int) error) error {
 		err = mmap(unix.MAP_PRIVATE)
 	}
 	if err == unix.ENODEV {
-		return fmt.Errorf("%w: the file system does not support memory mapping; copy the data to a local disk, "+
-			"or open the bucket by its URL (for cached files, set SHARDFEED_CACHE to a local directory)", err)
+		return fmt.Errorf("%w: the file system does not support memory mapping; "+
+			"keep both the data and the cache (SHARDFEED_CACHE) on a local disk, or open the bucket by its URL", err)
 	}
 	return err
 }

@@ -7,7 +7,8 @@ import "errors"
 // Supported reports whether this build can load libraries.
 const Supported = false
 
-var errUnsupported = errors.New("this build does not support GPUs; use a Linux amd64 or arm64 binary built without the static and noopenblas tags")
+var errUnsupported = errors.New("this build of shardfeed does not support GPUs; " +
+	"rebuild it for Linux (amd64 or arm64) without the static and noopenblas tags")
 
 func dlopen(string) (uintptr, error) { return 0, errUnsupported }
 

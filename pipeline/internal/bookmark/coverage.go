@@ -38,9 +38,8 @@ func (st Start) CanChange() error {
 		return errMissingBookmarks
 	}
 	if st.Coverage.Stale {
-		return fault.Optionf("the stream's saved read positions are out of date " +
-			"because the state was saved after the reader process exited; " +
-			"resume with the original stream and change it at a later checkpoint, " +
+		return fault.Optionf("cannot resume exactly with a changed stream: the state was saved after the reader process exited, " +
+			"so its read positions are out of date; undo the change until the next checkpoint, " +
 			allowChangesAdvice)
 	}
 	if st.LaneCountChanged() {
@@ -89,8 +88,7 @@ func (st Start) IsUpToDate(lane int, marks List) bool {
 	return st.Coverage.Exact || marks.Cover(st.Passed[lane], st.Coverage.Tolerance)
 }
 
-var errMissingBookmarks = fault.Optionf("the saved state is missing read positions that are needed " +
-	"to resume a changed stream; load the unmodified saved states of all ranks " +
-	"(if you skip steps, run one step first), " + allowChangesAdvice)
+var errMissingBookmarks = fault.Optionf("cannot resume exactly with a changed stream: the saved state is missing read positions; " +
+	"load the unmodified saved states of all ranks and run one step before skipping any, " + allowChangesAdvice)
 
 const allowChangesAdvice = "or set Config.AllowChanges to resume from an approximate position, which may repeat or skip documents"

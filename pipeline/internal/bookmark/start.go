@@ -121,8 +121,8 @@ func (st Start) Validate(maxLanes int) error {
 	for lane, marks := range st.ByLane(maxLanes) {
 		numRanges := len(marks.Backlog().Ranges)
 		if slices.ContainsFunc(marks, func(m Bookmark) bool { return m.RangesLeft > numRanges }) {
-			return fmt.Errorf("cannot resume the stream: the saved list of unread rows for lane (parallel reader) %d is missing or incomplete; "+
-				"load the saved states without modifying them", lane)
+			return fmt.Errorf("cannot resume the stream: the saved state is incomplete (the unread rows of parallel reader %d are not all listed); "+
+				"load the states exactly as they were saved", lane)
 		}
 	}
 	return nil

@@ -57,7 +57,7 @@ func isRange(bounds []float64, limit float64) bool {
 func (o Options) checkColumns(columns []shards.Column) error {
 	topLevel, _ := o.forColumn("") // o without its per-column options
 	if topLevel.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
-		return fault.Optionf("pipeline: image options are set, but no column contains images; remove Config.Images, " +
+		return fault.Optionf("pipeline: cannot apply the image options because no column contains images; remove Config.Images, " +
 			"Images.Height and Images.Flip, or select an image column")
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Columns)) {
@@ -86,7 +86,7 @@ func (o Options) checkColumnType(c shards.Column) error {
 	isArrayMask := isMask && hasArrays
 	if !hasFiles && !isArrayMask {
 		return fault.Optionf("pipeline: Config.Images refers to column %q, which does not contain image files; "+
-			"if it contains segmentation masks as 2-D arrays, use mode \"labels\"", c.Name)
+			"remove the column from that option, or set its mode to \"labels\" to load 2-D arrays as segmentation masks", c.Name)
 	}
 	return nil
 }
@@ -120,8 +120,8 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 		}
 	}
 	if len(o.Augment) > 0 && !topLevelIsUsed {
-		return fault.Optionf("pipeline: the top-level Images.Augment has no effect because Images.Columns overrides it " +
-			"for every image column; set the augmentation in the per-column options instead")
+		return fault.Optionf("pipeline: Images.Augment has no effect because every image column has its own options, " +
+			"which override it; move the augmentation into the options of each column")
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ type Next struct {
 
 // ErrOther is wrapped by the errors of Continue that report different data or a different order, and have no
 // more specific advice.
-var ErrOther = errors.New("restore the original dataset and options, or start a new run")
+var ErrOther = errors.New("the saved state no longer applies, so restore the original dataset and options, or start a new run")
 
 // Continue returns the state with which a saved run resumes at the given position, with the current data.
 // It fails if the data differs in a way that would repeat or lose rows. It doesn't change s.

@@ -106,8 +106,8 @@ func (s State) check() error {
 			return fmt.Errorf("entry %d in the saved history of dataset settings has an invalid epoch length (%d) or number of sources (%d)", i, stage.Length, len(stage.Components))
 		}
 		if isWronglyAlone {
-			return fmt.Errorf("entry %d in the saved history of dataset settings is marked as a single dataset, "+
-				"but belongs to a mixture", i)
+			return fmt.Errorf("the saved dataset settings are inconsistent: "+
+				"entry %d describes both a single dataset and a mixture", i)
 		}
 		seen := map[int]bool{}
 		for _, component := range stage.Components {

@@ -24,8 +24,8 @@ const newSourceAdvice = "restrict the dataset to its original files and rows, an
 func (c *comparison) checkSourceGrowth(id int, saved, now Source, set *view.Set) (savedRows int, err error) {
 	label := saved.label(id)
 	if hasMoved(saved, now) || saved.Files.differsFromFirstFiles(set) {
-		return 0, fmt.Errorf("%s has changed since the state was saved, and its original files were moved or are "+
-			"no longer listed first (saved: [%s], current: [%s]); %s", label, saved.factsText(), now.factsText(), newSourceAdvice)
+		return 0, fmt.Errorf("%s has changed since the state was saved: its file list no longer starts with "+
+			"the original files at their original paths (saved: [%s], current: [%s]); %s", label, saved.factsText(), now.factsText(), newSourceAdvice)
 	}
 	wasInMixture := c.saved.last().index(id) >= 0
 	midEpoch := c.at.Position > 0 && wasInMixture
@@ -34,8 +34,7 @@ func (c *comparison) checkSourceGrowth(id int, saved, now Source, set *view.Set)
 	}
 	if len(now.Facts) > 1 { // a source that reads files directly has a single fact, its row count
 		return 0, fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
-			"but a mixture source cannot grow if it is derived from other data, "+
-			"for example by packing or concatenation; %s",
+			"but rows cannot be added to a mixture source that is packed, concatenated or otherwise derived; %s",
 			label, saved.factsText(), now.factsText(), newSourceAdvice)
 	}
 	savedRows = saved.Facts[0].count
@@ -67,8 +66,8 @@ func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool)
 	case diff.hasOtherChanges:
 		return errChanged
 	case midEpoch:
-		return fault.Optionf("%s has grown by %d rows, but Config.AllowChanges allows a dataset to grow only between epochs; "+
-			"until the current epoch ends, %s", label, diff.addedRows, newSourceAdvice)
+		return fault.Optionf("%s has grown by %d rows in the middle of an epoch, but rows can be added only between epochs, "+
+			"even with Config.AllowChanges; to resume now, %s", label, diff.addedRows, newSourceAdvice)
 	}
 	c.noteChange("%s has grown by %d rows (saved: [%s], current: [%s])", label, diff.addedRows, saved.factsText(), now.factsText())
 	return nil

@@ -59,8 +59,8 @@ func (c *comparison) matchAlone() (ids []int, err error) {
 			"but must be the first source; move that source to the front, and add new sources at the end", savedIndex)
 	}
 	if candidates > 1 {
-		c.warn("%d sources have the same size as the dataset in the saved state, so %s is assumed to be that dataset. "+
-			"If this is wrong, list the correct source first to avoid repeating rows",
+		c.warn("the state was saved with a single dataset, and %d sources of the new mixture match its size; "+
+			"%s is assumed to be that dataset. If it is not, list the original dataset first to avoid repeating rows",
 			candidates, c.now.Sources[savedIndex].label(savedIndex))
 	}
 	for id := 1; id < len(c.now.Sources); id++ {

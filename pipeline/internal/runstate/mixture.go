@@ -70,9 +70,9 @@ func (c *comparison) addSource(i int) {
 		sameFiles := old.Files != (Listing{}) && old.Files == source.Files
 		sameDescription := slices.Equal(old.Paths, source.Paths) && slices.Equal(old.Facts, source.Facts)
 		if sameFiles && sameDescription {
-			c.warn("%s appears to contain the same data as %s in the saved state, "+
-				"but is treated as a new source and starts from its first row; "+
-				"if it is meant to be the same source, restore its original name or position",
+			c.warn("%s is treated as a new source and starts from its first row, "+
+				"although it appears to be the source that was saved as %s; "+
+				"to continue where that source left off, restore its original name or position",
 				source.label(i), old.label(id))
 			return
 		}

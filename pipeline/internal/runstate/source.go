@@ -66,8 +66,8 @@ func (c *comparison) checkPaths(id int, saved, now Source) error {
 	}
 	if i := c.now.sourceWithPaths(saved.Paths); i >= 0 {
 		return fmt.Errorf("the mixture's sources were reordered or renamed since the state was saved: "+
-			"%[1]s is now %[2]s, and %[1]s now refers to %[3]s; "+
-			"restore the original order or names of the sources, and add new sources at the end",
+			"%s is now %s, and %s has taken its place; "+
+			"restore the original order or names, and add new sources at the end",
 			saved.label(id), c.now.Sources[i].label(i), strings.Join(now.Paths, ", "))
 	}
 	return nil

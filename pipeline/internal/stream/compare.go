@@ -35,14 +35,13 @@ func (s *Stream) newMismatchError(sec *section, produced bookmark.Bookmark) erro
 	const advice = "if the change is intended, set Config.AllowChanges and resume from the states that all ranks saved " +
 		"at the end of an optimizer step"
 	if s.Transform == nil {
-		return &mismatchError{produced, fault.Optionf("pipeline: the rows in the shuffle window starting at row %d of "+
-			"file %s have changed since they were last read; restore the original files and read options, "+
-			"and the transform if there was one; %s",
+		return &mismatchError{produced, fault.Optionf("pipeline: the rows of a shuffle window (starting at row %d of "+
+			"file %s) have changed since they were last read; undo any change to the stream's files or settings; %s",
 			sec.Row, sec.file, advice)}
 	}
 	return &mismatchError{produced, fault.Optionf("pipeline: cannot resume exactly because the output of transform %s has "+
-		"changed for the shuffle window starting at row %d of file %s; restore the original transform and file, "+
-		"and seed any random number generator with the row's seed; %s", s.Name, sec.Row, sec.file, advice)}
+		"changed for the shuffle window starting at row %d of file %s; "+
+		"use the original file and a transform that is unchanged and deterministic; %s", s.Name, sec.Row, sec.file, advice)}
 }
 
 // comparison is the outcome of compareLanes.

@@ -184,9 +184,9 @@ func (l *lane) checkReachable(row int) error {
 	// the run, that would produce different rows.
 	precedesAllBookmarks := len(l.marks) > 0 && row < l.marks[0].FirstRow
 	if precedesAllBookmarks && l.set.hasChanged.Load() {
-		return fault.Optionf("pipeline: cannot rewind stream %s past the loaded checkpoint, "+
-			"because the stream's files, transform or settings have changed; "+
-			"load an earlier checkpoint with its original files and transform",
+		return fault.Optionf("pipeline: cannot rewind stream %s to a step before the loaded checkpoint, "+
+			"because the stream has changed since that step; "+
+			"load an earlier checkpoint, and use the files, transform and settings that it was saved with",
 			l.stream.name)
 	}
 	return nil

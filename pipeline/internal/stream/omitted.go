@@ -19,5 +19,5 @@ func (s *Stream) explainOmittedColumn(w *window, err error) error {
 	case s.Transform == nil:
 		return w.Omitted
 	}
-	return fmt.Errorf("%w\nA column was omitted from the transform's input, which may have caused this error: %w", err, w.Omitted)
+	return fmt.Errorf("%w\nThis error may have occurred because a column could not be passed to the transform: %w", err, w.Omitted)
 }

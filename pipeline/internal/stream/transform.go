@@ -109,8 +109,8 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		}
 		i := slices.IndexFunc(input.origins, func(o origin) bool { return o.sample() == bad.Sample })
 		if i < 0 {
-			return nil, fmt.Errorf("%w; cannot skip the bad row, because the transform returned an invalid "+
-				"SampleError.Sample (it must be a value from Rows.Samples)", fault.Opaque(err))
+			return nil, fmt.Errorf("%w; cannot skip the bad row because the transform's error does not identify "+
+				"one of its input rows; set SampleError.Sample to a value from Rows.Samples", fault.Opaque(err))
 		}
 		if err := input.Skip(i, fmt.Errorf("transform %s failed: %w", s.Name, bad.Err)); err != nil {
 			return nil, err
@@ -136,7 +136,7 @@ func (s *Stream) callSafely(ctx context.Context, c *TransformBatch) (*result, er
 	finished := make(chan error, 1)
 	go func() { // a separate goroutine, since the transform may call runtime.Goexit
 		// This error remains only if the transform neither returns nor panics.
-		err := errors.New("the transform called runtime.Goexit instead of returning")
+		err := errors.New("the transform called runtime.Goexit instead of returning, so it produced no rows")
 		defer func(began time.Time) {
 			if p := recover(); p != nil {
 				err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())

@@ -125,5 +125,5 @@ func (b *Bookmarks) addWord(word string, sources []Source) error {
 }
 
 func unknownLaneError(word string) error {
-	return fmt.Errorf("sampler: the saved state is corrupt: read position %.80q refers to an unknown source or lane", word)
+	return fmt.Errorf("sampler: the saved state is corrupt: stream read position %.80q refers to an unknown source or lane (parallel reader)", word)
 }

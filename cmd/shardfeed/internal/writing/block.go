@@ -153,7 +153,7 @@ func readColumn(sent sentColumn, rows int, in *bufio.Reader, source Source, decl
 	}
 	if !sent.Cells {
 		if len(parts) != 1 || lengths[0] < rows {
-			return c, fmt.Errorf("column %q has too few values for %d rows", c.Name, rows)
+			return c, fmt.Errorf("internal error: Python sent too few values in column %q for a batch of %d rows", c.Name, rows)
 		}
 		c.Cells = parts[0].Cells
 		return c, nil

@@ -116,7 +116,8 @@ func (p *part) run(ctx context.Context, w output.Writer, joins bool) (complete b
 	w.Accept, w.GivesUp = p.accept, p.givesUp
 	complete, err = j.Run(ctx, w)
 	if errors.Is(err, upload.ErrOvertaken) && !p.temporary { // the part can resume
-		err = fmt.Errorf("cannot write to %s: %w; wait for that process to finish, or call write() again with resume=True",
+		err = fmt.Errorf("cannot write to %s: %w; let that process finish, "+
+			"or take over from it by calling write() again with resume=True",
 			p.out, ErrOvertaken)
 	}
 	return complete, err

@@ -117,8 +117,8 @@ func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References))
 			}
 		}
 		if len(c.Data) > math.MaxInt32 {
-			return c, nil, refuse("column %q exceeds 2 GiB in a batch of %d rows when stored as JSON; "+
-				"convert the values to a single type so that JSON is not needed", want.key(), r.count)
+			return c, nil, refuse("column %q is too large to store as JSON (more than 2 GiB in a batch of %d rows); "+
+				"convert its values to a single type, which can be stored without JSON", want.key(), r.count)
 		}
 		c.Offsets[row+1] = int32(len(c.Data))
 	}

@@ -70,7 +70,7 @@ func (p *part) storedOf(s sourceRows) (int, error) {
 	stored := p.all.Begun
 	if stored > 0 && (s.Rows <= stored || s.sourceRow(stored) > 0) {
 		return 0, refuse("cannot resume: source row %d now produces fewer output rows than in the previous run, "+
-			"when it produced more than %d; use the same source and transform, or remove %s to start again",
+			"where it produced more than %d; restore the original source and transform, or remove %s to start again",
 			p.First+p.all.Used, stored, p.work.dir)
 	}
 	return stored, nil

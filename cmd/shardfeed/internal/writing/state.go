@@ -90,7 +90,7 @@ func (j Job) check(s state, dir string) error {
 			"pass an executor to write(), or %s", dir, job.StartAgain(dir))
 	case stored != "" && own != stored: // a resume takes the stored token
 		return refuse("%s is in use by a more recent call to write(); "+
-			"wait for that call to finish, or call write() again with resume=True", dir)
+			"let that call finish, or continue its work by calling write() again with resume=True", dir)
 	}
 	var changes []string
 	if s.Version != j.Version {

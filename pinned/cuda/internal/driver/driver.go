@@ -113,9 +113,9 @@ func Ready() error {
 	case NoDevice:
 		return NoDeviceError()
 	case DriverMismatch, CompatNotSupported:
-		return fmt.Errorf("cuda: libcuda.so.1 does not match the NVIDIA kernel driver: %w; "+
+		return fmt.Errorf("cuda: the CUDA library (libcuda.so.1) does not match the NVIDIA kernel driver: %w; "+
 			"update the driver and reboot, or remove CUDA's compat directory (such as /usr/local/cuda/compat) "+
-			"from LD_LIBRARY_PATH and ldconfig", Failed("cuInit", code))
+			"from the library search path", Failed("cuInit", code))
 	default:
 		return fmt.Errorf("cuda: failed to initialize the driver: %w", Failed("cuInit", code))
 	}
