@@ -38,7 +38,7 @@ func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, erro
 			return zero, err
 		}
 		if row := slices.Index(isRead, false); row >= 0 {
-			return zero, &SampleError{step.Samples[row], errors.New("the read function called runtime.Goexit")}
+			return zero, &SampleError{step.Samples[row], errors.New("the read function called runtime.Goexit instead of returning, so the sample was not read")}
 		}
 		return join(step, samples)
 	}

@@ -103,7 +103,7 @@ func (l *Layout) placeFixed(f Field) (columnSpan, error) {
 // placeRagged reserves space at the end of the slab for the offsets and the items of a ragged column.
 func (l *Layout) placeRagged(f Field, items int) (columnSpan, error) {
 	if items < 0 || items > math.MaxInt32 {
-		return columnSpan{}, fmt.Errorf("batch: column %s: item count %d is out of range [0, 2147483647]; "+
+		return columnSpan{}, fmt.Errorf("batch: column %s: the total number of list items in the batch (%d) is out of range [0, 2147483647]; "+
 			"use a smaller batch size", f.Name, items)
 	}
 	itemBytes := f.Item().RowBytes()

@@ -131,8 +131,8 @@ func TestLayoutErrors(t *testing.T) {
 		rows  int
 		want  string
 	}{
-		{[]int{-1}, 1, "batch: column x: item count -1 is out of range"},
-		{[]int{math.MaxInt32 + 1}, 1, "batch: column x: item count 2147483648 is out of range [0, 2147483647]; use a smaller batch size"},
+		{[]int{-1}, 1, "batch: column x: the total number of list items in the batch (-1) is out of range"},
+		{[]int{math.MaxInt32 + 1}, 1, "batch: column x: the total number of list items in the batch (2147483648) is out of range [0, 2147483647]; use a smaller batch size"},
 		{[]int{1, 2}, 1, "batch: too many item counts passed to NewLayout (1 extra)"},
 		{[]int{1}, math.MaxInt, "batch: column x is too large to allocate (1 items of 2 bytes each)"},
 	} {

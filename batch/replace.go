@@ -62,8 +62,8 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 				return result, err // success, or an error that a replacement cannot fix
 			}
 			if !slices.Contains(step.Samples, bad.Sample) {
-				return result, fmt.Errorf("batch: the read function returned a SampleError for sample %d, which is not in the "+
-					"batch (Sample must be one of Step.Samples, not a row index): %w", bad.Sample, err)
+				return result, fmt.Errorf("batch: the read function reported an error for sample %d, which is not in the "+
+					"batch: %w; set SampleError.Sample to a value from Step.Samples", bad.Sample, err)
 			}
 			if err := r.markBad(bad, step.Epoch); err != nil {
 				return result, err

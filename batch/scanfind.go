@@ -52,8 +52,8 @@ func (t *tree) finderFor(b *Batch, format traits.Format) (f *finder, err error) 
 	case decodingOf(t.typ, format) == byUnmarshalJSON: // rebuild each row as JSON for the type's own method
 		f.root, err = f.objectScanner(t.member, "")
 	case t.fieldsErr != nil: // the struct cannot be read field by field
-		err = fmt.Errorf("%w; Scan cannot fall back to the UnmarshalJSON method of %v, "+
-			"because the data is not JSON or its format is unknown", t.fieldsErr, t.typ)
+		err = fmt.Errorf("%w; type %v has an UnmarshalJSON method, "+
+			"but Scan calls it only for data that is known to come from JSON files", t.fieldsErr, t.typ)
 	default:
 		f.root, err = f.structScanner(t.member, "")
 	}

@@ -31,9 +31,9 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	item, _ := innermostStoredItem(t, format) // the innermost element type if t is a list, otherwise t
 	isStruct := item.Kind() == reflect.Struct
 	if isStruct && methodsOf(item).json && format == traits.Unknown {
-		return nil, fmt.Errorf("batch: field %s: cannot tell whether to call UnmarshalJSON for type %v, "+
-			"because the original file format is unknown; regenerate the shards to record the format, "+
-			"or use a struct without that method", m.path, m.typ)
+		return nil, fmt.Errorf("batch: field %s: cannot scan into type %v: its UnmarshalJSON method applies only to JSON data, "+
+			"and the shards do not record their original file format; "+
+			"regenerate the shards, or use a struct without UnmarshalJSON", m.path, m.typ)
 	}
 	if !isStruct || !isFilledDirectly(item, format) {
 		return nil, fmt.Errorf("batch: cannot scan the nested columns %q into field %s of type %v; "+

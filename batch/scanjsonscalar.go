@@ -108,7 +108,7 @@ func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	switch {
 	case err != nil || encoding != traits.Base64: // either way, some source has plain text in this column
-		return fmt.Errorf("cannot decode the column into type %v because the column is binary in some data sources, but not in others; "+
+		return fmt.Errorf("cannot scan into type %v: the data sources have both binary and text values for this field; "+
 			"use the same column type in all sources", dst.Type())
 	case dst.Kind() == reflect.String:
 		return setText(dst, string(data))

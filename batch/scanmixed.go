@@ -42,8 +42,8 @@ func scanMixed(finders []*finder, dst reflect.Value, row int) error {
 		case !sameValue(dst, value, maxComparedDepth):
 			field := f.tree.differingMember(dst, value)
 			return field.sampleError(f.batch.Samples[row], fmt.Errorf(
-				"the dataset mixes %s and %s files, and the field's unmarshal methods decode the two formats differently; "+
-					"scan each format separately, or use a type without unmarshal methods",
+				"the field's value is ambiguous: the dataset has both %s and %s files, and the field's type "+
+					"decodes them differently; open the files of each format as a separate dataset",
 				firstSuccess.format, f.format))
 		}
 	}

@@ -212,7 +212,7 @@ func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error 
 	if dst.Type() == durationType {
 		dst.SetInt(count * int64(unit))
 		if overflowed := dst.Int()/int64(unit) != count; overflowed {
-			return fmt.Errorf("duration %d * %v overflows time.Duration", count, unit)
+			return fmt.Errorf("value %d (in units of %v) is out of range for time.Duration, which is limited to about 292 years", count, unit)
 		}
 		return nil
 	}
@@ -230,14 +230,14 @@ func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error 
 // setDecimal sets an integer to the unscaled value of decimal x. For example, 12.34 with scale 2 becomes 1234.
 func setDecimal(dst reflect.Value, x float64, scale int, encoding traits.Encoding) error {
 	if encoding != traits.Decimal {
-		return errors.New("an integer field with a decimal tag requires a column of type DECIMAL in every file; " +
-			"use a float64 field")
+		return errors.New("the integer field has a decimal tag, but its column is not known to be DECIMAL in every file; " +
+			"change the field's type to float64")
 	}
 	unscaled := math.Round(x * math.Pow10(scale))
 	isExact := unscaled/math.Pow10(scale) == x
 	if math.Abs(unscaled) >= 1e15 || !isExact { // a float64 preserves only 15 decimal digits
-		return fmt.Errorf("cannot store decimal %v in an integer field that holds at most 15 digits, "+
-			"%d of them after the decimal point; use a float64 field", x, scale)
+		return fmt.Errorf("value %v has too many digits for a field tagged as a decimal "+
+			"(at most 15 digits, including %d decimal places); use a float64 field", x, scale)
 	}
 	return setFloat(dst, unscaled)
 }

@@ -75,8 +75,8 @@ func (p Plan) count() (n int) {
 	for range p.Samples(0, 0) {
 		n++
 		if n > limit {
-			panic("batch: Plan.Len is 0, and Plan.Samples is infinite or too long to count; " +
-				"set Len to the number of samples in an epoch")
+			panic("batch: cannot determine the epoch length: Plan.Samples is infinite or too long to count; " +
+				"set Plan.Len to the number of samples in an epoch")
 		}
 	}
 	return n

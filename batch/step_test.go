@@ -136,7 +136,7 @@ func TestStepsThatCannotBeCounted(t *testing.T) {
 	panics(t, "invalid Plan.Size 0", func() { batch.Plan{Len: 10}.Steps() })
 	panics(t, "invalid Plan.Len -1", func() { batch.Plan{Len: -1, Size: 4}.Steps() })
 	if !testing.Short() {
-		panics(t, "set Len", func() { batch.Plan{Samples: endless, Size: 4}.Steps() })
+		panics(t, "set Plan.Len", func() { batch.Plan{Samples: endless, Size: 4}.Steps() })
 	}
 }
 

@@ -101,8 +101,8 @@ func (e *encoder) checkStructPointers(m member, values []reflect.Value, columns 
 			return !isNull
 		}
 		if v.IsValid() && !slices.ContainsFunc(columns, hasValue) {
-			return m.sampleError(e.draft.Samples[row], errors.New("a struct pointer whose fields are all nil cannot be stored, "+
-				"because it would be indistinguishable from a missing struct; set the pointer to nil, or store the struct by value"))
+			return m.sampleError(e.draft.Samples[row], errors.New("cannot store a pointer to a struct whose fields are all nil, "+
+				"because it would be read back as a nil pointer; use a struct value instead of a pointer"))
 		}
 	}
 	return nil

@@ -172,7 +172,7 @@ func (c Config) Run(ctx context.Context) iter.Seq2[Result, error] {
 	}
 }
 
-var errStopped = errors.New("the caller stopped iterating over the results")
+var errStopped = errors.New("the benchmarks were canceled because the caller stopped reading their results")
 
 // job is a measure on a workload. data is nil if the measure needs no workload.
 type job struct {

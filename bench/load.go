@@ -279,7 +279,7 @@ func drain[T any](ctx context.Context, source func(ctx context.Context, first, s
 				w, last = startWatch(), taken+n
 			}
 		}
-		return cost{}, errors.New("bench: infinite batch iterator ended unexpectedly")
+		return cost{}, errors.New("bench: internal error: the loader ran out of batches before the measurement finished")
 	}
 }
 

@@ -334,7 +334,7 @@ func TestMeasureRefusesIgnoredSetting(t *testing.T) {
 			return costly(100, always(100*time.Millisecond))(ctx, twoWorkers)
 		}
 		_, err := measure(t, open, twoWorkers, bench.Options{})
-		if err == nil || !strings.Contains(err.Error(), "must use the Config passed to it") {
+		if err == nil || !strings.Contains(err.Error(), "the callback that opens the pipeline must not change these settings") {
 			t.Error(err)
 		}
 	})

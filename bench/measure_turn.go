@@ -139,7 +139,8 @@ func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, 
 	defer func() { err = errors.Join(err, p.Close()) }()
 	t.setting = p.Prefetch()
 	if t.setting != setting {
-		return t, errors.New("bench: the open function changed or ignored Config.Workers or Config.Prefetch; it must use the Config passed to it")
+		return t, errors.New("bench: the pipeline was not opened with the requested Config.Workers and Config.Prefetch; " +
+			"the callback that opens the pipeline must not change these settings")
 	}
 	if m.streams {
 		err = m.readStream(ctx, p, &t)

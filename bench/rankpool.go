@@ -105,7 +105,7 @@ func (p *rankPool) serve(ctx context.Context, g *local.Group, setup setupFunc) (
 			return err
 		}
 		if err := json.Unmarshal(all[0], &r); err != nil {
-			return fmt.Errorf("invalid request from rank 0: %w", err)
+			return fmt.Errorf("internal error: cannot parse the benchmark request sent by rank 0: %w", err)
 		}
 		if r.Times == 0 {
 			return nil

@@ -55,7 +55,7 @@ func (shape remoteShape) firstStep(ctx context.Context, c Config, limit int64) (
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	tooMuch := errors.New("the benchmark exceeded its download size limit")
+	tooMuch := errors.New("the benchmark was stopped because it downloaded too much data before the first batch")
 	s.server.SetHook(func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter {
 		if s.server.Bytes("") > 2*limit {
 			cancel(tooMuch)
@@ -88,7 +88,7 @@ func (s *store) bytesUntilFirstBatch(ctx context.Context, cfg pipe.Config) (int6
 		served := s.server.Bytes("")
 		return served, checkRows(b, s.rows)
 	}
-	return 0, errors.New("the epoch has no batches")
+	return 0, errors.New("internal error: the benchmark dataset produced no batches")
 }
 
 func measureRemoteEpoch(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {

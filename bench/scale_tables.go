@@ -96,7 +96,8 @@ func (t *readTable) run(ctx context.Context) error {
 	}
 	defer table.Close()
 	if table.Len() != t.Rows*t.Files || len(table.Columns()) != t.Columns+min(t.Keys, 1) {
-		return fmt.Errorf("the table has %d rows and %d columns, which does not match the expected size %+v", table.Len(), len(table.Columns()), t.tableSize)
+		return fmt.Errorf("the benchmark dataset has %d rows and %d columns, but should have %d rows and %d columns",
+			table.Len(), len(table.Columns()), t.Rows*t.Files, t.Columns+min(t.Keys, 1))
 	}
 	samples := make([]int, 100)
 	for first := 0; first < table.Len(); first += len(samples) {

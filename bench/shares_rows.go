@@ -55,7 +55,7 @@ func checkRows(b *batch.Batch, rows int) error {
 	hasData := slices.ContainsFunc(b.Layout.Fields(), func(f batch.Field) bool { return f.Name == "data" })
 	for i, sample := range b.Samples {
 		if int(ids[i]) != sample%rows {
-			return fmt.Errorf("sample %d has id %d, expected %d", sample, ids[i], sample%rows)
+			return fmt.Errorf("the benchmark read the wrong row for sample %d: its id column is %d, expected %d", sample, ids[i], sample%rows)
 		}
 		if hasData && !isRowData(b.Column("data").Row(i).Data, sample/rows, sample%rows) {
 			return fmt.Errorf("sample %d does not contain the expected data", sample)

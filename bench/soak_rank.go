@@ -149,7 +149,7 @@ func (r *soakRank) Write(text []byte) (int, error) {
 func (r *soakRank) check(line string) error {
 	var step, sum uint32
 	if _, err := fmt.Sscanln(line, &step, &sum); err != nil {
-		return fmt.Errorf("the training process printed %q, but expected a step number and a checksum", line)
+		return fmt.Errorf("unexpected output %q from the training process: each line must contain a step number and a checksum", line)
 	}
 	for int(step) >= len(r.expected) {
 		for planned := range r.unbroken.Plan().Epoch(r.epochs, 0) {

@@ -159,7 +159,7 @@ func writeParquet(ctx context.Context, to io.Writer, s tableSize, python string)
 	cmd.Stdin, cmd.Stdout = &rows, to
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("failed to write Parquet file: %w; install pyarrow for %s, or pass a different interpreter to bench/growth with -python", err, python)
+		return fmt.Errorf("failed to write a Parquet file with pyarrow: %w; check that pyarrow is installed for the Python interpreter %s", err, python)
 	}
 	return nil
 }

@@ -185,7 +185,7 @@ func TestGPUIsChosen(t *testing.T) {
 		{"too little memory", 1, []string{"SIM_MEM=300000"}, []string{"--device", "cuda", "--nproc", "1"}, 1, []string{"failed to allocate", "of 300000 bytes are free", "reduce --global-batch (currently 32)"}, 0},
 		{"no such device", 1, nil, []string{"--device", "tpu"}, 2, []string{"must be one of auto, cpu, cuda", "CUDA_VISIBLE_DEVICES"}, 0},
 		{"bfloat16 on processors", 0, nil, []string{"--grad-dtype", "bfloat16", "--nproc", "1"}, 2, []string{"--grad-dtype bfloat16 is only supported on GPUs"}, 0},
-		{"several machines without GPUs", 0, nil, []string{"--nnodes", "2", "--rdzv", "127.0.0.1:1"}, 1, []string{"on 2 machines uses NCCL and requires one GPU per rank"}, 0},
+		{"several machines without GPUs", 0, nil, []string{"--nnodes", "2", "--rdzv", "127.0.0.1:1"}, 1, []string{"on 2 machines requires GPUs, but the CPU was selected"}, 0},
 	} {
 		if strings.HasPrefix(c.name, "auto ") && !backend.DefaultGPU {
 			continue // see TestGPUHint

@@ -131,7 +131,7 @@ func TestPods(t *testing.T) {
 		fmt.Sprint("PET_NNODES=", trainer.NumNodes), fmt.Sprint("PET_NPROC_PER_NODE=", trainer.NumProcPerNode), "PET_NODE_RANK=1", "JOB_COMPLETION_INDEX=1",
 		"PET_MASTER_ADDR=train-node-0-0.train", "PET_MASTER_PORT=29400", "SHARDFEED_DEVICE=cpu",
 	}
-	if _, says, status := shardfeed(t, env, trainer.Command[1:]...); status != 1 || !strings.Contains(says, "on 2 machines uses NCCL and requires one GPU per rank") {
+	if _, says, status := shardfeed(t, env, trainer.Command[1:]...); status != 1 || !strings.Contains(says, "on 2 machines requires GPUs, but the CPU was selected") {
 		t.Errorf("the pod of the TrainJob: status %d, %s", status, says)
 	}
 }

@@ -38,7 +38,7 @@ func (o *options) compare(ctx context.Context, results []bench.Result) error {
 		fmt.Fprintln(os.Stderr, printable.Line(line))
 	}
 	if worse != nil {
-		return fmt.Errorf("performance regression: %d of %d benchmarks were worse than the baseline file %s in at least %d of %d runs", len(worse), compared, o.against, mostRuns-1, mostRuns)
+		return fmt.Errorf("performance regression: %d of %d benchmark results were consistently worse than the baseline in %s", len(worse), compared, o.against)
 	}
 	fmt.Fprintf(os.Stderr, "none of the %d results is worse than the baseline %s\n", compared, o.against)
 	return nil

@@ -113,8 +113,8 @@ func parseDataResults(from io.Reader) (speeds []bench.Result, err error) {
 		}
 		speed, err := r.speed()
 		if err != nil {
-			return nil, fmt.Errorf("the saved run on line %d ended before it measured steady-state throughput; "+
-				"remove that line, or record the run again with a larger --time", i+1)
+			return nil, fmt.Errorf("line %d of the results file has no throughput because that benchmark run was too short; "+
+				"remove the line, or rerun the benchmark with a larger --time", i+1)
 		}
 		speeds = append(speeds, speed)
 	}

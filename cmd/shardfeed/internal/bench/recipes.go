@@ -90,7 +90,7 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 		err = callRecipes(ctx, "run", args)
 		exit, ok := errors.AsType[*exec.ExitError](err)
 		if ok && exit.ExitCode() == recipesIncomplete {
-			err = errors.New("failed to measure shardfeed in at least one benchmark; see the output above for details")
+			err = errors.New("at least one benchmark produced no result for shardfeed; see the output above for details")
 		} else if err != nil {
 			return err
 		}

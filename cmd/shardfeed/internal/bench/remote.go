@@ -15,7 +15,7 @@ func (o *options) remoteOptions(f *pflag.FlagSet) error {
 	remote := slices.ContainsFunc(o.Measures, func(name string) bool { return strings.HasPrefix(name, "remote") })
 	if f.Changed("order") && !f.Changed("data") {
 		if !remote && !soak {
-			return errors.New("--order requires --data, --measure remote or --measure soak")
+			return errors.New("--order has no effect on the selected benchmarks; use it with --data, or with --measure set to remote or soak")
 		}
 		o.Order = o.data.cfg.Order
 	}

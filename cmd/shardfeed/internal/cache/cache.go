@@ -113,8 +113,8 @@ func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool)
 			}
 		}
 		if !found {
-			return nil, cli.Usagef("no cache entry has the name or source %q; "+
-				"run 'shardfeed cache' to list the entries (to delete entries, use the --remove flag)", name)
+			return nil, cli.Usagef("no cache entry matches %q; "+
+				"run 'shardfeed cache' to list the entries, or 'shardfeed cache --remove NAME' to delete one", name)
 		}
 	}
 	return slices.DeleteFunc(entries, func(e cachedir.Described) bool {

@@ -25,7 +25,7 @@ func OneOfVar(f *pflag.FlagSet, p *string, name, usage string, values []string) 
 	list := strings.Join(values, ", ")
 	check := func(value string) error {
 		if !slices.Contains(values, value) {
-			return fmt.Errorf("the flag's value must be one of %s", list)
+			return fmt.Errorf("unsupported flag value: must be one of %s", list)
 		}
 		return nil
 	}

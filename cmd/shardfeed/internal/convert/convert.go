@@ -206,8 +206,8 @@ func withMissingSource(sources []string, err error) error {
 	for _, source := range sources {
 		isPlainPath := !strings.ContainsAny(source, ":*?[{")
 		if _, missing := os.Lstat(source); isPlainPath && os.IsNotExist(missing) {
-			return fmt.Errorf("source %s does not exist; "+
-				"pass the input as an argument and the output with --out (additional error: %w)", source, err)
+			return fmt.Errorf("source %s does not exist; check whether you swapped the source and --out "+
+				"(the output settings were also rejected: %w)", source, err)
 		}
 	}
 	return err

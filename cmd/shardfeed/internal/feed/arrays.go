@@ -52,7 +52,7 @@ func (a *Array[T]) receive(c caller, fromBits func(uint64) T) error {
 	buffer := make([]byte, 1<<16)
 	for some := range slices.Chunk(a.values, len(buffer)/8) {
 		if _, err := io.ReadFull(c.socket, buffer[:8*len(some)]); err != nil {
-			return fmt.Errorf("feed: failed to receive an array of %d values: %w", a.Len, err)
+			return fmt.Errorf("feed: failed to receive an array of %d values from the Python process: %w", a.Len, err)
 		}
 		for i := range some {
 			some[i] = fromBits(binary.NativeEndian.Uint64(buffer[8*i:]))

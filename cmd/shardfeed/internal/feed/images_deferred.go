@@ -49,7 +49,7 @@ func (s *imageServer) runDeferred(d *DeferredImages) ([][]byte, error) {
 	for i := range inputs {
 		var err error
 		if inputs[i], err = s.deferredInput(&d.Inputs[i]); err != nil {
-			return nil, fmt.Errorf("invalid input image %d: %w", i, err)
+			return nil, fmt.Errorf("cannot process image %d received from Python: %w", i, err)
 		}
 	}
 	s.replayer.Replay(inputs, d.WidthFirst)
@@ -78,7 +78,7 @@ func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err
 	case d.Width < 0 || d.Height < 0:
 		return input, fmt.Errorf("invalid image size %d×%d: width and height must not be negative", d.Width, d.Height)
 	case d.Depth != deferred.File && float64(d.Depth)*float64(d.Width)*float64(d.Height) != float64(size): // an int could overflow
-		return input, fmt.Errorf("buffer size of %d bytes does not match a %d×%d image with %d bytes per pixel", size, d.Width, d.Height, d.Depth)
+		return input, fmt.Errorf("internal error: the pixel data has %d bytes, which is the wrong size for a %d×%d image with %d bytes per pixel", size, d.Width, d.Height, d.Depth)
 	}
 	input.Results = make([]deferred.Result, len(d.Results))
 	for j := range d.Results {

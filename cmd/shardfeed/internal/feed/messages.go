@@ -151,7 +151,7 @@ func unixConn(socket int) (*net.UnixConn, error) {
 	}
 	unix, ok := conn.(*net.UnixConn)
 	if !ok {
-		return nil, errors.Join(fmt.Errorf("feed: file descriptor %d is not a Unix socket", socket), conn.Close())
+		return nil, errors.Join(fmt.Errorf("feed: cannot communicate with the Python process: file descriptor %d is not a Unix socket", socket), conn.Close())
 	}
 	return unix, nil
 }

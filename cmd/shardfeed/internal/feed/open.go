@@ -245,8 +245,8 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		value, named := r.Pad[c.Name]
 		switch list := c.Ragged() && (c.Kind == "number" || c.Kind == "bool"); {
 		case named && !list:
-			return nil, fmt.Errorf("cannot pad column %q because it does not contain variable-length lists of numbers; "+
-				"remove it from the pad argument (arrays can be padded only if they differ in just their first dimension)", c.Name)
+			return nil, fmt.Errorf("cannot pad column %q because it does not contain variable-length lists of numbers "+
+				"or arrays that differ only in their first dimension; remove it from the pad argument", c.Name)
 		case !named && list && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name): // max_length has made it ragged
 			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
 			continue
@@ -272,9 +272,8 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 
 // needsPad returns the error for a column of lists that Request.Pad doesn't name.
 func needsPad(column string) error {
-	return fmt.Errorf("column %q has a variable-length list type; "+
-		"pass pad={%q: 0} to pad the lists, pass pad={%q: None} to get concatenated values with offsets, "+
-		"or exclude the column", column, column, column)
+	return fmt.Errorf("column %q has a variable-length list type, so its rows cannot be stacked into an array; "+
+		"pass pad={%q: 0} to pad them, or pad={%q: None} to concatenate them", column, column, column)
 }
 
 // describeGroups is describe for buckets and packed rows, whose lists are all padded.

@@ -126,7 +126,7 @@ func (v *columnsValue) Set(text string) error {
 		}
 		i := strings.LastIndexByte(pair, '=')
 		if i < 1 {
-			return fmt.Errorf("expected COLUMN=%s, but got %q", v.kind, pair)
+			return fmt.Errorf("invalid column setting %q: expected COLUMN=%s", pair, v.kind)
 		}
 		if err := v.set(pair[:i], pair[i+1:]); err != nil {
 			return err

@@ -55,8 +55,8 @@ func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
 			continue
 		}
 		if err := f.Set(name, value); err != nil {
-			return fmt.Errorf("invalid --%s %s from Kubeflow's PET_* environment variables: "+
-				"%w; set --%s explicitly", name, value, err, name)
+			return fmt.Errorf("Kubeflow's PET_* environment variables set --%s to the invalid value %s: "+
+				"%w; pass --%s to override it", name, value, err, name)
 		}
 	}
 	return nil

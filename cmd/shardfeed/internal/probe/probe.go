@@ -64,7 +64,7 @@ func ask(program string, args ...string) (Finding, error) {
 		err = json.Unmarshal(out, &a)
 	}
 	if err != nil {
-		return Finding{}, fmt.Errorf("the subprocess that loads the library failed: %w: %s", err, strings.TrimSpace(string(out)+stderr.String()))
+		return Finding{}, fmt.Errorf("failed to load the shared library in a test subprocess: %w; subprocess output: %s", err, strings.TrimSpace(string(out)+stderr.String()))
 	}
 	a.Log = strings.TrimSpace(stderr.String())
 	if a.Error != "" {

@@ -27,7 +27,7 @@ func TestCrashIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const want = "the subprocess that loads the library failed: exit status 3: segmentation fault"
+	const want = "failed to load the shared library in a test subprocess: exit status 3; subprocess output: segmentation fault"
 	if found, err := ask(self, "crash"); err == nil || err.Error() != want {
 		t.Errorf("%+v, %v, want %s", found, err, want)
 	}

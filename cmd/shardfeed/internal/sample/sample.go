@@ -218,8 +218,8 @@ func (o *options) rowsFor(order string) []int {
 
 func (o *options) printReport() error {
 	if o.n < o.d.Global {
-		return cli.Usagef("--report requires at least one full global batch, "+
-			"but the dataset has %s and --global is %d", cli.Count(o.n, "sample"), o.d.Global)
+		return cli.Usagef("the dataset is too small for --report: it has %s, "+
+			"but the global batch size (--global) is %d", cli.Count(o.n, "sample"), o.d.Global)
 	}
 	bar := cli.ProgressBar{Format: "%d / %d samples"}
 	q := measure(o.d, o.epoch, o.rows, bar.Set)
@@ -255,7 +255,7 @@ func (o *options) printWhere() error {
 	sample, err := o.d.SampleAt(o.epoch, step, row)
 	if err != nil {
 		if o.d.Global == 0 {
-			err = fmt.Errorf("invalid --where: %w; without --global, each step has only one sample per rank", err)
+			err = fmt.Errorf("invalid --where: %w; set the batch size with --global (the default is one sample per rank)", err)
 		}
 		return cli.Usage(err)
 	}

@@ -135,8 +135,8 @@ func (i *images) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 func renumber[T uint8 | int32 | int64](labels []T, numbers []int) error {
 	for k, label := range labels {
 		if label < 0 || int(label) >= len(numbers) || int(T(numbers[label])) != numbers[label] {
-			return fmt.Errorf("label %d cannot be mapped to a class of the training data; "+
-				"use the same classes for training and testing", label)
+			return fmt.Errorf("test label %d cannot be matched to a training class; "+
+				"use the same classes in the training and test datasets", label)
 		}
 		labels[k] = T(numbers[label])
 	}
@@ -184,7 +184,7 @@ func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, 
 		n += len(slices.Compact(samples))
 	}
 	if n > o.input.SkipBad {
-		return tooManyBad(o.input.SkipBad, fmt.Errorf("found %d bad samples across all ranks", n))
+		return tooManyBad(o.input.SkipBad, fmt.Errorf("%d samples could not be read in total, counting all training processes", n))
 	}
 	return nil
 }

@@ -170,8 +170,8 @@ func (m testedModel) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Sco
 // isn't finite.
 func (o *options) advise(ctx context.Context, err error, b device.Backend) error {
 	if device.OutOfMemory(err) {
-		return fmt.Errorf("training ran out of GPU memory: %w; use more GPUs, or reduce --global-batch (currently %d) "+
-			"and increase --accumulate to keep the effective batch size", err, o.globalBatch)
+		return fmt.Errorf("training ran out of GPU memory: %w; reduce --global-batch (currently %d), "+
+			"and increase --accumulate by the same factor to keep the effective batch size", err, o.globalBatch)
 	}
 	if _, ok := errors.AsType[*trainer.NonFiniteError](err); !ok {
 		return err

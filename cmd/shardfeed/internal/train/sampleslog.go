@@ -73,8 +73,8 @@ func before(text []byte, at sampler.Cursor) (kept []byte, err error) {
 		}
 		var epoch, step int
 		if _, err := fmt.Sscan(string(line), &epoch, &step); err != nil {
-			return nil, fmt.Errorf("line %d of the existing samples log is not in the format \"epoch step sample …\"; "+
-				"use a different log directory", n)
+			return nil, fmt.Errorf("cannot append to the existing log: line %d does not start with an epoch and a step number; "+
+				"pass a different directory to --samples-log", n)
 		}
 		if epoch < at.Epoch || epoch == at.Epoch && step < at.Step {
 			kept = append(kept, line...)

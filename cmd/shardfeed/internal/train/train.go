@@ -221,8 +221,8 @@ func (o *options) chooseDevice(f *pflag.FlagSet) error {
 		return err
 	}
 	if o.launch.Nodes > 1 && !on.GPU {
-		return fmt.Errorf("training on %d machines uses NCCL and requires one GPU per rank, but the CPU was selected (%s); "+
-			"use --device cuda, or to train on CPUs, build with -tags mpi and launch the job with mpirun", o.launch.Nodes, on.Why)
+		return fmt.Errorf("training on %d machines requires GPUs, but the CPU was selected (%s); "+
+			"to train on CPUs, build with -tags mpi and launch the job with mpirun", o.launch.Nodes, on.Why)
 	}
 	o.why = on.Why
 	o.device.Hint()

@@ -34,7 +34,7 @@ func (r *Reader) setDecoders() (err error) {
 		if r.cfg.Warn != nil {
 			d.Warn = func(loss string) {
 				once.Do(func() {
-					r.cfg.Warn(loss + "; to preserve the values, set Images.Type to uint16 or float32 in Config.Images")
+					r.cfg.Warn(loss + "; to preserve the original pixel values, set Images.Type to uint16 or float32 in Config.Images")
 				})
 			}
 		}

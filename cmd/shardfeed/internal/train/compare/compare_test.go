@@ -134,7 +134,7 @@ func TestTrialReadFails(t *testing.T) {
 		"":                                 {"without printing a summary"},
 		step:                               {"without printing a summary"},
 		step + strings.TrimSpace(end):      {"without printing a summary"}, // cut short
-		step + "hello\n" + end:             {"line 2", "train --json", `"hello\n"`},
+		step + "hello\n" + end:             {"line 2", "training process's JSON output", `"hello\n"`},
 		step + "[rank 0] " + end:           {"line 2", "[rank 0]"},
 		"\n" + end:                         {"line 1"},
 		"7\n" + end:                        {"line 1", "number"},

@@ -73,7 +73,7 @@ func (t *trial) read(stdout io.Reader, step func(steps int)) error {
 			World    *int     `json:"world"`
 		}
 		if err := json.Unmarshal(line, &l); err != nil {
-			return fmt.Errorf("failed to parse line %d of the train --json output: %w: %.100q", n, err, line)
+			return fmt.Errorf("failed to parse line %d of the training process's JSON output: %w; the line is %.100q", n, err, line)
 		}
 		switch {
 		case l.Step != nil:
@@ -88,7 +88,7 @@ func (t *trial) read(stdout io.Reader, step func(steps int)) error {
 			t.Summary = line
 			t.summary.Loss = math.NaN() // if it is null
 			if err := json.Unmarshal(line, &t.summary); err != nil {
-				return fmt.Errorf("invalid summary on line %d of the train --json output: %w: %.100q", n, err, line)
+				return fmt.Errorf("the training process printed an invalid JSON summary on line %d: %w; the line is %.100q", n, err, line)
 			}
 			t.add(t.summary.Accuracy)
 		}
