@@ -486,7 +486,7 @@ func TestRankWithFewerBatches(t *testing.T) {
 		}
 		return err
 	}).Wait()
-	if err == nil || !strings.Contains(err.Error(), "rank 1 has left") || !strings.Contains(err.Error(), "DDP.StepEmpty on that rank or set DropLast") {
+	if err == nil || !strings.Contains(err.Error(), "rank 1 has left") || !strings.Contains(err.Error(), "DDP.StepEmpty on that rank for each remaining step, or set DropLast") {
 		t.Errorf("the error is %v, want the rank and the cure", err)
 	}
 }

@@ -85,7 +85,8 @@ func (d *DDP[B]) allGatherSameLength(ctx context.Context, mine []byte) ([][]byte
 	}
 	for rank, theirs := range all {
 		if len(theirs) != len(mine) {
-			return nil, fmt.Errorf("rank %d sent %d bytes, expected %d; check that all ranks make the same collective calls",
+			return nil, fmt.Errorf("the ranks are out of sync: rank %d sent %d bytes in an all-gather, but this rank sent %d; "+
+				"check that all ranks make the same collective calls in the same order",
 				rank, len(theirs), len(mine))
 		}
 	}

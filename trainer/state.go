@@ -15,9 +15,9 @@ import (
 // Save warns if there are any. It doesn't communicate, so one rank can call it alone.
 func (d *DDP[B]) Save() ([]Tensor, error) {
 	if d.pending > 0 {
-		d.cfg.Log.Warn("this checkpoint does not include the pending gradients accumulated "+
-			"since the last optimizer update; "+
-			"call DDP.Flush on all ranks before saving, or save when DDP.Pending returns 0", "steps", d.pending)
+		d.cfg.Log.Warn("this checkpoint is being saved in the middle of gradient accumulation, "+
+			"so it omits the pending gradients computed since the last optimizer update; "+
+			"call DDP.Flush on all ranks before saving", "steps", d.pending)
 	}
 	tensors, err := d.tensors("", d.value)
 	if err != nil {

@@ -54,8 +54,8 @@ func explainLeaving(err error) error {
 	if err == nil || !rankLeft().MatchString(err.Error()) {
 		return err
 	}
-	return fmt.Errorf("%w; if a rank has fewer batches than the others (for example, with sampler.Uneven), "+
-		"call DDP.StepEmpty on that rank or set DropLast", err)
+	return fmt.Errorf("%w; a rank may have run out of batches before the others; "+
+		"call DDP.StepEmpty on that rank for each remaining step, or set DropLast", err)
 }
 
 var rankLeft = lazy.Regexp(`\(call \d+\): ranks? .* (has|have) left`)

@@ -130,7 +130,7 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 		if len(unused) > 0 {
 			advice = "check the layer names passed to Load"
 		}
-		return nil, fmt.Errorf("trainer: cannot load weights: %s; %s", strings.Join(faults, "; "), advice)
+		return nil, fmt.Errorf("trainer: cannot load the given weights into the model: %s; %s", strings.Join(faults, "; "), advice)
 	}
 	if len(given) == 0 {
 		return nil, errors.New("trainer: cannot load weights: no model tensors were provided, or all of them were excluded")
@@ -211,8 +211,8 @@ func (d *DDP[B]) checkParams() error {
 		}
 		moved := was != Frozen && !p.Value.is(d.value.Slice(at.From, at.To))
 		if moved || was == Trained && !p.Grad.is(d.grad.Slice(at.From, at.To)) {
-			return fmt.Errorf("trainer: the Value or Grad of parameter %s was replaced after trainer.New; "+
-				"change weights in place with Value.Write or trainer.Load, and use only the DDP from the latest trainer.New call",
+			return fmt.Errorf("trainer: the weight or gradient buffer of parameter %s was replaced after trainer.New; "+
+				"modify weights in place with Value.Write; if you called trainer.New again, use only the DDP from the latest call",
 				p.Name)
 		}
 	}

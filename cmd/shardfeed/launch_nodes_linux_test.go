@@ -148,7 +148,7 @@ func TestNodesDoNotMeet(t *testing.T) {
 	at := freeport.Addr(t)
 	alone := launchNode(0, 2, at, soon, "true")
 	runNodes(t, alone)
-	alone.says(t, 1, "failed to connect the 2 nodes at "+at, "rank 1")
+	alone.says(t, 1, "the 2 nodes failed to connect to each other at "+at, "rank 1")
 
 	at = freeport.Addr(t)
 	first, second := launchNode(1, 3, at, soon, "true"), launchNode(1, 3, at, soon, "true")

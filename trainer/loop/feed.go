@@ -67,16 +67,15 @@ func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.F
 			return nil, err
 		}
 		if b == nil {
-			return nil, errors.New("loop: Data.Read returned a nil batch and a nil error")
+			return nil, errors.New("loop: Data.Read returned a nil batch without an error; it must return either a batch or an error")
 		}
 		b, err = b.Move(nil) // this copies a batch that serves several steps
 		if err != nil {
 			return nil, fmt.Errorf("loop: cannot use the batch returned by Data.Read: %w", err)
 		}
 		if !b.Place(asked) && !warned.Swap(true) {
-			t.Log.Warn("padding rows are treated as real data because Data.Read changed the order or number of rows; " +
-				"set Batch.Samples to the sample index of each row, " +
-				"and keep any padding rows at the end")
+			t.Log.Warn("the rows added to pad a batch will count as real samples because Data.Read reordered, added or removed rows; " +
+				"in Data.Read, keep the padding rows last and set Batch.Samples to the sample index of each row")
 		}
 		return b, nil
 	}

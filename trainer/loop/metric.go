@@ -112,9 +112,9 @@ func (t *training) measure() (*float64, string) {
 		name = "-" + name
 	}
 	if before := t.ranking.metricBeforeResume; before != "" && before != name {
-		t.Log.Warn("Run.Best uses a different metric than before the resume, "+
-			"so new checkpoints will not be compared with earlier ones; "+
-			"to compare them, set Run.Best to the previous metric", "before", before, "now", name)
+		t.Log.Warn("Run.Best uses a different metric than the run being resumed, "+
+			"so the best checkpoint will be chosen from new checkpoints only; "+
+			"to include earlier checkpoints, set Run.Best to the previous metric", "before", before, "now", name)
 	}
 	t.ranking.metricBeforeResume = ""
 	if name == accuracyName {

@@ -60,8 +60,8 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 			return errors.New("loop: Run.DropLast would discard the whole epoch, which is shorter than one global batch; " +
 				"use a longer epoch or a smaller batch, or disable DropLast")
 		}
-		return errors.New("loop: Run.DropLast would lose the last rows of each epoch because Run.Data is a stream; " +
-			"set the pipeline's Config.DropLast instead, which keeps those rows for the next epoch")
+		return errors.New("loop: Run.DropLast would permanently skip the last rows of each epoch of the stream in Run.Data; " +
+			"set the pipeline's Config.DropLast instead, which carries those rows over to the next epoch")
 	}
 	return nil
 }

@@ -57,7 +57,8 @@ func (r *Run) checkRanks(g trainer.Group) error {
 	case rank == g.Rank() && world == g.Size():
 	case r.Order.Rank == 0 && world == 1: // to a sampler, that is the same as leaving both out
 		if g.Rank() == 0 {
-			r.Log.Warn("ignoring Run.Order.World = 1 because samples are always split across all ranks; remove the setting",
+			r.Log.Warn("Run.Order.World is set to 1, but is ignored because the training loop always splits "+
+				"the dataset across all ranks; omit Run.Order.World",
 				"ranks", g.Size())
 		}
 	default:
@@ -78,8 +79,8 @@ func (r *Run) checkSteps() error {
 		return fmt.Errorf("loop: the sampler selects none of the %d samples in Run.Data; "+
 			"check the sampler's length and any filters", r.Data.Len())
 	case r.Order.Steps() == 0:
-		return fmt.Errorf("loop: the epoch is empty because sampler.Drop discards all %d samples when they are "+
-			"split across %d ranks; use fewer ranks or a different Tail setting", samples, r.Order.World)
+		return fmt.Errorf("loop: the epoch is empty because its %d samples are too few to split across %d ranks, "+
+			"so sampler.Drop discards all of them; use fewer ranks, or set Tail to a value other than sampler.Drop", samples, r.Order.World)
 	case epochSteps(r.Order, r.DropLast) == 0 || isPipeline && dropsLast(p) && p.Steps() == 0:
 		return fmt.Errorf("loop: the epoch is empty because DropLast discards all %d samples, "+
 			"which do not fill one global batch of %d; use a smaller batch size, or disable DropLast", samples, r.Order.Global)

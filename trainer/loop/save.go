@@ -46,7 +46,8 @@ func (t *training) lock() error {
 	}
 	release, err := checkpoint.Claim(t.Checkpoint)
 	if errors.Is(err, errors.ErrUnsupported) {
-		t.Log.Warn("cannot lock the checkpoint directory; make sure that no other run uses it", "error", err)
+		t.Log.Warn("the checkpoint directory does not support locking, so concurrent runs could overwrite "+
+			"each other's checkpoints; use a separate directory for each run", "error", err)
 	} else if err != nil {
 		return err
 	}

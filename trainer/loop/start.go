@@ -58,9 +58,8 @@ func (p plainOrder) Sampler() sampler.Distributed { return p.order }
 
 func (p plainOrder) Resume(saved sampler.Cursor) (epoch, skip int, err error) {
 	if saved == (sampler.Cursor{}) {
-		return 0, 0, errors.New("the checkpoint does not record a position in the dataset " +
-			"because it was not saved by Run.Train; " +
-			"use trainer.Load to start from its weights")
+		return 0, 0, errors.New("the checkpoint has no dataset position to resume from; " +
+			"resume from a checkpoint saved by Run.Train, or load only the weights with trainer.Load")
 	}
 	at, err := p.order.Resume(saved)
 	return at.Epoch, at.Step, err

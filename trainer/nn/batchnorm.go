@@ -135,9 +135,9 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 			return Matrix{}, err
 		}
 		if l.count == 1 {
-			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, got 1; "+
-				"increase the batch size, or avoid incomplete batches "+
-				"by enabling DropLast and setting Tail to sampler.Drop", l.Name)
+			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, "+
+				"but the batch has only one sample; increase the batch size, "+
+				"or drop incomplete batches (enable DropLast and set Tail to sampler.Drop)", l.Name)
 		}
 		if l.count > 0 {
 			l.track()

@@ -51,12 +51,12 @@ func TestSyncBatchNormInsideLayers(t *testing.T) {
 		"hidden deep": func(bn *BatchNorm, _ *local.Group) Layer { return &Residual{Main: []Layer{hiding{naming{bn}}}} },
 	} {
 		_, err := trainSplit(t, []int{0, 4, 9}, []int{5}, with(wrap))
-		wantError(t, name, err, "cannot reach the BatchNorm layer for bn.running_mean")
+		wantError(t, name, err, "cannot synchronize bn.running_mean because its BatchNorm layer")
 
 		net := with(wrap)(new(local.Group)).(*Classifier).Net
 		allocate(paramsOf(net))
 		_, err = net[0].Forward(&Pass{Train: true}, Matrix{2, 5, noise(0, 10)})
-		wantError(t, name+" in another model", err, "cannot reach the BatchNorm layer for bn.running_mean")
+		wantError(t, name+" in another model", err, "cannot synchronize bn.running_mean because its BatchNorm layer")
 	}
 }
 

@@ -117,7 +117,7 @@ func checkGradients(params []*trainer.Param) error {
 	for _, p := range params {
 		if trained(p) && len(p.Grad.Host) != p.Len() {
 			return fmt.Errorf("nn: trainable parameter %s has no gradient buffer; "+
-				"call trainer.New before Step, and again with KeepWeights set after changing a parameter's Role", p.Name)
+				"call trainer.New before Step to allocate it (set trainer.Config.KeepWeights to keep the current weights)", p.Name)
 		}
 	}
 	return nil

@@ -90,8 +90,8 @@ func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 		return err
 	}
 	if train && m.initialized != nil && !slices.Equal(params, m.initialized) {
-		return errors.New("nn: the model's parameter list changed after trainer.New or trainer.Load; " +
-			"call trainer.New again with KeepWeights set in trainer.Config, and use the DDP that it returns")
+		return errors.New("nn: the model's parameter list changed after the model was initialized; " +
+			"create a new trainer with trainer.New, and set trainer.Config.KeepWeights to keep the current weights")
 	}
 	if err := checkValues(params); err != nil {
 		return err

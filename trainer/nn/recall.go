@@ -15,8 +15,8 @@ type prediction struct {
 	in    shape
 }
 
-var errOutputsGone = errors.New("nn: cannot compute gradients because the last forward pass was a prediction, " +
-	"which does not keep activations; call Forward with a new Pass first")
+var errOutputsGone = errors.New("nn: cannot compute gradients because the last forward pass ran in inference mode " +
+	"and did not save activations; call Forward with a new Pass before calling Backward")
 
 // repeat runs the prediction again, and lets each layer keep its output.
 func (p *prediction) repeat() error {

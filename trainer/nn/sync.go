@@ -74,8 +74,8 @@ func (l *unreached) Forward(p *Pass, x Matrix) (Matrix, error) {
 			return ok && bn.Params()[bnMean] == mean && (bn.Group != nil || bn.Frozen)
 		})
 		if !synced {
-			return Matrix{}, fmt.Errorf("nn: SyncBatchNorm cannot reach the BatchNorm layer for %s "+
-				"because it is nested in %T; add a Layers() []nn.Layer method to that type to expose nested layers",
+			return Matrix{}, fmt.Errorf("nn: SyncBatchNorm cannot synchronize %s because its BatchNorm layer "+
+				"is hidden inside a layer of type %T; add a Layers() []nn.Layer method to that type to list its nested layers",
 				mean.Name, l.Layer)
 		}
 	}

@@ -79,8 +79,8 @@ func (p *Pass) warnOfLayout(l *Conv2D, x Matrix) {
 	err := input.check(l.name(), planar(l.In, l.Height, l.Width))
 	if err != nil {
 		t.warned = true
-		slog.Warn("nn: possible input layout mismatch (ignore this warning if a preceding custom layer changes " +
-			"the layout): " + err.Error())
+		slog.Warn("nn: the input images may have the wrong layout for this model, unless a custom layer " +
+			"rearranges them first: " + err.Error())
 	}
 }
 

@@ -129,7 +129,8 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 			return fmt.Errorf("optim: the saved optimizer state is missing %q; %s requires the entries %q", name, optimizer, names)
 		}
 		if first := state[names[0]]; len(values) != len(first) {
-			return fmt.Errorf("optim: the saved state is inconsistent: it has %d values for %q, but %d for %q",
+			return fmt.Errorf("optim: the saved optimizer state is corrupt: its entries must have the same length, "+
+				"but it has %d values for %q and %d for %q",
 				len(values), name, len(first), names[0])
 		}
 		if now, ok := m.state[name]; ok && now.Len() != len(values) {
@@ -232,8 +233,8 @@ func (m *memory) check(u trainer.Update) error {
 	end := 0
 	for _, p := range u.Params {
 		if p.From < end || p.To < p.From || p.To > n {
-			return fmt.Errorf("optim: parameter %s has invalid range [%d:%d]: must be within [%d:%d] "+
-				"of the flattened parameter buffer",
+			return fmt.Errorf("optim: in Update.Params, parameter %s has invalid range [%d:%d]: must be within [%d:%d] "+
+				"so that it follows the previous parameter and fits in Update.Value",
 				p.Name, p.From, p.To, end, n)
 		}
 		end = p.To

@@ -584,7 +584,7 @@ func TestRestoreErrors(t *testing.T) {
 		{`contains "momentum", which AdamW does not use`, used(new(AdamW)), state{"momentum": {1, 2}}},
 		{`is missing "exp_avg_sq"`, used(new(AdamW)), state{"exp_avg": {1, 2}}},
 		{`is missing "exp_avg"`, new(AdamW), state{"exp_avg_sq": {1, 2}}},
-		{`3 values for "exp_avg_sq", but 2 for "exp_avg"`, new(AdamW), state{"exp_avg": {1, 2}, "exp_avg_sq": {1, 2, 3}}},
+		{`3 values for "exp_avg_sq" and 2 for "exp_avg"`, new(AdamW), state{"exp_avg": {1, 2}, "exp_avg_sq": {1, 2, 3}}},
 		{`3 values for "exp_avg", but the model requires 2`, used(new(AdamW)), state{"exp_avg": {1, 2, 3}, "exp_avg_sq": {1, 2, 3}}},
 	} {
 		before := fmt.Sprint(kept(c.optimizer))

@@ -294,22 +294,24 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 		missing = []int{0} // which has the hub
 	}
 	if err == late {
-		err = fmt.Errorf("%s: timed out waiting for all ranks to call %v (call %d): %s not arrived %w; "+
-			"a rank may be suspended or hung, or the timeout may be too short",
+		err = fmt.Errorf("%s: timed out waiting for all ranks to reach collective operation %v (call %d): "+
+			"%s not arrived %w; a rank may be suspended or hung, or the timeout may be too short",
 			g.name, c.Op, number, collective.RanksHave(missing), err)
 		if g.fail(err) {
 			g.store.FailRank(missing[0], err)
 		}
 		return nil, err
 	}
-	err = fmt.Errorf("%s: %v (call %d): %w; %s not arrived", g.name, c.Op, number, err, collective.RanksHave(missing))
+	err = fmt.Errorf("%s: stopped waiting for collective operation %v (call %d): %w; %s not arrived at this operation",
+		g.name, c.Op, number, err, collective.RanksHave(missing))
 	g.Tell(err)
 	return nil, err
 }
 
 // lostHub returns the error for a call that failed because the hub has ended.
 func (g *Group) lostHub(c *Call, number uint64) error {
-	return g.Reason(fmt.Errorf("%s: %v (call %d): rank 0 has left the group, or is unreachable", g.name, c.Op, number))
+	return g.Reason(fmt.Errorf("%s: cannot complete collective operation %v (call %d): "+
+		"rank 0 has left the process group or is unreachable", g.name, c.Op, number))
 }
 
 // Reason returns why the group has failed. The store soon knows if a rank has
@@ -361,7 +363,8 @@ func (g *Group) Tell(err error) bool {
 func (g *Group) Leave() error {
 	var errs []error
 	if pending, _ := g.calls.Close(); pending > 0 {
-		if err := fmt.Errorf("%s: rank %d closed the group with %d calls pending", g.name, g.rank, pending); g.Tell(err) {
+		if err := fmt.Errorf("%s: rank %d closed the process group while collective operations were still pending (%d unfinished)",
+			g.name, g.rank, pending); g.Tell(err) {
 			errs = append(errs, err)
 		}
 	}

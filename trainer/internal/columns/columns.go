@@ -17,7 +17,7 @@ func Require(b *batch.Batch, name, field string) error {
 		}
 	}
 	return fmt.Errorf("the batch has no column %q (available columns: %v); "+
-		"rename one of these columns to %q, or select one with %s", name, b.Layout.Fields(), name, field)
+		"rename the intended column to %q, or put its name in %s", name, b.Layout.Fields(), name, field)
 }
 
 // Numeric reports whether batch.Append can convert a column to rows of equal
@@ -38,8 +38,7 @@ func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width
 			missing := null.Row || i < len(null.Values) && null.Values[i]
 			if missing && v == 0 {
 				return fmt.Errorf("column %q is null in sample %d and would be treated as 0; "+
-					"replace nulls by setting Options.Fill instead of Options.Nulls, or remove the sample from the data; "+
-					"if 0 is the intended value, delete the column from Batch.Nulls",
+					"remove the sample, or set a replacement value in Options.Fill and disable Options.Nulls",
 					name, b.Samples[row])
 			}
 		}

@@ -82,8 +82,8 @@ func (cfg *Config) checkNodes() error {
 		return fmt.Errorf("launch: a run on %d nodes requires a rendezvous address, but got %q; "+
 			"specify the host:port of node 0", cfg.Nodes, cfg.Rendezvous)
 	case cfg.MaxRestarts > 0:
-		return errors.New("launch: restarts are not supported in multi-node runs; " +
-			"set MaxRestarts to 0, and let Slurm or Kubernetes restart the job")
+		return errors.New("launch: automatic restarts are supported only on a single node; " +
+			"set MaxRestarts to 0, and configure restarts in your job scheduler (such as Slurm or Kubernetes)")
 	}
 	return nil
 }
@@ -103,7 +103,7 @@ func runNode(ctx context.Context, r *run) (err error) {
 		defer close(watched)
 		select {
 		case <-n.store.Failed():
-			stop(cmp.Or(n.otherError(), errors.New("the multi-node run has failed; see the output of each node")))
+			stop(cmp.Or(n.otherError(), errors.New("stopping this node because the multi-node run has failed; check the output of each node for the cause")))
 		case <-ended:
 		}
 	}()
@@ -146,8 +146,8 @@ func meetNodes(ctx context.Context, node, size int, addr, secret string, nproc i
 	defer cancel()
 	store, err := rendezvous.Join(ctx, rendezvous.World{Rank: node, Size: size, Addr: addr, Token: secret})
 	if err != nil {
-		return nil, fmt.Errorf("launch: failed to connect the %d nodes at %s "+
-			"(each \"rank\" here is a node): %w", size, addr, err)
+		return nil, fmt.Errorf("launch: the %d nodes failed to connect to each other at %s "+
+			"(rank numbers in the following error are node ranks): %w", size, addr, err)
 	}
 	n := &nodes{store: store, node: node, size: size}
 	if err := n.set(ctx, "node", node, nodeInfo{nproc}); err != nil {

@@ -118,7 +118,7 @@ func TestSpawn(t *testing.T) {
 				}
 				return err
 			},
-			contains: []string{"rank 1 closed the group with 1 calls pending"},
+			contains: []string{"rank 1 closed the process group while collective operations were still pending (1 unfinished)"},
 		},
 		{
 			name: "a rank ignores an error",

@@ -178,7 +178,8 @@ func (g *Group) Close() error {
 		return nil
 	}
 	if pending > 0 {
-		if err := fmt.Errorf("local: rank %d closed the group with %d calls pending", g.rank, pending); g.fail(err) {
+		if err := fmt.Errorf("local: rank %d closed the process group while collective operations were still pending (%d unfinished)",
+			g.rank, pending); g.fail(err) {
 			g.closeErr = err
 		}
 	}

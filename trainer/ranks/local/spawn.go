@@ -112,7 +112,8 @@ func newSharedState(size int, timeout time.Duration) *sharedState {
 
 // run runs f on a rank and closes its group.
 func (s *sharedState) run(ctx context.Context, g *Group, f func(context.Context, *Group) error) {
-	err := errors.New("the rank's goroutine called runtime.Goexit (for example, through t.FailNow)")
+	err := errors.New("the function passed to Spawn exited without returning because it called runtime.Goexit " +
+		"(for example, through t.Fatal in a test)")
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v\n\n%s", p, debug.Stack())

@@ -74,7 +74,9 @@ func (g *Group) wait(ctx context.Context, op collective.Op, number uint64, force
 			return g.failAndSend(g.timeoutError())
 		case ctx.Err() != nil && g.barrier.Abort(g.rank, round, barrier.Reason{Call: number}):
 			missing, _, _ := g.barrier.Aborted()
-			return g.failAndSend(fmt.Errorf("local: %v (call %d): %w; %s not arrived%s", op, number, context.Cause(ctx), collective.RanksHave(missing), g.pidsOf(missing)))
+			return g.failAndSend(fmt.Errorf("local: stopped waiting for collective operation %v (call %d): %w; "+
+				"%s not arrived at this operation%s",
+				op, number, context.Cause(ctx), collective.RanksHave(missing), g.pidsOf(missing)))
 		}
 		waited += g.sleep(ctx, wakes, maxSleep)
 	}
@@ -140,7 +142,8 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 		return err
 	}
 	if left := g.barrier.Left(); left != nil {
-		return fmt.Errorf("local: %v (call %d): %s left the group%s", op, number, collective.RanksHave(left), g.pidsOf(left))
+		return fmt.Errorf("local: cannot complete collective operation %v (call %d): %s left the group%s",
+			op, number, collective.RanksHave(left), g.pidsOf(left))
 	}
 	// The reason arrives by another way than the barrier's state.
 	timeout := replyTimeout
@@ -151,8 +154,8 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 	case <-g.queue.Failed():
 		return g.Err()
 	case <-time.After(timeout):
-		return fmt.Errorf("local: %v (call %d) failed because rank %d aborted the group; "+
-			"the cause is unknown because rank 0 is not responding (it may be suspended or hung); see the output of the rank that aborted",
+		return fmt.Errorf("local: collective operation %v (call %d) was aborted by rank %d; "+
+			"check that rank's output for the cause, which rank 0 did not forward in time",
 			op, number, g.barrier.Breaker())
 	}
 }

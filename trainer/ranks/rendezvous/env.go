@@ -79,9 +79,8 @@ func parseEnv(getenv func(string) string, args []string) (World, error) {
 		v.checkLocalRank(v.localRankArgument(args), 0)
 	}
 	if len(v.wrong) > 0 {
-		return World{}, fmt.Errorf("rendezvous: %s; fix the environment variables, "+
-			"or start the ranks with shardfeed launch, torchrun, mpirun or srun; "+
-			"to run a single process, set RANK=0 and WORLD_SIZE=1", strings.Join(v.wrong, "; "))
+		return World{}, fmt.Errorf("rendezvous: invalid environment for distributed training: %s; fix the environment variables, "+
+			"or start the ranks with shardfeed launch or torchrun, which set them for you", strings.Join(v.wrong, "; "))
 	}
 	return w, nil
 }

@@ -114,9 +114,9 @@ func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err er
 		return first, fmt.Errorf("rank 0 (%v) at %s: %w", n, n.Addr, retry), nil
 	}
 	if loopback(n.Addr) && n.Host != hostname() {
-		retry = fmt.Errorf("%w; rank 0 published a loopback address, which other machines cannot reach; "+
-			"for a multi-node run, set LOCAL_RANK and LOCAL_WORLD_SIZE so that rank 0 publishes its host name instead", retry)
+		retry = fmt.Errorf("%w; rank 0 advertised a loopback address, which this machine cannot reach; "+
+			"for a multi-node run, set LOCAL_RANK and LOCAL_WORLD_SIZE on all ranks", retry)
 	}
-	return first, fmt.Errorf("the rendezvous file may be stale: it was written by rank 0 (%v), "+
-		"and connecting to %s failed: %w", n, n.Addr, retry), nil
+	return first, fmt.Errorf("the rendezvous file may be stale: it says that rank 0 (%v) is listening at %s, "+
+		"but connecting to that address failed: %w", n, n.Addr, retry), nil
 }

@@ -214,7 +214,7 @@ func TestStaleFileFound(t *testing.T) {
 			t.Parallel()
 			w := fileWorlds(t, 2)[1]
 			n := leave(t, w, c.addr)
-			ctx, wants := soon(t), []string{"the rendezvous file may be stale: it was written by rank 0 (" + n.String() + ")", "for a multi-node run, set LOCAL_RANK"}
+			ctx, wants := soon(t), []string{"the rendezvous file may be stale: it says that rank 0 (" + n.String() + ")", "for a multi-node run, set LOCAL_RANK"}
 			if name == "silence" {
 				ctx, wants = brief(t), []string{"rank 0 (" + n.String() + ")"}
 			}

@@ -93,8 +93,7 @@ func Join(ctx context.Context, w World) (*Store, error) {
 			"the world size must be between 1 and %d, and the rank must be in [0, world size)", w.Rank, w.Size, maxRanks)
 	case w.Size > 1 && w.Addr+w.File+w.Agent == "":
 		return nil, fmt.Errorf("rendezvous: rank %d of %d does not know the address of rank 0; "+
-			"set MASTER_ADDR and MASTER_PORT on all ranks (mpirun exports them with -x), "+
-			"or set World.Addr or World.File", w.Rank, w.Size)
+			"set MASTER_ADDR and MASTER_PORT on all ranks (with mpirun, pass them using the -x flag)", w.Rank, w.Size)
 	}
 	timeout := joinTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -238,8 +237,8 @@ func (w World) listen() (net.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("rendezvous: rank 0 cannot listen on %s: %w; "+
-			"on all ranks, specify a free port in MASTER_PORT (or in SHARDFEED_ADDR or the rendezvous URL, if you use one), "+
-			"or let shardfeed launch choose one", w.Addr, err)
+			"specify a free port in MASTER_PORT (or wherever you set rank 0's address) on all ranks, "+
+			"or let shardfeed launch choose the port", w.Addr, err)
 	}
 	return l, nil
 }
@@ -293,7 +292,7 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 		return first, fmt.Errorf("rendezvous: rank %d gave up connecting to %s: %w", s.world.Rank, zero, context.Cause(ctx))
 	}
 	if cause == nil {
-		cause = errors.New("the deadline expired before the first connection attempt")
+		cause = errors.New("the timeout expired before the first connection attempt could finish")
 	}
 	s.world.report("failed", 0)
 	return first, fmt.Errorf("rendezvous: rank %d could not connect to %s %s: %w; %s", s.world.Rank, zero, waited, cause, advice)
@@ -305,8 +304,8 @@ func (s *Store) dialAddr(ctx context.Context) (first wire.Message, retry, err er
 	s.secrets = wire.Secrets{Run: s.world.Job, Token: s.world.Token}
 	s.link, first, retry = wire.Dial(ctx, s.world.Addr, s.world.hello(), s.secrets)
 	if errors.Is(retry, wire.ErrForeign) {
-		return first, nil, fmt.Errorf("rendezvous: a program other than rank 0 is listening at %s (%w); "+
-			"on all ranks, specify a different port in MASTER_PORT (or in SHARDFEED_ADDR or the rendezvous URL, if you use one)",
+		return first, nil, fmt.Errorf("rendezvous: cannot connect to rank 0 because another program is listening at %s (%w); "+
+			"specify a free port in MASTER_PORT (or wherever you set rank 0's address) on all ranks",
 			s.world.Addr, retry)
 	}
 	return first, retry, s.rejected(first)

@@ -338,7 +338,7 @@ func TestAnotherProgram(t *testing.T) {
 		serve func(net.Conn)
 		want  string
 	}{
-		{"HTTP", func(c net.Conn) { io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") }, "a program other than rank 0 is listening"},
+		{"HTTP", func(c net.Conn) { io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") }, "cannot connect to rank 0 because another program is listening"},
 		{"silent", func(c net.Conn) {}, "accepted the connection but did not respond"},
 		{"hangs up, like a proxy for a rank 0 that starts late", func(c net.Conn) { c.Close() }, "accepted the connection but did not respond"},
 	} {

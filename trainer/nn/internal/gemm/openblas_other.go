@@ -5,6 +5,6 @@ package gemm
 import "errors"
 
 func openBLAS() (*Engine, error) {
-	return nil, errors.New("this build does not support OpenBLAS; select the go backend with SHARDFEED_BLAS or nn.SetBLAS, " +
-		"or build for Linux or macOS (amd64 or arm64) without the static and noopenblas tags")
+	return nil, errors.New("this build does not support OpenBLAS; select the pure Go backend instead (SHARDFEED_BLAS=go); " +
+		"OpenBLAS requires a Linux or macOS build (amd64 or arm64) without the static and noopenblas tags")
 }

@@ -87,7 +87,7 @@ func NewMapped(mem []byte, reserve func(i, j int) error) *Mapped {
 // Alloc implements [Arena].
 func (m *Mapped) Alloc(n int) ([]float32, error) {
 	if left := len(m.mem) - m.used; n > left/4 {
-		return nil, fmt.Errorf("out of address space: only %d of the %d bytes reserved for this rank are free",
+		return nil, fmt.Errorf("the buffer does not fit in this rank's shared memory: only %d of its %d bytes are free",
 			left, len(m.mem))
 	}
 	if err := m.reserve(m.used, m.used+4*n); err != nil {

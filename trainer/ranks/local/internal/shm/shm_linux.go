@@ -88,8 +88,8 @@ func Open(text []byte) (m *Memory, err error) {
 	}
 	defer found.Close()
 	if err := m.check(found); err != nil {
-		return nil, fmt.Errorf("file %s is not this run's shared memory: %w; "+
-			"run all ranks as the same user in the same container, and check that no other program uses the rendezvous port",
+		return nil, fmt.Errorf("cannot share memory with the other ranks because file %s is not this run's shared memory: %w; "+
+			"run all ranks as the same user in the same container, on a rendezvous port that no other program uses",
 			path, err)
 	}
 	if m.file, err = os.OpenFile(self(found), os.O_RDWR, 0); err != nil {
@@ -121,7 +121,7 @@ func (m *Memory) check(found *os.File) error {
 	case int(info.Uid) != os.Geteuid():
 		return fmt.Errorf("the shared memory file is owned by a different user (uid %d)", info.Uid)
 	case m.ticket.Size < 0 || info.Size != huge+int64(m.ticket.Size):
-		return fmt.Errorf("the shared memory file has %d bytes, but expected %d", info.Size, huge+int64(m.ticket.Size))
+		return fmt.Errorf("the shared memory file has the wrong size: got %d bytes, expected %d", info.Size, huge+int64(m.ticket.Size))
 	}
 	f, err := os.Open(self(found))
 	if err != nil {
@@ -129,7 +129,8 @@ func (m *Memory) check(found *os.File) error {
 	}
 	defer f.Close()
 	if has, err := unix.FcntlInt(f.Fd(), unix.F_GET_SEALS, 0); err != nil || has&seals != seals { // newer kernels add F_SEAL_EXEC
-		return fmt.Errorf("the shared memory file is not sealed against resizing (memfd seals: %#x, error: %v)", has, err)
+		return fmt.Errorf("the shared memory file is unsafe to use because another process could resize it "+
+			"(memfd seals: %#x, error reading the seals: %v)", has, err)
 	}
 	start := make([]byte, len(rand.Text()))
 	if _, err := f.ReadAt(start, 0); err != nil || string(start) != m.ticket.Check {
