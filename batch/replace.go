@@ -63,7 +63,7 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 			}
 			if !slices.Contains(step.Samples, bad.Sample) {
 				return result, fmt.Errorf("batch: the read function reported an error for sample %d, which is not in the "+
-					"batch: %w; set SampleError.Sample to a value from Step.Samples", bad.Sample, err)
+					"batch: %w; SampleError.Sample must be one of Step.Samples", bad.Sample, err)
 			}
 			if err := r.markBad(bad, step.Epoch); err != nil {
 				return result, err
