@@ -36,8 +36,8 @@ func (d Distributed) checkCursor(c Cursor) error {
 	// changed, and Resume does the checking instead.
 	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
 		return fmt.Errorf("sampler: the saved state is at step %d of epoch %d, "+
-			"but an epoch has only %d steps with global batch size %d; resume from Cursor(%d, 0) to start the next epoch "+
-			"(steps count global batches, and restart at 0 in each epoch)",
+			"but an epoch has only %d steps with global batch size %d; count steps from 0 in each epoch, "+
+			"one per global batch, or resume from Cursor(%d, 0) to start the next epoch",
 			c.Step, c.Epoch, intmath.CeilDiv(n, c.Global), c.Global, c.Epoch+1)
 	}
 	return nil

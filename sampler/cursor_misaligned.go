@@ -12,7 +12,7 @@ import (
 func (d Distributed) misalignedError(c Cursor, epochLength int) error {
 	position := c.Step * c.Global
 	return fault.OtherBatchf("sampler: the saved state is at position %d of epoch %d (step %d with global batch size %d), "+
-		"which is not a multiple of the new global batch size %d; resume from a checkpoint at %s%s",
+		"but that position is not a multiple of the new global batch size %d; resume from a checkpoint at %s%s",
 		position, c.Epoch, c.Step, c.Global, d.Global,
 		d.suggestCheckpoints(c, epochLength), d.suggestBatchSizes(position))
 }

@@ -81,7 +81,7 @@ func TestResumeError(t *testing.T) {
 		n, world, old, step, global int
 		want                        string
 	}{
-		{60000, 2, 128, 100, 96, "sampler: the saved state is at position 12800 of epoch 3 (step 100 with global batch size 128), which is not a multiple of the new global batch size 96; resume from a checkpoint at step 99 (position 12672) or step 102 (position 13056), or resume from this checkpoint with global batch size 80 or 100"},
+		{60000, 2, 128, 100, 96, "sampler: the saved state is at position 12800 of epoch 3 (step 100 with global batch size 128), but that position is not a multiple of the new global batch size 96; resume from a checkpoint at step 99 (position 12672) or step 102 (position 13056), or resume from this checkpoint with global batch size 80 or 100"},
 		{60000, 2, 128, 468, 96, "a checkpoint at step 468 (position 59904) or"}, // fits, so there is no error
 		{60000, 2, 128, 467, 96, "a checkpoint at step 465 (position 59520) or step 468 (position 59904), or resume from this checkpoint with global batch size 64 or 128"},
 		{60000, 2, 128, 467, 100, "a checkpoint at step 450 (position 57600) or the end of the epoch, or"},

@@ -105,10 +105,10 @@ class TorchdataState:
         elif samplers.epoch_sampler is None and not isinstance(sampler, (SequentialSampler, list, range)):
             # The epoch is over, so there is no order to recover. But this sampler may shuffle without set_epoch.
             warn(
-                f"The state saved by torchdata does not record the shuffle order of {type(sampler).__name__}, so "
-                "earlier shuffles may repeat. To avoid this, restore the random number generator that shuffles the "
-                "rows, or set a new seed. The loader's state is from the end of an epoch, so you do not need to load "
-                "it."
+                f"The state saved by torchdata does not record the shuffle order of {type(sampler).__name__}, so the "
+                "next epochs may repeat the order of earlier ones. To avoid this, set a new seed, or restore the "
+                "random number generator that shuffles the rows. The state was saved between epochs, so you do not "
+                "need to load it."
             )
 
     def _check_counts(self, record: Record, samplers: SamplerStack) -> None:
@@ -165,7 +165,7 @@ class TorchdataState:
         if again.checksum != checksum:
             raise load_error(
                 f"The saved state does not record how {type(sampler).__name__} shuffled this epoch.",
-                f"{AT_THE_END}. Alternatively, start a new epoch without loading the state",
+                f"{AT_THE_END}. To switch now, do not load the state, and start a new epoch",
             )
 
     def _load_sampler(self, record: Record, samplers: SamplerStack, sampler: Any) -> None:

@@ -108,8 +108,8 @@ def died(process: subprocess.Popen[bytes], advice: str) -> RuntimeError:
     status = process.wait()
     how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
     return RuntimeError(
-        f"The reader process (pid {process.pid}) {how}. To recover, {advice}. If the process is repeatedly killed by "
-        "signal 9, the machine may be out of memory."
+        f"The reader process (pid {process.pid}) {how}. To recover, {advice}. Repeated kills by signal 9 may mean "
+        "that the machine is out of memory."
     )
 
 

@@ -71,8 +71,8 @@ def encoded_image(data: object, mode: str, size: tuple[int, int]) -> NoReturn:
     This is normally never called, because rows.decode substitutes its make_image argument while unpickling.
     """
     raise RuntimeError(
-        "Cannot decode an image in a Stream's row, because shardfeed's native (Go) decoder is not available here. Set "
-        "SHARDFEED_NATIVE=0 to disable native decoding."
+        "Cannot decode an image in a Stream's row, because the row was unpickled without shardfeed's native image "
+        "decoder. Set SHARDFEED_NATIVE=0 to decode images in Python instead."
     )
 
 

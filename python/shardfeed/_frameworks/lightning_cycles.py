@@ -88,7 +88,7 @@ def warn_of_old_cycles(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
     epochs, batch = divmod(loop.epoch_loop.batch_progress.total.processed - 1, max(loop._combined_loader.limits))
     if saved_epoch < epochs * cycles + batch // len(loader):
         warn(
-            "The checkpoint appears to be from shardfeed v0.5.0, which numbered epochs differently when training "
-            "with several Loaders of different lengths. An epoch in progress is not affected, but later epochs "
-            "will be shuffled differently than in the saved run."
+            "Later epochs will be shuffled differently than in the saved run, although an epoch in progress is not "
+            "affected. The checkpoint appears to be from shardfeed v0.5.0, which numbered epochs differently when the "
+            "Loaders had different lengths."
         )

@@ -264,8 +264,8 @@ def _read_again(loop: Any) -> None:
     except Exception as error:
         warn(
             "The DataLoader's position was not restored, because shardfeed was imported after Lightning loaded the "
-            "checkpoint. Import shardfeed before you call fit(). (shardfeed tried to reload the checkpoint with "
-            f"weights_only=True, which raised {type(error).__name__}.)"
+            f"checkpoint, and reading the checkpoint again with weights_only=True raised {type(error).__name__}. "
+            "Import shardfeed before you call fit()."
         )
         resumes.positioned.update(loader._position().times for loader in filter(is_ours, _loaders(loop)))
 

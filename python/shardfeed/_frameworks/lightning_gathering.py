@@ -31,7 +31,10 @@ def of_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
     except RuntimeError:
         if not trainer.interrupted:
             raise
-    _warn_of_one_state("An exception interrupted this rank, and the other ranks are not saving a checkpoint.")
+    _warn_of_one_state(
+        "The loader states of the other ranks could not be gathered, because an exception interrupted training on "
+        "this rank."
+    )
     return None
 
 

@@ -37,10 +37,9 @@ def check(prepared: Any, batches: int, processes: int, accumulation: int) -> Non
         return
     _longest[prepared] = (0, "")
     warn(
-        f"The learning rate schedule has {steps} steps and may run {processes} times too fast. Accelerate advances the "
-        f"scheduler {processes} times per optimizer step (once per process), but the Loader's length ({batches}) only "
-        "counts the batches of one process. Compute the number of steps from len(loader) * accelerator.num_processes, "
-        "or do not pass the scheduler to accelerator.prepare()."
+        f"The learning rate schedule has {steps} steps and may run {processes} times too fast, because Accelerate "
+        f"advances it once per process at every optimizer step. The Loader's length ({batches}) covers only one "
+        "process, so compute the number of steps from len(loader) * accelerator.num_processes."
     )
 
 

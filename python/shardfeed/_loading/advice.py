@@ -37,9 +37,9 @@ def check_epoch(loaded: int | None, epoch: int) -> None:
     """Warn if set_epoch(epoch) has discarded a loaded state. loaded is that state's epoch, or None if there is none."""
     if loaded is not None:
         warn(
-            f"The loaded state was saved in epoch {loaded}, but set_epoch({epoch}) was called, so the Loader will not "
-            'resume from the saved position. To resume there, start the training loop at state["epoch"]. An epoch '
-            "computed from the step count may be wrong."
+            f"The Loader will not resume from the saved position: the loaded state was saved in epoch {loaded}, but "
+            f'set_epoch({epoch}) was called. Start the training loop at state["epoch"] instead of computing the epoch '
+            "from the step count."
         )
 
 
@@ -47,9 +47,9 @@ def check_count(loaded: int, counted: int) -> None:
     """Warn if a program asks to skip `counted` batches of an endless Stream, but its state is at batch `loaded`."""
     if loaded != counted:
         warn(
-            f"The training loop asked to skip {counted} batches, but the Loader will resume after {loaded} batches "
-            "instead, as recorded in its saved state. The counts can differ if the global batch size has changed or "
-            "batches were skipped earlier. To skip more batches, call loader.skip(n)."
+            f"The Loader is ignoring the training loop's request to skip {counted} batches, because its saved state "
+            f"says to resume after {loaded} batches. This is expected if the global batch size has changed or batches "
+            "were skipped earlier. To skip more batches, call loader.skip(n)."
         )
 
 

@@ -156,9 +156,9 @@ class Count:
             # If the program has skipped nothing, defer the warning: its training loop may yet discard those batches.
             give_warning = warn if self.skip else resumes.warn_unless_loop_skips
             give_warning(
-                f"Training resumes after {batch} batches of epoch {epoch}, but the Loader was saved after "
-                f"{state['batch']} batches of epoch {state['epoch']}, so some rows will be repeated. "
-                "Pass the number of batches to skip_first_batches, not the number of optimizer steps."
+                f"Some rows will be repeated, because training resumes after {batch} batches of epoch {epoch}, but the "
+                f"Loader's state was saved after {state['batch']} batches of epoch {state['epoch']}. Pass the number "
+                "of batches to skip_first_batches, not the number of optimizer steps."
             )
 
     def _try_load(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:

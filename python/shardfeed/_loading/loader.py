@@ -557,8 +557,8 @@ class Loader:
         """Return the number of batches that this rank reads in an epoch."""
         if is_endless(self._reader):
             raise TypeError(
-                "The Loader has no len() because its Stream is endless. Use Stream(..., length=n) or mix(..., length=n) for epochs of n rows, "
-                "or limit the number of steps with itertools.islice or max_steps."
+                "The Loader has no len() because its Stream is endless. For epochs of n rows, use Stream(..., "
+                "length=n) or mix(..., length=n). To train without epochs, set a step limit such as max_steps."
             )
         self._locate()
         self._length = int(self._reader.table["batches"]) if self._own is None else self._own.batches()
@@ -795,8 +795,9 @@ class Loader:
             self._length = None
             warn(
                 f"len(loader) changed from {length} to {now} because this process is now rank {place.rank} of "
-                f"{place.world_size}. Compute anything that depends on the length, such as a learning rate schedule, after "
-                "initializing the process group, or pass rank and world_size to the Loader."
+                f"{place.world_size}. A learning rate schedule or other value computed from the old length may be "
+                "wrong. Initialize the process group before you call len(loader), or pass rank and world_size to the "
+                "Loader."
             )
 
     @property

@@ -329,8 +329,9 @@ class Position:
             return self._snapshot()
         if back > len(self._history):
             raise ValueError(
-                f"back={back} is out of range: state_dict() can currently rewind at most {len(self._history)} "
-                f"batches. The Loader remembers up to {_HISTORY} batches since the last load_state_dict()."
+                f"back={back} is out of range: state_dict() can currently rewind at most {len(self._history)} batches. "
+                f"The Loader keeps the positions of only the last {_HISTORY} batches, and load_state_dict() clears "
+                "them."
             )
         return self._history[-back]
 

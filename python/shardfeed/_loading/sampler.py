@@ -56,9 +56,9 @@ class OwnSampler:
         if saved_at_epoch_end:
             return epoch + 1, 0, self._steps(epoch + 1, rows)
         raise ValueError(
-            f"Cannot resume: the sampler's first {skip} batches of epoch {epoch} differ from the saved run. Make the "
-            f"sampler deterministic by calling sampler.set_epoch({epoch}) or generator.manual_seed(seed + epoch) "
-            "before each epoch. Also check that the batch size is unchanged, and that each rank loads its own state."
+            f"Cannot resume: the sampler's first {skip} batches of epoch {epoch} differ from the saved run. Seed the "
+            f"sampler before each epoch, for example with sampler.set_epoch({epoch}). Also check that the batch size "
+            "is unchanged, and that each rank loads its own state."
         )
 
     def _steps(self, epoch: int, rows: int) -> Iterator[Step]:

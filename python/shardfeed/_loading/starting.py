@@ -82,8 +82,8 @@ def _start(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Po
         if isinstance(error, (pickle.PicklingError, AttributeError, TypeError)):
             raise TypeError(
                 f"The {method} start method requires picklable code, but pickling failed: {error}. Define your "
-                "functions and classes at the top level of an importable module and remove unpicklable attributes, "
-                "or use the fork start method or num_workers=0."
+                "functions and classes at the top level of an importable module, and remove unpicklable attributes. "
+                "To run without workers, set num_workers=0."
             ) from error
         raise
     return pool

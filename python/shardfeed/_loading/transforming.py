@@ -83,8 +83,8 @@ class InWorkers:
         finally:
             self.abort()
         return RuntimeError(
-            f"The workers running {self._task.doing} lost their connection to the reader process. "
-            "Call iter(loader) again to restart them."
+            f"Data loading stopped, because the workers running {self._task.doing} lost their connection to "
+            "shardfeed's reader process. Call iter(loader) again to restart them."
         )
 
     def abort(self) -> None:

@@ -73,7 +73,10 @@ def ratio(transform: Transform, v2: bool) -> list[float]:
         if (low, high) not in _logarithms:
             _logarithms[low, high] = torch.log(torch.tensor([low, high], dtype=torch.float32, device="cpu")).tolist()
         if transform._log_ratio.tolist() != _logarithms[low, high]:
-            raise Refusal("the ratio attribute was modified after the transform was created")
+            raise Refusal(
+                "the transform's ratio attribute was modified after construction, which the native transform does not "
+                "support"
+            )
     return [low, high]
 
 

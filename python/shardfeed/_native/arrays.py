@@ -93,7 +93,7 @@ def _images(data: Any, kind: _Kind, rows: Array) -> ImageRows:
             f"dataset.data has an unsupported dtype or number of dimensions: {array.dtype}, ndim={array.ndim}"
         )
     if not -len(array) <= rows.min() <= rows.max() < len(array):
-        raise IndexError("a sample index is out of range")
+        raise IndexError("a sample index is out of range for dataset.data")
     axes = kind.axes[array.ndim]
     # CIFAR, SVHN and STL10 hold transposed views. Copying them in the order of their memory is many times faster.
     order = sorted(range(1, array.ndim), key=lambda axis: -array.strides[axis])

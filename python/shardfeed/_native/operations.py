@@ -168,7 +168,10 @@ def _policy(transform: Transform, v2: bool, state: ImageState) -> Translated:
         signed = [name for name, (_, is_signed) in space.items() if is_signed]
         is_stock = magnitudes == originals.functions(cls.__module__, cls.__name__).get("<lambda>")
         if not is_stock or tuple(space) != _POLICY or tuple(signed) != _POLICY[1:10]:
-            raise Refusal("the transform's attribute _AUGMENTATION_SPACE is patched")
+            raise Refusal(
+                "the transform has a modified list of augmentations (_AUGMENTATION_SPACE), which the native transform "
+                "does not support"
+            )
     bins = integer("num_magnitude_bins", transform.num_magnitude_bins, 2)
     op = {
         "Op": cls.__name__,

@@ -207,11 +207,17 @@ def _translate_one(transform: Transform, state: ImageState) -> Translated:
     if translator is None or library == _TORCH:
         raise Refusal("the transform has no native implementation")
     if library == _V1 and state.wrapped and name != "Normalize":
-        raise Refusal("the transform's output type varies randomly when the input is a tv_tensors.Image")
+        raise Refusal(
+            "torchvision v1 transforms are not supported natively on a tv_tensors.Image, because their output type "
+            "can vary"
+        )
     try:
         if library == _V2 and not operations.accepts(transform, state):
             if name not in _CONVERSIONS:
-                raise Refusal("the transform's attribute _transformed_types is patched")
+                raise Refusal(
+                    "the transform has a modified list of input types (_transformed_types), which the native "
+                    "transform does not support"
+                )
             return {"Op": "Identity"}, state
         return translator(transform, library == _V2, state)
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError) as error:
@@ -224,7 +230,9 @@ def _random_apply(transform: Transform, v2: bool, state: ImageState) -> Translat
         raise Refusal("the list of nested transforms is empty or invalid")
     ops, after = _translate_all(_flatten(members), state)
     if (after.form, after.channels, after.wrapped) != (state.form, state.channels, state.wrapped):
-        raise Refusal("the transform's output type varies randomly between samples")
+        raise Refusal(
+            "a randomly applied transform that changes the image's type or channels is not supported natively"
+        )
     least = (min(state.least[0], after.least[0]), min(state.least[1], after.least[1]))
     state = state.with_info(KEPT if after.info == state.info else UNKNOWN)._replace(least=least)
     return {"Op": "RandomApply", "P": number("p", transform.p), "Then": ops, "V2": v2}, state

@@ -204,8 +204,8 @@ def check_code(
         if transformed and ("Mean" in fields or "Std" in fields):
             raise ValueError(
                 f"mean and std cannot be combined with a transform on column {name!r}, because the transform would "
-                "receive normalized images. Remove mean and std, and normalize at the end of the transform. If the "
-                "transform does not need this column, pass transform as a dict with only the other columns."
+                "receive normalized images. Remove mean and std, and normalize at the end of the transform. To "
+                "transform only the other columns, pass transform={column: function}."
             )
         if fields.get("Type") == "bfloat16" and not tensors:
             if has_code:

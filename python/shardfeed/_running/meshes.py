@@ -27,9 +27,9 @@ def place_in(mesh: Any) -> tuple[int, int]:
     for name, size in zip(mesh.mesh_dim_names or (), mesh.shape):
         if size > 1 and _words(name) & _MODEL_WORDS:
             raise ValueError(
-                f"mesh includes the model-parallel dimension {name!r}, whose ranks would each receive different rows. "
-                'Pass only the data-parallel dimensions, such as mesh["dp"]. '
-                "If different rows are intended, pass rank and world_size instead."
+                f"The mesh argument includes the model-parallel dimension {name!r}, so ranks that share one model "
+                'replica would receive different rows. Pass only the data-parallel dimensions, such as mesh["dp"]. If '
+                "those ranks need different rows, pass rank and world_size instead."
             )
     coordinate = mesh.get_coordinate()
     if coordinate is None:

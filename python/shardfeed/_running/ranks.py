@@ -79,8 +79,8 @@ class Ranks:
             owner_rank, owner_size = self._process
             raise ValueError(
                 f"This Loader was created with a device mesh on rank {owner_rank} (world size {owner_size}), and "
-                "cannot be used with a different rank or world size. Create a new Loader on each rank, and load the "
-                "original Loader's state_dict() into it."
+                "cannot be used with a different rank or world size. Create a separate Loader on each rank. To keep "
+                "the position, load this Loader's state_dict() into each new Loader."
             )
 
     def _has_argument(self) -> bool:

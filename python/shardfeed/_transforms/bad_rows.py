@@ -72,7 +72,10 @@ class BadRows:
                 return self._load_replacement(step, candidate)
             except BaseException as candidate_error:
                 row_to_skip, failure = candidate, self._failure_or_raise(candidate, candidate_error)
-        raise Failure(first_failure.error, f"row {row} (no readable row was found to replace it)")
+        raise Failure(
+            first_failure.error,
+            f"row {row} (skip_bad cannot skip this row, because no readable row was found to replace it)",
+        )
 
     def _count_against_limit(self, row: int, failure: Failure) -> None:
         """Record a bad row, or raise a Failure if that would exceed skip_bad. This bounds the search in replace."""

@@ -111,7 +111,8 @@ class ImageDecoder:
         if error:
             # This isn't the fault of a row, so use an error type that skip_bad never skips.
             raise ConnectionError(
-                f"The image decoding process failed: {error}. Set SHARDFEED_NATIVE=0 to disable this process."
+                f"The image decoding process failed: {error}. Set SHARDFEED_NATIVE=0 to decode images in Python "
+                "instead."
             )
 
     def _decode_or_error(self, contents: list[Content]) -> str:

@@ -55,8 +55,8 @@ class Kept:
         first_type, first_shape = self._item_type
         if array.shape[1:] != first_shape and self._name == _POSITIONS:
             raise ValueError(
-                f"Column {_POSITIONS!r} must have the same shape in every document, apart from the number of tokens: "
-                "either [tokens], or [axes, tokens] with the same number of axes."
+                f"Column {_POSITIONS!r} has incompatible shapes in different documents. Use shape [tokens] in every "
+                "document, or shape [axes, tokens] with the same number of axes in every document."
             )
         if array.shape[1:] != first_shape:
             raise ValueError(

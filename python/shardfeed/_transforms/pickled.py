@@ -54,8 +54,8 @@ class PickledRows:
         offsets = numpy.array([0, *accumulate(map(len, self._pickles))])
         if offsets[-1] >= 2**31:
             raise ValueError(
-                f"The transform's output is too large: {offsets[-1]} bytes for one batch of input rows, which must "
-                "produce less than 2 GiB. Return fewer or smaller rows."
+                f"The transform's output is too large: it returned {offsets[-1]} bytes for one batch of input rows, "
+                "but the limit is 2 GiB. Return fewer or smaller rows."
             )
         digests = numpy.array(self._digests, "<u4")
         digest_offsets = numpy.arange(0, digests.nbytes + 1, 4, dtype="int32")

@@ -100,8 +100,8 @@ class StreamTrials:
         if trial_keys == keys:
             return None
         return ValueError(
-            f"The transform returned rows with keys {keys}, but it returned keys {trial_keys} when shardfeed first ran "
-            "it in a separate process to detect the columns. Make the transform return the same keys in every process."
+            f"The transform returned rows with keys {keys}, but it returned keys {trial_keys} during a trial run in "
+            "another process. Make the transform return the same keys in every process."
         )
 
     def end(self) -> None:

@@ -114,8 +114,8 @@ class Tokens:
         if differing_keys.difference(self._options.optional):
             raise ValueError(
                 f"The transform returned rows with different keys: {sorted(self._expected_keys, key=str)} and "
-                f"{sorted(row, key=str)}. Return the same keys for every row. To make a key optional, add it to the "
-                "Stream's `fill` option (per-token values) or to pack(keep=...) (per-document values)."
+                f"{sorted(row, key=str)}. Return the same keys for every row. A key may be missing only if it is "
+                "listed in the Stream's `fill` option or in pack(keep=...)."
             )
 
     def add_all(self, rows: list[Sample]) -> None:

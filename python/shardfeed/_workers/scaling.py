@@ -176,6 +176,6 @@ class Scaler:
         self._publish_memory_limits()
         running = sum(worker.has_started() for worker in workers)
         warn(
-            f'Failed to start a new worker: {reason}. num_workers="auto" will continue with {running} workers, '
-            "and will no longer replace workers that exceed the memory limit."
+            f"Failed to start a new worker: {reason}. The loader will continue with {running} workers. It will no "
+            "longer replace workers that exceed the memory limit, so memory use may grow."
         )

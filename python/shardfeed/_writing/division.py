@@ -36,8 +36,8 @@ def files_of_stream(stream: Stream) -> Files:
     files = stream._files
     if not isinstance(files, Streamed) or files.length:
         raise TypeError(
-            "write() does not support a Stream with a fixed length, or a packed or mixed Stream. Write a plain Stream "
-            "first, then apply length, pack() or mix() when you read the output."
+            "write() does not support a Stream with a fixed length, or one created by pack() or mix(). Write a plain "
+            "Stream instead. You can set a length, pack or mix when you read the written dataset."
         )
     return Files.changed(files)
 

@@ -188,9 +188,9 @@ class _Driver:
         if self._length is not None and used != self._length:
             raise ValueError(
                 f"The Dataset has {self._length} rows, but the executor's workers read {used} rows from its files. "
-                "This can happen with skip_bad if column types differ between files. Run `shardfeed index` with "
-                "--skip-bad and the Dataset's other reading options, and pass the index to write(), so that all "
-                "workers use the same column types."
+                "With skip_bad, workers can skip different rows if column types differ between files. To prevent "
+                "this, create an index with `shardfeed index --skip-bad` and the Dataset's reading options, and pass "
+                "that index to write()."
             )
 
     def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:
@@ -225,8 +225,8 @@ class _Driver:
             else "The rows from different workers could not be compared"
         )
         warn(
-            f"{_WORKERS_DIFFER}. {verdict}. If these differences could affect the output, delete {self._settings.path} "
-            "and write it again with identical workers."
+            f"{_WORKERS_DIFFER}, so the output may be inconsistent. {verdict}. To be sure of consistent output, "
+            f"delete {self._settings.path} and write it again with identical workers."
         )
 
     def _checks(self, numbers: list[int], parts: dict[int, target.PartStatus]) -> list[Check]:

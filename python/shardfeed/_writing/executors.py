@@ -95,9 +95,9 @@ class TaskRunner:
 def died(lost: TaskLost) -> RuntimeError:
     """Return the error for a task that was lost after the executor had run others."""
     return RuntimeError(
-        f"The executor failed to complete {lost.task.name}, possibly because a worker died ({_summary(lost)}). The "
-        "rows written so far are kept. Call write() again with resume=True, using a new executor if this one is "
-        "broken. If the error recurs, check the workers' memory and time limits."
+        f"The executor failed to complete {lost.task.name} ({_summary(lost)}). A worker may have died, for example by "
+        "exceeding its memory or time limit. To continue from the rows already written, call write() again with "
+        "resume=True and a working executor."
     )
 
 
@@ -113,8 +113,8 @@ def unsendable(lost: TaskLost, data: object) -> Exception:
     if "pickl" in cause or "serializ" in cause or isinstance(lost.__cause__, (AttributeError, ImportError, TypeError)):
         return TypeError(f"The executor failed to pickle or unpickle {code} ({_summary(lost)}). {advice}")
     return RuntimeError(
-        f"The executor failed to run its first task ({_summary(lost)}). If a worker died, call write() again with "
-        f"resume=True and a working executor. Otherwise, the workers may be unable to unpickle {code}. {advice}"
+        f"The executor failed to run its first task ({_summary(lost)}). A worker may have died, or failed to unpickle "
+        f"{code}. Fix the cause, then call write() again with resume=True. To avoid pickling errors: {advice}"
     )
 
 

@@ -139,8 +139,8 @@ class HeldScan:
                 yield HeldRows.of(block["number"], group.number, block["first"], block["rows"], block["file"], names)
         if self._next < span.start:
             raise ValueError(
-                f"Expected the source to have at least {span.start} rows, but it has {self._next}. Make sure that the "
-                "source has not changed since the write started."
+                f"The source has only {self._next} rows, but write() needs to continue from row {span.start}. Make "
+                "sure that the source has not changed since the write started."
             )
 
     def _open(self, calls: Calls) -> bool:

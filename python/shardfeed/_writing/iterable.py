@@ -48,8 +48,8 @@ class SequentialRows:
         self._next += sum(1 for _ in islice(self._rows, first - self._next))
         if self._next < first:
             raise ValueError(
-                f"Expected the source to have at least {first} rows, but it has {self._next}. Make sure that the "
-                "source has not changed since the write started."
+                f"The source has only {self._next} rows, but write() needs to continue from row {first}. Make sure "
+                "that the source has not changed since the write started."
             )
         while rows := list(islice(self._rows, min(BLOCK, span.stop - self._next))):
             positions = range(self._next, self._next + len(rows))

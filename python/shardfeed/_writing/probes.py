@@ -210,8 +210,8 @@ def _compare(
     )
     raise ValueError(
         f"Directory {folder} contains rows from a different write. The transform or the source has changed: rows "
-        f"{different.first} to {different.span[-1]} have different values than {when}. Use the same source, transform "
-        f"and settings, or delete {folder} to start over." + (advice if variable else "")
+        f"{different.first} to {different.span[-1]} now have different values than {when}. Restore the original "
+        "source, transform and settings, or delete the directory to start over." + (advice if variable else "")
     )
 
 
@@ -247,8 +247,8 @@ def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
             "other rows could be affected,"
         )
     warn(
-        f"{what} delete the output {'prefix' if '://' in kept else 'directory'} and start over. Otherwise, write() "
-        f"keeps {kept}."
+        f"{what} delete the output {'prefix' if '://' in kept else 'directory'} and start over. For now, write() keeps "
+        f"{kept}."
     )
 
 

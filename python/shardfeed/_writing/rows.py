@@ -347,8 +347,8 @@ def _warn_of_paths(first: Sequence[object]) -> None:
     if first and all(isinstance(row, str) and os.path.exists(row) for row in first):
         warn(
             f"write() is storing file paths such as {str(first[0])!r}, not the contents of the files. To write the "
-            "contents, pass shardfeed.concat(list(paths)). To store the paths without this warning, set "
-            'names=["path"].'
+            "contents, pass shardfeed.concat(list(paths)) as the source. If you meant to store the paths, pass "
+            'names=["path"] to silence this warning.'
         )
 
 

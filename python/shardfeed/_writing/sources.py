@@ -370,7 +370,10 @@ def _row_of_batch(data: Any, row: int) -> object:
     """Return one row of a Dataset that has only __getitems__, by asking for a batch of one."""
     for item in data.__getitems__([row]):
         return item
-    raise IndexError("__getitems__ returned no rows. It may have raised StopIteration internally.")
+    raise IndexError(
+        "The Dataset's __getitems__ method returned no rows when one was requested. Check whether it raises "
+        "StopIteration internally."
+    )
 
 
 def _row_of_arrays(columns: Mapping[Any, Any], kind: type | None, row: int) -> object:

@@ -71,8 +71,8 @@ def check_source(data: object) -> None:
         Stream(data)  # a Stream only lists the files, while a Dataset might read them all
     except FileNotFoundError as error:
         raise FileExistsError(
-            f"{str(error).rstrip('.')}. The output path already exists, so the arguments may be swapped. The correct "
-            "order is write(output, source)."
+            f"{str(error).rstrip('.')}. The source was not found but the output path already exists, so the arguments "
+            "may be swapped. The correct order is write(output, source)."
         ) from None
     except (OSError, ValueError):
         pass  # the source exists, so the error about the output comes first

@@ -32,8 +32,9 @@ def joined(data: object, transform: object, batched: bool, names: Sequence[str] 
     if isinstance(data, Stream) and isinstance(data._files, Streamed) and data._files.function is not None:
         for name in data._files.options.keys() & {"pad", "pad_multiple", "max_length"}:
             raise ValueError(
-                f"write() does not support a Stream that has both a transform and {name}, because {name} applies to "
-                f"batches. Pass {name} to the Loader that reads the output instead."
+                f"write() cannot apply {name} to a Stream that has a transform, because {name} applies to batches and "
+                f"write() stores individual rows. Pass {name} to the Loader that reads the written dataset, not to "
+                "the Stream."
             )
         transforms.append(WriteTransform(data._files.function, data._files.batched))
     if callable(transform):

@@ -169,7 +169,8 @@ def check_exact(value: Any) -> None:
         if float(value) != value:
             advice = "Use the same type for all values in the column, or convert the integer with float()."
             raise ValueError(
-                f"The column must be stored as float64, which cannot represent the integer {value} exactly. {advice}"
+                f"Cannot store the integer {value} exactly, because other values in its column require the type "
+                f"float64. {advice}"
             )
     elif not isinstance(value, float):
         for item in value:

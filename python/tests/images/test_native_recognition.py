@@ -178,11 +178,13 @@ def test_means_come_in_many_types(mean):
         ([v2.ToImage(), v2.ToDtype(torch.float32)], "ToDtype: scale=False"),
         (
             [v2.ToImage(), v1.RandomHorizontalFlip()],
-            "RandomHorizontalFlip: the transform's output type varies randomly when the input is a tv_tensors.Image",
+            "RandomHorizontalFlip: torchvision v1 transforms are not supported natively on a tv_tensors.Image, "
+            "because their output type can vary",
         ),
         (
             [v1.RandomApply([v1.Grayscale()])],
-            "RandomApply: the transform's output type varies randomly between samples",
+            "RandomApply: a randomly applied transform that changes the image's type or channels "
+            "is not supported natively",
         ),
         (
             [v1.RandomApply([v1.RandomRotation(5)])],
@@ -342,10 +344,10 @@ def test_changed_tables_of_v2_are_not_bypassed(monkeypatch):
     space = v2.RandAugment._AUGMENTATION_SPACE
     for change in ({"Rotate": space["ShearX"]}, {"Rotate": (space["Rotate"][0], False)}, {"Invert": space["Identity"]}):
         with mock.patch.dict(space, change):
-            assert "_AUGMENTATION_SPACE is patched" in translate(recipe).reason
+            assert "modified list of augmentations (_AUGMENTATION_SPACE)" in translate(recipe).reason
     assert translate(recipe).reason == ""
     monkeypatch.setattr(v2.RandAugment, "_transformed_types", (torch.Tensor,))
-    assert "_transformed_types is patched" in translate(recipe).reason
+    assert "modified list of input types (_transformed_types)" in translate(recipe).reason
 
 
 @both_versions

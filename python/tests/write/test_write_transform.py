@@ -156,7 +156,7 @@ def test_resume_says_what_has_changed(tmp_path, kind):
     for change, said in [
         ({"rows_per_shard": 5}, "rows_per_shard changed from None to 5"),
         ({"data": dicts()[::-1]}, "the source's data changed from"),
-        ({"data": dicts(100)}, "rows changed from 300 to 100|source to have at least .* rows, but it has 100"),
+        ({"data": dicts(100)}, "rows changed from 300 to 100|source has only 100 rows, but .* from row"),
         ({"transform": dict}, "The transform or the source has changed"),
         ({"part": (1, 2)}, "parts changed from 1 to 2|part argument requires data that supports len"),
     ]:

@@ -384,7 +384,7 @@ def check_accelerate_skipping_the_batches_of_a_prepared_loader():
     for step in MIDDLE, 2 * STEPS - 1:
         assert_exact(in_accelerate, step, whole, make=loader, sets_epoch=True, continues=True)
     assert_warns(
-        ["some rows will be repeated. Pass the number of batches"],
+        ["Some rows will be repeated, because training resumes", "Pass the number of batches"],
         in_accelerate,
         2 * STEPS - 1,
         whole,

@@ -91,7 +91,7 @@ def before_two_ranks(rank, world):
     with pytest.warns(UserWarning, match="ended epoch 0 after 3 of 5 batches"):
         assert by_lightning(load(LENGTH), 3, 5) == WANT[5:7]
     resumes(by_accelerate, None, [7, 12], skips=True)
-    with pytest.warns(UserWarning, match="skip 3 batches, but the Loader will resume .* after 12"):
+    with pytest.warns(UserWarning, match="skip 3 batches, because its saved state says to resume after 12"):
         accelerator, loader = Accelerator(), load()
         accelerator.prepare(loader)
         accelerator.load_state("accelerate/7")
@@ -100,7 +100,7 @@ def before_two_ranks(rank, world):
     with pytest.raises(ValueError, match="shardfeed_loaders_0.json.*seed"):
         by_accelerate(load(seed=1), 7, 8)
     by_trainer(load(), 0, 2)
-    with pytest.warns(UserWarning, match="skip 4 batches, but the Loader will resume .* after 2"):
+    with pytest.warns(UserWarning, match="skip 4 batches, because its saved state says to resume after 2"):
         assert by_trainer(load(), 2, 4, accumulation=2) == WANT[2:6]
     by_trainer(load(), 0, 2)
 
