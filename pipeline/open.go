@@ -116,7 +116,7 @@ func newPipeline(cfg Config) (*Pipeline, error) {
 func (c Config) restrict(s *view.Set) (*view.Set, error) {
 	if c.Select != nil || c.Sampler != nil {
 		const advice = "omit the option, and drop or repeat rows in the stream's transform"
-		if err := s.RefuseStreams("Config.Sampler or Config.Select", advice); err != nil {
+		if err := s.RefuseStreams("choosing rows with Config.Sampler or Config.Select", advice); err != nil {
 			return nil, err
 		}
 	}

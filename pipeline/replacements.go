@@ -130,8 +130,8 @@ func (a *allowedRows) fittingFirst(allowed *view.Allowed, row int) iter.Seq[int]
 	}
 	warnOfOversize := func() {
 		a.warned.Do("limit", func() {
-			a.cfg.Warn("a length bucket exceeds its size limit because an unreadable row was replaced with a longer one; " +
-				"filter out unreadable rows before bucketing")
+			a.cfg.Warn("a batch exceeds the bucket size limit because an unreadable row was replaced with a longer row; " +
+				"to prevent this, filter out unreadable rows before bucketing")
 		})
 	}
 	return allowed.Limit.FittingFirst(allowed.After(row), row, allowed.BucketRows(row), warnOfOversize)

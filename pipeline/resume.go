@@ -70,9 +70,9 @@ func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*plan
 	savedSettings := batchSettings{ranks: saved.shape.Ranks, accumulation: saved.shape.Batches, global: c.Global}
 	settings := batchSettings{ranks: max(1, r.cfg.World), accumulation: r.cfg.accumulation(), global: r.fresh.sampler.Global}
 	if settings != savedSettings {
-		return nil, c, fmt.Errorf("sampler: the state was saved in the middle of an optimizer step (after batch %d of epoch %d): "+
-			"the saved run used %v, but this run uses %v; restore the original settings, "+
-			"or resume from the end of an optimizer step, such as after batch %d or %d",
+		return nil, c, fmt.Errorf("sampler: cannot change the batch settings in the middle of an optimizer step: "+
+			"the state was saved after batch %d of epoch %d with %v, but this run uses %v; "+
+			"restore the original settings, or load a state saved right after batch %d or %d",
 			c.Step, c.Epoch, savedSettings, settings, stepStart, stepEnd)
 	}
 	if !r.cfg.AllowChanges {
@@ -83,9 +83,9 @@ func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*plan
 	strict.cfg.AllowChanges = false
 	next, at, err := strict.resumeAtBoundary(saved.cursor)
 	if err != nil {
-		return nil, c, fault.Optionf("sampler: the state was saved in the middle of an optimizer step (after batch %d of epoch %d), "+
-			"and Config.AllowChanges applies only between optimizer steps: %w; "+
-			"if the dataset has changed, resume from the end of an optimizer step, such as after batch %d or %d",
+		return nil, c, fault.Optionf("sampler: cannot resume in the middle of an optimizer step (after batch %d of epoch %d): %w; "+
+			"Config.AllowChanges applies only between optimizer steps, "+
+			"so if the dataset has changed, load a state saved right after batch %d or %d",
 			c.Step, c.Epoch, err, stepStart, stepEnd)
 	}
 	return next, at, nil

@@ -22,7 +22,7 @@ func (r resumer) resumeCounted(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if savedWithStreams := streamstate.Describes(c.Order); savedWithStreams {
 		return nil, c, errors.New("sampler: the saved state is from a different dataset: " +
 			"the original dataset contained a stream, but the current one does not; " +
-			"use the original dataset, or keep the stream in the mixture with weight 0")
+			"add the stream back (in a mixture, you can give it weight 0 to stop reading from it)")
 	}
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, c, err

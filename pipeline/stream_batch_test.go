@@ -99,7 +99,7 @@ func TestStreamRecordsOnlyBatchesThatNeedIt(t *testing.T) {
 		early.Step--
 		edited.Global = 8
 		wantText(t, newWorld(t, d, cfg, 1).resume(early), "settings were changed at that point")
-		wantText(t, newWorld(t, d, cfg, 1).resume(edited), "its global batch size (8) does not match its sampling order")
+		wantText(t, newWorld(t, d, cfg, 1).resume(edited), "its global batch size (8) is not the one that its sampling order was created for")
 	}
 }
 

@@ -94,7 +94,7 @@ func TestStreamJoinsAMixture(t *testing.T) {
 	}
 	w.skip = 9
 	_, _, err := w.try(1)
-	wantText(t, err, "the dataset or its settings were changed later in the run")
+	wantText(t, err, "before the run was resumed with a different dataset or settings")
 	later.Step = 9
 	wantText(t, w.resume(later), "settings were changed at that point")
 }

@@ -30,8 +30,8 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	// Transform has returned a new batch, or nil, which adoptBatch rejects below.
 	if out != nil && hasAmbiguousPadding(out, step) {
 		c.Warn("Config.Transform returned a batch without sample indices, " +
-			"so the padding rows are assumed to still be at the end; " +
-			"pass the input batch's Step to batch.FromStructs, and if you reorder the rows, reorder Step.Samples too")
+			"so if it reordered the rows, the wrong rows will be treated as padding; " +
+			"pass the input batch's Step to batch.FromStructs, with Step.Samples in the same order as the rows")
 	}
 	out, err = c.adoptBatch(out, step, "Config.Transform")
 	if err != nil {

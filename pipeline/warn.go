@@ -34,8 +34,8 @@ func (d *openData) warnOfUnevenBuckets(p *plan) {
 		if d.cfg.GlobalBatch != 0 { // the two options cannot be combined
 			advice = "set Config.GlobalBatch to the number of ranks"
 		}
-		d.cfg.Warn("a batch contains buckets of very different lengths, which are all padded to the longest; " +
-			advice + " and use gradient accumulation in the training loop")
+		d.cfg.Warn("batches may contain a lot of padding because each one combines several buckets of very different row lengths; " +
+			advice + ", and use gradient accumulation in the training loop to keep the effective batch size")
 	}
 }
 

@@ -41,8 +41,8 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	mixChanged := n.noteMixChanges(newStage, d.epochLength())
 	newStage = n.applyLaneChanges(d, s.Sources, newStage)
 	if isUnlimited := d.epochLength() == 0; isUnlimited && at.epoch() > 0 {
-		return n, errors.New("the saved state is past epoch 0, but a stream without an epoch length has only one " +
-			"epoch; set an epoch length")
+		return n, errors.New("the state was saved after the first epoch had ended, but the current stream is endless " +
+			"and has no later epochs; set an epoch length for the stream, as in the saved run")
 	}
 	n.Length = d.epochLength()
 	at = n.updateStages(d, c.Tail, newStage, at, mixChanged)
@@ -70,13 +70,13 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 	stageStart := position(last.From)
 	switch {
 	case !s.allowsBatchSize(c.Global) && c.Step > 0: // step 0 is row 0 with any batch size
-		return at, fault.OtherBatchf("the saved state is inconsistent: its global batch size (%d) does not match "+
-			"its sampling order; do not edit this field, even to resume with a different batch size", c.Global)
+		return at, fault.OtherBatchf("the saved state is inconsistent: its global batch size (%d) is not the one "+
+			"that its sampling order was created for; load the state exactly as it was saved", c.Global)
 	case s.Length == 0 && at.epoch() > 0:
 		return at, fmt.Errorf("the saved state is in epoch %d, but a stream without an epoch length only has epoch 0", at.epoch())
 	case at.before(stageStart):
-		return at, fmt.Errorf("cannot resume before row %d of epoch %d because the dataset or batch settings were changed at that point; "+
-			"to resume from an earlier position, load a state that was saved before the change", stageStart.row(), stageStart.epoch())
+		return at, fmt.Errorf("this state cannot be rewound past row %d of epoch %d, because the dataset or batch settings were changed at that point; "+
+			"to resume from an earlier position, load an earlier checkpoint", stageStart.row(), stageStart.epoch())
 	}
 	return at, nil
 }

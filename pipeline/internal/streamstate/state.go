@@ -132,7 +132,7 @@ func (s *State) validate() error {
 		}
 	}
 	if len(s.Stages) == 0 {
-		return errors.New("the saved history of dataset settings is empty")
+		return errors.New("the checkpoint does not record which dataset settings the run used")
 	}
 	// Let package sampler validate the slots and stages. It needs only the number of sources, and a global batch size
 	// that the last stage supports. If that stage stores none, one row per slot will do.

@@ -15,7 +15,8 @@ func Concat(children []*Set) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.RefuseStreams("concat", "use mix, or create one stream with a glob pattern that matches all files"); err != nil {
+	if err := s.RefuseStreams("concat", "to combine several streams, use mix instead of concat, "+
+		"or read all of their files as one stream with a glob pattern"); err != nil {
 		return nil, err
 	}
 	totalTokens := 0.0 // stays 0 unless the children are packed

@@ -41,7 +41,7 @@ func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*S
 // checkOptionsForOpenTable fails if Options.Fill or Options.Types would change the values of t. These options cannot
 // be applied to a table that is already open.
 func checkOptionsForOpenTable(name string, t *shards.Table, opts shards.Options) error {
-	const advice = "pass that option to records.Open or shards.Open instead"
+	const advice = "set the option when you call records.Open or shards.Open instead"
 	nullCounts := t.Nulls()
 	alreadyFilled := t.Traits().Filled
 	for i, c := range t.Columns() {
@@ -50,12 +50,12 @@ func checkOptionsForOpenTable(name string, t *shards.Table, opts shards.Options)
 		hasNulls := nullCounts != nil && nullCounts[i] > 0
 		isFilled := alreadyFilled[c.Name] || alreadyFilled["*"] // "*" stands for all columns
 		if wantsFill && hasNulls && !isFilled {
-			return fault.Optionf("pipeline: %s: Config.Fill cannot fill the %d nulls of column %q because the dataset is "+
-				"a shards.Table that is already open; "+advice, name, nullCounts[i], c.Name)
+			return fault.Optionf("pipeline: %s: cannot fill the %d nulls in column %q: Config.Fill does not apply to "+
+				"a table that is already open; "+advice, name, nullCounts[i], c.Name)
 		}
 		if actual, wanted := typeName(t, c), opts.Types[c.Name]; wanted != "" && wanted != actual {
-			return fault.Optionf("pipeline: %s: Config.Types cannot change column %q from %s to %s because the dataset is "+
-				"a shards.Table that is already open; "+advice, name, c.Name, actual, wanted)
+			return fault.Optionf("pipeline: %s: cannot convert column %q from %s to %s: Config.Types does not apply to "+
+				"a table that is already open; "+advice, name, c.Name, actual, wanted)
 		}
 	}
 	return nil

@@ -109,7 +109,7 @@ func (t *table) reopenWithColumns(columns []string) error {
 // openLists opens the same rows again, with only the given list columns. It does not change t.
 func (t *table) openLists(columns ...string) (Table, error) {
 	if t.stream != nil {
-		return nil, errors.New("cannot reopen a stream with different columns")
+		return nil, errors.New("cannot change which columns a stream reads after it has been opened")
 	}
 	opts := t.optionsForColumns(columns)
 	// A row may lack the columns in t.fills, because packing substitutes their fill values.

@@ -35,8 +35,8 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 	hasOtherRole := slices.Contains([]string{t.tokenColumn, inputIDs, labels, positionIDs}, name)
 	if !isFlatList || hasOtherRole {
 		return fault.Optionf("pipeline: invalid Packing.LossMask column %s in dataset %s: "+
-			"the mask must be a list with a 0 or 1 for each token (not JSON true or false), "+
-			"and cannot be the column that holds the tokens, labels or positions",
+			"the mask must be a separate column that holds a list with a 0 or 1 for each token "+
+			"(in JSON, write numbers instead of true and false)",
 			describeColumn(c), t.name)
 	}
 	return nil

@@ -30,8 +30,8 @@ func (b flatBatch) nestColumn(name string) (nested batch.Column, badRow int, err
 	for row := range nested.Rows {
 		nested.Data, err = b.appendNestedValue(nested.Data, fields, row)
 		if err != nil {
-			return nested, row, fmt.Errorf("cannot combine the datasets: failed to rebuild nested column %q from its "+
-				"flattened fields: %w; remove any truncation or fill options for those fields", name, err)
+			return nested, row, fmt.Errorf("cannot combine the datasets: failed to read nested column %q: %w; "+
+				"remove any options that truncate or fill the fields of this column", name, err)
 		}
 		if len(nested.Data) > math.MaxInt32 {
 			return nested, row, fmt.Errorf("column %q exceeds 2 GiB in a single batch; reduce the batch size", name)

@@ -65,8 +65,9 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 			return err
 		}
 		if found := isStored || r.anySourcePacks(name); !found {
-			return fault.Optionf("pipeline: a fill value is set for column %q, but %s has no per-token column with that name "+
-				"(for streams, only the first documents are checked); correct the name, or remove the fill value", name, t.name)
+			return fault.Optionf("pipeline: a fill value is set for column %q, but no such column was found in %s; "+
+				"correct the name, or remove the fill value (in a stream, the column must have "+
+				"one value per token and appear in the first documents)", name, t.name)
 		}
 	}
 	return nil
@@ -127,8 +128,8 @@ func (r *Reader) addOptionalFromOthers(t *table) error {
 				continue // without a fill value, the column is simply missing, which matchColumns reports later
 			}
 			if t.hasUnpackable(c.Name) { // treating the column as missing would silently discard its values
-				return fault.Optionf("pipeline: column %q is a list with one number per token in source %s, but not in source %s; "+
-					"fix the column in the latter source, or exclude it with Options.Columns", c.Name, other.name, t.name)
+				return fault.Optionf("pipeline: cannot pack column %q: it has one number per token in source %s, but not in source %s; "+
+					"store it as one number per token in both sources, or exclude it with Options.Columns", c.Name, other.name, t.name)
 			}
 			t.addOptional(asNumbers(c)) // a column of bytes is packed as lists of uint8
 		}

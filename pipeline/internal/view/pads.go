@@ -93,8 +93,8 @@ func (r *Reader) checkTokensArePadded(tokenColumn string) error {
 	i := columnIndex(r.Columns, tokenColumn)
 	hasFixedShape := i >= 0 && !r.Columns[i].Ragged()
 	if r.padMultiple() > 0 && hasFixedShape {
-		return fault.Optionf("pipeline: Options.PadMultiple is set, but column %q has a fixed shape and is not padded automatically; "+
-			"add this column and all other per-token columns to Options.Pad", tokenColumn)
+		return fault.Optionf("pipeline: Options.PadMultiple cannot pad token column %q, which has a fixed shape; "+
+			"set a padding value in Options.Pad for every column that has one value per token", tokenColumn)
 	}
 	return nil
 }

@@ -179,8 +179,8 @@ func stepOfReturnedRows(b *batch.Batch, requestedRows []int, step batch.Step) (b
 	if len(b.Samples) == len(step.Samples) {
 		return step, nil
 	}
-	return step, fmt.Errorf("pipeline: Data.Read returned samples %v, but %v were requested; "+
-		"it must return only requested samples", b.Samples, requestedRows)
+	return step, fmt.Errorf("pipeline: Data.Read returned a sample that was not requested: "+
+		"got samples %v, but requested %v", b.Samples, requestedRows)
 }
 
 // renumber translates the row numbers that Data.Read returned into sample numbers. requested[k] is the row

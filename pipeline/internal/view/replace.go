@@ -66,8 +66,8 @@ func replaceWithFirst(samples []int, lost *Losses, candidates func(sample int) i
 		replacement, ok := firstOf(candidates(sample))
 		if !ok {
 			source := lost.reader.rows.sourceOf(sample)
-			return nil, source.errorf("cannot replace the unreadable rows because all " +
-				"rows selected from this source are in missing or corrupt files; restore the files")
+			return nil, source.errorf("cannot skip the unreadable rows: no rows are left to replace them, because all " +
+				"selected rows of this source are in missing or corrupt files; restore the files")
 		}
 		replaced[k] = replacement
 	}

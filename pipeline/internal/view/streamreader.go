@@ -48,8 +48,8 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 	// When a run resumes with a different dataset or settings, the sampler returns -1 for the samples of earlier steps.
 	const unknownSample = -1
 	if slices.Contains(samples, unknownSample) {
-		return fault.Optionf("pipeline: cannot read this step because the dataset or its settings were changed later " +
-			"in the run; to read the step, resume from a state saved before the change")
+		return fault.Optionf("pipeline: cannot read a batch from before the run was resumed with a different dataset or settings; " +
+			"to read that batch, load a state that was saved before the change")
 	}
 	if err := r.set.checkRange(samples); err != nil {
 		return err

@@ -72,8 +72,8 @@ func (r *Reader) chooseTimeScale(column string, source, finest timeSource) error
 		if source.inMatrix(column) {
 			reason = "it is read into a matrix"
 		}
-		return fault.Optionf("pipeline: time column %q is in units of %v in source %d (%s), but %v in source %d (%s), "+
-			"and cannot be converted because %s; "+
+		return fault.Optionf("pipeline: cannot convert time column %q from units of %v in source %d (%s) to the units of %v "+
+			"used by source %d (%s), because %s; "+
 			"store both sources in the same unit, or exclude the column with the Options.Columns option",
 			column, unit, source.number, source.name, finestUnit, finest.number, finest.name, reason)
 	default:

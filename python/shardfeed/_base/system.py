@@ -34,8 +34,8 @@ def require_unix() -> None:
     """Raise NotImplementedError on Windows."""
     if not is_unix():
         raise NotImplementedError(
-            "Loader, Dataset and Stream require Linux or macOS. So does write() when it reads source files or runs a "
-            f"transform. {USE_WSL}, or use DataLoader instead."
+            f"Loader, Dataset, Stream and some uses of write() require Linux or macOS. {USE_WSL}. To load data "
+            "without WSL, use shardfeed.DataLoader."
         )
 
 

@@ -275,9 +275,9 @@ def _document_starts(marks: Any, column: str, step_within_document: int) -> NDAr
         return None
     if numpy.ndim(marks) != 2:
         raise ValueError(
-            f"Cannot find document boundaries in the packed batch: expected {column} to have 2 dimensions after the "
-            f"transform, but got {numpy.ndim(marks)}. To use multi-dimensional positions, create them before packing "
-            'and call pack(..., keep=["position_ids"]).'
+            f"Column {column} of a packed batch must have 2 dimensions, but it has {numpy.ndim(marks)} after the "
+            "transform. Make the transform keep its shape. If you need multi-dimensional position_ids, add them "
+            'before packing and pass keep=["position_ids"] to pack().'
         )
     starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != step_within_document
     starts[:, 0] = True
@@ -296,9 +296,9 @@ def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -
     """Merge the rows of a packed batch into one row, and add seq_idx, the document index of each token."""
     if starts is None:
         raise ValueError(
-            "flatten=True requires position_ids to find document boundaries, but the column is missing or its rows "
-            "differ in length. Make the transform return position_ids unchanged. If you use "
-            'pack(keep=["position_ids"]), the boundaries come from seq_idx, so return that column unchanged instead.'
+            "flatten=True requires position_ids (or seq_idx, if position_ids is listed in keep) to find where each "
+            "document starts. That column is missing or has rows of different lengths. Make the transform return it "
+            "unchanged."
         )
     row_count, length = starts.shape
     for name, value in batch.items():

@@ -191,7 +191,8 @@ class Dataset(_Base):
             )
         if self._files.groups:
             raise ValueError(
-                f"column() is not supported after {self._files.groups}(). Call it on the original Dataset."
+                f"Dataset.column() cannot read from the result of {self._files.groups}(). Call column() before "
+                f"{self._files.groups}() instead."
             )
         return self._read_column(name)
 
@@ -455,9 +456,9 @@ class Dataset(_Base):
                 if number not in self._skipped:
                     self._skipped.add(number)
                     warn(
-                        f"Skipping row {number}: {error}. Row {other} is used instead. Any row of this Dataset can be "
-                        "used as a replacement. To keep validation rows out of training, remove them with "
-                        "Dataset.select() or Dataset.split()."
+                        f"Skipping row {number}: {error}. Row {other} is used instead. Replacements can come from "
+                        "anywhere in this Dataset, so make sure that it contains no validation rows if you train on "
+                        "it. Dataset.select() or Dataset.split() can remove them."
                     )
             number = other
             rows, k = self._fetch([number]), 0

@@ -57,15 +57,17 @@ def warn_of_other_rows(dataset: Any, columns: Optional[Sequence[str]]) -> None:
     cure = "To get the same rows as dataset[i], use shardfeed.DataLoader, or pass torch.utils.data.Subset(dataset, range(len(dataset))) to the Loader"
     if dataset._format_type is not None:
         warn(
-            f"Loader ignores the Hugging Face dataset's with_format(\"{dataset._format_type}\"), so your collate_rows "
-            f"function receives plain Python values. {cure}. To silence this warning, use with_format(None)."
+            "Your collate_rows function receives plain Python values, because Loader ignores "
+            f'with_format("{dataset._format_type}") on a Hugging Face dataset. {cure}. If plain values are what you '
+            "want, call with_format(None) to silence this warning."
         )
     for name, feature in formatted(dataset).features.items():
         kind = _undecoded(feature)
         if kind and (columns is None or name in columns):
             warn(
-                f"Loader does not decode or resample {kind} features, so column {name!r} contains the raw bytes and "
-                f"path of each file. {cure}. If your code decodes the bytes, change the feature to {kind}(decode=False)."
+                f"Column {name!r} contains each file's raw bytes and path, because Loader does not decode Hugging "
+                f"Face {kind} features. {cure}. If you decode the bytes yourself, cast the feature to "
+                f"{kind}(decode=False) to silence this warning."
             )
             return
 

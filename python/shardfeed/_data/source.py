@@ -57,8 +57,8 @@ class Source:
         for function in [*transforms, collate_rows, collate_fn]:
             if function is not None and not callable(function):
                 raise TypeError(
-                    f"{function!r} is not callable. collate_fn and collate_rows must be functions, and transform must "
-                    "be a function or a dict that maps column names to functions."
+                    f"Expected a function for transform, collate_fn or collate_rows, but got {function!r}, which is "
+                    "not callable."
                 )
         options = without_defaults(given)
         config_of({**dict.fromkeys(given), **options})  # Validate all option names, and the non-default values.
@@ -253,9 +253,9 @@ class Source:
         """Set native_columns for native=True. Raise ValueError if the option would have no effect."""
         if self.files is None:
             raise ValueError(
-                f"native=True only applies to files, but the dataset has type {type(self.data).__name__}. Pass the "
-                f'Loader a path and transform={{"image": Compose(...)}}, or use shardfeed.DataLoader, which '
-                "accelerates an ImageFolder."
+                f"native=True requires a dataset that shardfeed reads from files, but got {type(self.data).__name__}. "
+                "Pass a file path to the Loader, or remove native=True. To speed up a torchvision ImageFolder, use "
+                "shardfeed.DataLoader."
             )
         if self.is_stream:
             raise ValueError(
@@ -273,9 +273,9 @@ class Source:
         transformed = [name for name in self.transform if name in images]
         if not transformed:
             raise ValueError(
-                "native=True requires a transform for an image column, but transform only covers the columns "
-                f"{list(self.transform)}, and the image columns are {images}. If a transformed column contains images, "
-                "declare it with the images option. Otherwise, remove native=True."
+                f"native=True has no effect because none of the transformed columns {list(self.transform)} is an "
+                f"image column (the image columns are {images}). Use the images option to mark a transformed column "
+                "as images, or remove native=True."
             )
         self.native_columns = [
             name for name in transformed if image_options.allows_rgb_image(image_options.of(options, name))

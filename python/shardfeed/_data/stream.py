@@ -142,9 +142,9 @@ class Stream:
 
         def __len__(self) -> NoReturn:
             raise TypeError(
-                "A Stream has no len() because its rows are not counted in advance. To count them, use "
-                "shardfeed.Dataset(path). To train on a Stream, use shardfeed.Loader instead of a DataLoader. If you "
-                "need len(loader), pass length=n to the Stream."
+                "A Stream has no len() because its rows are not counted in advance. Read it with shardfeed.Loader "
+                "instead of a DataLoader. If you need len(loader), create the Stream with length=n, the number of "
+                "rows per epoch."
             )
 
         def __getitem__(self, index: object) -> NoReturn:
@@ -179,13 +179,13 @@ class Stream:
         def weighted(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError, because a Stream has no row indices."""
             raise TypeError(
-                "A Stream does not support weighted(). Weight whole Streams with shardfeed.mix, drop or repeat rows in "
-                "the transform, or use shardfeed.Dataset(path)."
+                "A Stream does not support weighted(). To weight individual rows, open the data with "
+                "shardfeed.Dataset(path) instead. To give each of several Streams a weight, use shardfeed.mix."
             )
 
         def bucket(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the lengths of the rows are unknown."""
             raise TypeError(
-                "A Stream does not support bucket() because its row lengths are not known in advance. Use pack(), the "
-                "pad option, or shardfeed.Dataset(path)."
+                "A Stream does not support bucket() because its row lengths are not known in advance. Use pack() "
+                "instead, or open the data with shardfeed.Dataset(path), which supports bucket()."
             )

@@ -229,7 +229,8 @@ class ImageArrayReader:
         is_random = any(plan.is_random for plan in plans)
         if is_random and not owns_generators():
             raise Refusal(
-                "the transforms use a random number generator that other threads may be using at the same time"
+                "random transforms cannot be accelerated in this thread, as it shares the global random number "
+                "generators with other threads"
             )
 
         part_of_sample = _part_of_each_sample(parts, len(rows))

@@ -112,7 +112,8 @@ class ImageFolderReader:
             if not plan.admits(path):  # Go cannot tell which of this file's metadata the image should have
                 self._planner.refuse(
                     path,
-                    "your code may read the image's metadata (Image.info), which the transforms keep or drop at random",
+                    "your code may read Image.info, and shardfeed cannot tell whether the preceding random "
+                    "transforms would preserve that metadata",
                 )
                 continue
             jobs[offset] = SampleJob(plan, path, seed_of(offset))

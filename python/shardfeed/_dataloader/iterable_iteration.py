@@ -221,10 +221,10 @@ class IterableIteration:
 def _warn_of_replay(batches: int) -> None:
     """Warn that resuming is slow because batches must be read again."""
     warn(
-        "Resuming may be slow: the IterableDataset returned different rows after load_state_dict, so its first "
-        f"{batches} batches are read again. Make its state_dict include the epoch and any buffers, and advance the "
-        "saved position before each yield, not after it. If you wrap a Hugging Face IterableDataset, make your "
-        "load_state_dict pass the saved epoch to that dataset's set_epoch."
+        "Resuming may be slow: the IterableDataset returned different rows after load_state_dict than in the saved "
+        f"run, so its first {batches} batches are read again. To avoid this, include the epoch and any buffered rows "
+        "in its state_dict, and advance the saved position before each yield. If it wraps a Hugging Face dataset, "
+        "also call that dataset's set_epoch in load_state_dict, with the saved epoch."
     )
 
 

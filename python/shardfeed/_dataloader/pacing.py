@@ -99,10 +99,10 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     # 4 workers with prefetch_factor=2 read 8 batches ahead, which is enough work for at most 8 workers.
     depth = fixed.sampler_ahead()
     position.warn_once(
-        f"With automatic worker scaling, this DataLoader uses at most {depth} workers. More workers would prefetch "
-        f"more batches, and resuming from the state_dict of {type(stateful_sampler).__name__} would skip those "
-        'batches. To remove the limit, use shardfeed.DataLoader with num_workers="auto", and save the state of the '
-        "loader instead of the sampler."
+        f"Automatic worker scaling uses at most {depth} workers for this DataLoader, because more workers would make "
+        f"a run that resumes from {type(stateful_sampler).__name__}.state_dict() skip more batches. To remove the "
+        'limit, use shardfeed.DataLoader(num_workers="auto") and save the state of the loader instead of the '
+        "sampler."
     )
     return settings._replace(sampler_limit=depth)
 

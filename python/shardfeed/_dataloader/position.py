@@ -136,9 +136,9 @@ class Position:
         is_abandoned = self.iterator() in (None, next_iterator)  # its iterator is gone, or is being reused
         if stopped_after_one_batch and is_abandoned:
             warn(
-                f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}. A loaded state "
-                "applies only to the next iterator, and that iterator read only one batch. If you call "
-                "next(iter(loader)) to inspect a batch, move that call before load_state_dict."
+                f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because an earlier "
+                "iterator used up the loaded state and stopped after one batch. If you call next(iter(loader)) to "
+                "inspect a batch, move that call before load_state_dict."
             )
 
     def use_loaded(self, record: Record) -> None:

@@ -51,8 +51,8 @@ class RepeatedEpochs:
         if first_batch_checksum in self._must_not_repeat and self._iterations_since_load < _CHECKED_ITERATIONS:
             warn(
                 "The resumed epochs may repeat earlier ones: the sampler returned the same first batch as in an "
-                "earlier epoch. If you call set_epoch, save the epoch number with the checkpoint and continue from "
-                f"it. Otherwise, make the sampler resumable. {EPOCH_ADVICE}"
+                "earlier epoch. To prevent this, save the epoch number with the checkpoint and continue from that "
+                f"epoch. The sampler must also support resuming. {EPOCH_ADVICE}"
             )
             self._must_not_repeat = ()
         self._iterations_since_load += 1

@@ -79,10 +79,9 @@ class StatefulDataLoader(DataLoader[_T_co]):
             vars(self)["batch_sampler"] = EagerBatchSampler(self.sampler, self.batch_size, self.drop_last)
         if hasattr(type(dataset), "state_dict") and DatasetState(dataset).is_usable:
             warn(
-                "Unlike torchdata, shardfeed does not save the state_dict of a map-style Dataset such as "
-                f"{type(dataset).__name__}. Save and load that state yourself. If the state changes inside the "
-                "workers, the main process cannot save it, so use torchdata instead. To silence this warning, rename "
-                "the Dataset's state_dict method."
+                "Unlike torchdata, shardfeed does not save the state_dict of your map-style Dataset "
+                f"({type(dataset).__name__}). Save and load that state yourself, or keep using torchdata if the "
+                "workers modify it. To silence this warning, rename the Dataset's state_dict method."
             )
 
     # Frameworks inspect the signature to rebuild a loader.

@@ -152,7 +152,7 @@ class _TaskDataset(torch.utils.data.Dataset[Any]):
         try:
             return self._spec.start(WorkerContext.without_pool(None, info.id, info.num_workers))
         except Exception as error:
-            failed = Result(failure=Failure(error, f"the worker_init_fn of worker {info.id}"))
+            failed = Result(failure=Failure(error, f"the worker_init_fn of DataLoader worker {info.id}"))
             return lambda task: failed
 
 

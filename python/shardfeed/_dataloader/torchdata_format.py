@@ -79,7 +79,7 @@ def read_fields(state: dict[str, Any], samplers: SamplerStack) -> SavedFields:
     if any(reader.get("dataset_state") is not None for reader in readers):
         raise load_error(
             "The saved state includes the Dataset's state_dict, which shardfeed does not load.",
-            f"Save the Dataset's state yourself. {WITHOUT_STATE}",
+            f"Save and restore the Dataset's state separately from the loader's state. {WITHOUT_STATE}",
         )
     return _unwrap_batch_sampler(fields, samplers)
 
@@ -96,7 +96,9 @@ def _unwrap_batch_sampler(fields: SavedFields, samplers: SamplerStack) -> SavedF
         return fields
     if not fields.is_v0_10 and fields.sampler_state is not None:
         raise load_error(
-            "The batch sampler and its iterator each saved a state, but shardfeed cannot restore both.", WITHOUT_STATE
+            "The checkpoint contains separate states for the batch sampler and for its iterator, which shardfeed "
+            "does not support.",
+            WITHOUT_STATE,
         )
     return fields._replace(
         rows_at_snapshot=batch_state["samples_yielded"],

@@ -413,7 +413,7 @@ def test_refuses_other_data(data):
 def test_warns_if_a_peek_uses_the_state_up():
     loader = with_state(state_after(DataLoader(Noisy(), 4), 2))
     next(iter(loader))
-    with pytest.warns(UserWarning, match="next iterator, and that iterator read only one batch"):
+    with pytest.warns(UserWarning, match="used up the loaded state and stopped after one batch"):
         iter(loader)
 
 

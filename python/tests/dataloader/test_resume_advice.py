@@ -184,7 +184,7 @@ def test_a_peek_uses_the_state_up():
     right, loader = Run(make()), make()
     loader.load_state_dict(right.states[4])
     next(iter(loader))
-    with warns_once("applies only to the next iterator", "move that call before load_state_dict"):
+    with warns_once("an earlier iterator used up the loaded state", "move that call before load_state_dict"):
         Run(loader, epoch=1)
     loader = make()
     with warns_once():
@@ -422,7 +422,7 @@ def test_a_wrapped_stream_loses_its_epoch():
             self.inner.set_epoch(state["epoch"])
             super().load_state_dict(state)
 
-    with warns_once("batches are read again", "load_state_dict pass the saved epoch to that dataset's set_epoch"):
+    with warns_once("batches are read again", "call that dataset's set_epoch in load_state_dict"):
         resumed_and_unbroken(Cycling, 5)
     with warns_once():
         got, right = resumed_and_unbroken(Fixed, 5)
