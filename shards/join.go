@@ -65,8 +65,8 @@ func join(dir string, tables []string) error {
 					return err
 				}
 				if info.Size() != s.Bytes {
-					return &ipcfile.Error{File: to, Batch: -1, Err: fmt.Errorf("file has %d bytes, but should have %d "+
-						"according to %s; remove %s and write the tables again", info.Size(), s.Bytes, index.Path(), dir)}
+					return &ipcfile.Error{File: to, Batch: -1, Err: fmt.Errorf("the file has %d bytes, but the index %s lists %d bytes; "+
+						"remove directory %s and write the tables again", info.Size(), index.Path(), s.Bytes, dir)}
 				}
 			} else if err != nil {
 				return err

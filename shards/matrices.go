@@ -21,7 +21,7 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 	}
 	warn := func(other string, order []string) {
 		const text = "%s: matrix %q has the column order %s, which differs from %s; " +
-			"if your model was trained with the order %s, specify that order in Options.Matrices; otherwise specify the current order"
+			"to use a model that was trained with the order %s, specify that order in Options.Matrices"
 		opts.Warn(fmt.Sprintf(text, redact.Path(path), name, printable.List(members), other, printable.List(order)))
 	}
 	var stored []string
@@ -30,7 +30,7 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 	}
 	if old := otherOrder(members, stored); old != nil {
 		t.version += "-keys" // so that an unfinished write doesn't go on in another order
-		warn("the order used up to shardfeed v0.5.0", old)
+		warn("the column order in shardfeed v0.5.0 and earlier", old)
 	}
 	trained, found := trainingMembers(path, name, opts)
 	if !found {
@@ -39,7 +39,7 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 	if extra := namesNotIn(members, trained); len(extra) > 0 {
 		opts.Warn(otherColumnsWarning(path, name, extra, namesNotIn(trained, members)))
 	} else if order := otherOrder(members, trained); order != nil {
-		warn("the training split", order)
+		warn("the column order of the training split", order)
 	}
 }
 

@@ -16,8 +16,8 @@ import (
 func OpenPart(part format.Part, opts Options) (*Table, error) {
 	opts = opts.withDefaults()
 	if opts.Whole || opts.retyping().Any() {
-		return nil, fault.Optionf("shards: %s: in-memory data cannot be read with Options.Whole or with category columns; "+
-			"write the rows to a file first", part.Name)
+		return nil, fault.Optionf("shards: %s: Options.Whole and category columns are not supported for in-memory data; "+
+			"write the rows to a file, and open that file instead", part.Name)
 	}
 	rows, types, err := cache.DecodeInMemory(opts.Context, part, nil, opts.reading())
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {

@@ -210,7 +210,7 @@ func TestTrainDamagedLatest(t *testing.T) {
 		}
 		stdout, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume")...)
 		latest := filepath.Join(dir, "latest")
-		if status != 1 || stdout != "" || !strings.Contains(stderr, "write one of these names to the file "+latest+": step-0, step-3, step-6") {
+		if status != 1 || stdout != "" || !strings.Contains(stderr, "replace the contents of file "+latest+" with one of these names: step-0, step-3, step-6") {
 			t.Errorf("%s: exit status %d: %s", name, status, stderr)
 		}
 		if err := os.WriteFile(latest, []byte("step-6"), 0o666); err != nil {

@@ -39,7 +39,8 @@ func Fit(ctx context.Context, a Attempt, parts []Part, tensors bool, rowsPerShar
 	}
 	err := each(func(part, _ int, keys []coltype.Type) (err error) {
 		if all, err = coltype.WidenKeys(all, keys); err != nil {
-			return Clash{fmt.Errorf("column types conflict in output part %d: %w; to write that part again, remove %s",
+			return Clash{fmt.Errorf("the column types in part %d of the output conflict with those written earlier: %w; "+
+				"remove %s so that this part can be written again",
 				part, err, parts[part].Name)}
 		}
 		return nil

@@ -180,9 +180,9 @@ func (f *folder) checkPlan() error {
 		return err
 	}
 	if plan.text == nil {
-		return fmt.Errorf("this task cannot find directory %s: the write was aborted, "+
-			"or the directory is not shared with this machine; "+
-			"write to a shared file system, or to a URL such as s3://bucket/data", f.dir)
+		return fmt.Errorf("no write in progress was found in directory %s; "+
+			"check that the write was not aborted, "+
+			"and that the output is on storage that all machines share, such as NFS or s3://bucket/data", f.dir)
 	}
 	return f.Agree(plan.text)
 }

@@ -30,7 +30,7 @@ import (
 // pass the table to pipeline.Own, or pass its Read method to loader.New. The caller must close the table.
 func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 	if len(records) == 0 || slices.Contains(records, nil) {
-		return nil, errors.New("records: Open requires at least one record, and records must not be nil")
+		return nil, errors.New("records: Open was called with no records or with a nil record")
 	}
 	for i, record := range records {
 		if !record.Schema().Equal(records[0].Schema()) {

@@ -98,7 +98,7 @@ func (b *builder) addZero(isNull bool) {
 	_ = b.end(isNull) // the size hasn't grown
 }
 
-var errMisfit = errors.New("value does not match the column type")
+var errMisfit = errors.New("cannot write a value whose type differs from the type of its column")
 
 func (b *builder) add(v []byte) (err error) {
 	tag, body, _, err := value.Next(v)

@@ -124,7 +124,7 @@ func (a *Attempt) overtaken() error {
 		return fmt.Errorf("cannot write to %s: %w: %w", a.out, errExists, ErrOvertaken)
 	}
 	return fmt.Errorf("%s: cannot continue uploading part %d because the output was modified or removed: %w; "+
-		"wait for the other writers to finish, then retry if the output is incomplete", a.out, a.cfg.Part, ErrOvertaken)
+		"if the output is still incomplete after the other processes finish, retry the write", a.out, a.cfg.Part, ErrOvertaken)
 }
 
 // record makes r the next step of the part, or adopts an equal step of another attempt. file has its

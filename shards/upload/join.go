@@ -65,7 +65,7 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 		return err
 	}
 	if len(parts) != a.cfg.Parts || slices.ContainsFunc(parts, func(p Part) bool { return !p.Done }) {
-		return fmt.Errorf("cannot finish the upload to %s: not all of the %d parts are done", a.out, a.cfg.Parts)
+		return fmt.Errorf("cannot finish the upload to %s: at least one of its %d parts is incomplete", a.out, a.cfg.Parts)
 	}
 	var shards []*storedShard
 	for _, p := range parts {
@@ -96,8 +96,8 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	c := &commit{Token: a.token, Plan: a.cfg.Plan, First: a.firstIndex(), Files: map[string][]byte{}}
 	for name, content := range hidden {
 		if !strings.HasPrefix(name, ".") || !fs.ValidPath(name) || strings.Contains(name, "/") || name == histogram.FileName || len(content) == 0 {
-			return nil, fmt.Errorf("%s: hidden file %q is empty or has an invalid name; "+
-				"use a name that starts with a dot and has no slashes, such as .about (%q is reserved)", a.out, name, histogram.FileName)
+			return nil, fmt.Errorf("%s: cannot upload hidden file %q: it must not be empty, "+
+				"and its name must start with a dot, contain no slashes, and differ from %q", a.out, name, histogram.FileName)
 		}
 		c.Files[name] = content
 	}
@@ -120,7 +120,7 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 			lengths = append(lengths, histogram.Shard{Rows: s.Rows, Sum: s.CRC32C, Columns: s.Lengths})
 		}
 		if first == "" {
-			return nil, fmt.Errorf("table %s has no shards; even an empty table requires one shard", a.out.url(table))
+			return nil, fmt.Errorf("cannot finish table %s because no shard was uploaded for it; if the table has no rows, upload one empty shard", a.out.url(table))
 		}
 		text, err := index.Encode()
 		if err != nil {
@@ -133,8 +133,8 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	}
 	for _, s := range shards {
 		if !slices.Contains(a.cfg.Tables, s.Table) {
-			return nil, fmt.Errorf("%s: %w: the earlier write includes table %q, but this one does not; use the same "+
-				"options, or delete all objects under the output prefix to start again",
+			return nil, fmt.Errorf("%s: %w: the earlier write includes table %q, but the current write does not; "+
+				"use the same options as before, or delete all objects under the output prefix to start again",
 				a.out, errUnfinished, s.Table)
 		}
 	}

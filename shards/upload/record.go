@@ -102,7 +102,7 @@ type log struct {
 func (l *log) apply(r record) error {
 	switch {
 	case r.After != l.last || r.Step < 0 || r.Step > len(l.steps) || isDone(l.steps[:r.Step]):
-		return fmt.Errorf("the upload's progress log is inconsistent: the record for step %d is out of sequence", r.Step)
+		return fmt.Errorf("the upload's saved progress is corrupt: the record for step %d is out of order", r.Step)
 	case r.Shard != nil && manifest.TokenOf(r.Shard.Name) == "":
 		return fmt.Errorf("the upload's progress record has an invalid shard name %q", r.Shard.Name)
 	}

@@ -219,8 +219,8 @@ func find(dir, name string) (step int, err error) {
 		err = fmt.Errorf("invalid checkpoint name %q: must be latest, best, or a name such as step-500", name)
 	}
 	if err == nil && len(steps) == 0 && isStep(filepath.Base(dir)) && hasState(dir) {
-		return none, fmt.Errorf("directory %s is a single checkpoint; "+
-			"pass its parent directory, with %s as the checkpoint name", dir, filepath.Base(dir))
+		return none, fmt.Errorf("expected a directory of checkpoints, but %s is a single checkpoint; "+
+			"pass its parent directory instead, and use %s as the checkpoint name", dir, filepath.Base(dir))
 	}
 	if err == nil && step == none {
 		err = fmt.Errorf("directory %s has no checkpoint %q (available steps: %v): %w", dir, name, steps, fs.ErrNotExist)
@@ -273,7 +273,7 @@ func damaged(dir, name string, err error) error {
 	if name != Latest {
 		return fmt.Errorf("%v; load one of the valid checkpoints instead: %s", err, strings.Join(names, ", "))
 	}
-	return fmt.Errorf("%v; to fall back to a valid checkpoint, write one of these names to the file %s: %s",
+	return fmt.Errorf("%v; to fall back to a valid checkpoint, replace the contents of file %s with one of these names: %s",
 		err, filepath.Join(dir, Latest), strings.Join(names, ", "))
 }
 

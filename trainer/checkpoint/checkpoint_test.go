@@ -761,7 +761,7 @@ func TestLoadErrors(t *testing.T) {
 		{"latest names no checkpoint", write("latest", "../step-2"), "latest", `contains "../step-2"`},
 		{"latest names a step in another way", write("latest", "step-02\n"), "latest", `contains "step-02\n"`},
 		{"latest is long", write("latest", strings.Repeat("x", 100)), "latest", "size limit of 64 bytes"},
-		{"latest names what is missing", write("latest", "step-3\n"), "latest", "refers to checkpoint step-3, which is missing; to fall back to a valid checkpoint, write one of these names to the file "},
+		{"latest names what is missing", write("latest", "step-3\n"), "latest", "refers to checkpoint step-3, which is missing; to fall back to a valid checkpoint, replace the contents of file "},
 		{"no state", remove(state), state, "no such file"},
 		{"no model", remove(model), model, "no such file"},
 		{"state cut short", write(state, `{"format": 1, "st`), state, "unexpected end"},

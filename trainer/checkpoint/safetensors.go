@@ -124,7 +124,7 @@ func readHeader(r io.Reader, size int64) ([]entry, error) {
 			return nil, errors.New(what)
 		}
 		return nil, fmt.Errorf("the file is truncated or not a safetensors file: "+
-			"header length %d exceeds the limit (%d bytes) or the remaining file size (%d bytes)", n, maxHeader, size-8)
+			"header length %d exceeds the maximum of %d bytes for this file", n, min(maxHeader, size-8))
 	}
 	return parseHeader(io.LimitReader(r, int64(n)), size-8-int64(n))
 }

@@ -281,7 +281,7 @@ def test_a_new_worker_that_cannot_reach_the_store_fails_soon(s3, monkeypatch):
         endpoint = "http://{}:{}".format(*deaf.getsockname())
         with pytest.raises(OSError, match=f"{s3.url}.*refused") as raised:
             write(Serial(before=lambda task: monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)))
-    assert "gave up at the timeout" not in str(raised.value)
+    assert "stopped retrying after the timeout" not in str(raised.value)
 
 
 @pytest.mark.parametrize("name", ["/data", "a/../b", "part-*", "data?X-Amz-Signature=secret"])

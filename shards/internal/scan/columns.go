@@ -115,7 +115,7 @@ func faultIn(c format.Column, path string) error {
 }
 
 // splitAdvice is for lists of numbers, which Options.Types can't declare.
-const splitAdvice = "open the files that have this column and those that do not as separate streams, and mix the streams"
+const splitAdvice = "open the files with and without this column as separate streams, and mix the streams"
 
 // checkNew handles a column that the head doesn't have. If files may differ, it leaves the column
 // out with a warning, since an unused column must not end a long run. With Options.Whole, it does
@@ -139,8 +139,8 @@ func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
 		})
 		return nil
 	}
-	return fault.Optionf("shards: file %s has column %q, which is missing from the first rows of %s; "+
-		"list the columns to read in Options.Columns, or specify the column type in Options.Types (%s)",
+	return fault.Optionf("shards: file %s has an unexpected column %q, which is missing from the first rows of %s; "+
+		"to read it, specify its type (%s) in Options.Types; to skip it, list the other columns in Options.Columns",
 		b.path, c.Name, h.first, h.typeNames())
 }
 
@@ -210,7 +210,7 @@ func (h *columns) mismatch(c, to format.Column, b block) error {
 			"use Options.Types to specify a type that can represent all values of the column", b.path, c.Name, c, to, h.first)
 	}
 	return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
-		"convert the column to a single type, or use Options.Columns to exclude it; %s", b.path, c.Name, c, to, h.first, useIndex)
+		"convert the column to a single type (%s)", b.path, c.Name, c, to, h.first, useIndex)
 }
 
 // unify gives all runs of a window the same types, and returns them.

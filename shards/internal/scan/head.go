@@ -32,7 +32,7 @@ type survey struct {
 	bytes        int
 }
 
-var errEnough = errors.New("reading stopped early because column type inference is complete")
+var errEnough = errors.New("reading stopped early because enough rows were read to infer the column types")
 
 func (v *survey) add(b block) error {
 	columns := slices.DeleteFunc(slices.Clone(b.columns), func(c format.Column) bool { return c.Name == "" && c.Kind == "" })

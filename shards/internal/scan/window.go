@@ -185,11 +185,11 @@ func (w *Window) explain(err error) error {
 		at.File, null.Row = w.locate(null.Row)
 	}
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
-		return fault.Optionf("%w; the types inferred from the stream's first rows cannot represent nulls; "+
-			"set columns %q to float64 in Options.Types", err, need.Columns)
+		return fault.Optionf("%w; the inferred types of columns %q cannot represent the fill value for nulls; "+
+			"set their type to float64 in Options.Types", err, need.Columns)
 	}
 	if isNull {
-		return fault.Optionf("%w; to exclude a column, list only the columns you need in Options.Columns", err)
+		return fault.Optionf("%w; if you do not need the column with nulls, list only the other columns in Options.Columns", err)
 	}
 	return err
 }

@@ -33,7 +33,7 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 	named := hasNumber || hasText
 	if hasText && !isText {
 		return f, fault.Optionf("shards: the fill value is a string for non-text column %q; "+
-			"use a number (if the column is not numeric, use 0 to replace nulls with empty values)", c.Name)
+			"use a number such as 0 instead", c.Name)
 	}
 	if !named && c.Kind != "image" {
 		v, hasNumber = o.Fill[Others]

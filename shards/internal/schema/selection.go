@@ -97,7 +97,7 @@ func (o Selection) Names(index []string, all func() ([]string, error)) (names []
 		}
 		if n := len(slices.DeleteFunc(slices.Clone(names), func(s string) bool { return s != name })); n != 1 {
 			return nil, nil, fault.Optionf("shards: Options.Matrices: batches would have %d columns named %q; "+
-				"use a unique name for the matrix, and list it only once in Options.Columns", n, name)
+				"give the matrix a name that no other column has, and do not repeat that name in Options.Columns", n, name)
 		}
 	}
 	return names, matrices, nil
@@ -110,7 +110,7 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 		c := columns[i]
 		if c.Ragged() {
 			return f, fault.Optionf("shards: Options.Matrices: matrix %q cannot include variable-length column %v; "+
-				"list the matrix columns without this column, or set text columns to type category (Options.Types)", name, c)
+				"leave the column out of the matrix or, if it contains text, use Options.Types to read it as a category", name, c)
 		}
 		if c.Type != f.Type || c.Type >= batch.Float16 {
 			f.Type = batch.Float32
@@ -141,7 +141,7 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 	}
 	if o.MaxLength > 0 && !some && !o.partial {
 		return nil, fault.Optionf("shards: Options.MaxLength requires a column of variable-length lists, but none is selected; " +
-			"omit the option, or select a list column in which only the first dimension varies")
+			"omit the option, or select a column such as a list of token IDs")
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Pad)) {
 		i := slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })

@@ -125,8 +125,8 @@ func (c *fileCopy) download(ctx context.Context, resp *http.Response) error {
 	}
 	n, err := io.Copy(to, io.LimitReader(remote.Watched(ctx, resp.Body), c.key.size+1))
 	if _, local := err.(*os.PathError); local {
-		err = fmt.Errorf("%w; writing a temporary copy of the file failed: %w; set TMPDIR to a disk with enough free "+
-			"space", remote.ErrNoRanges, err)
+		err = fmt.Errorf("%w, so the file must be copied to local disk, but writing the copy failed: %w; "+
+			"set TMPDIR to a directory with enough free space", remote.ErrNoRanges, err)
 	} else if err != nil {
 		err = remote.BrokeOff(n, c.key.size, err)
 	} else if n != c.key.size {

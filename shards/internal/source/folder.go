@@ -30,8 +30,8 @@ func NewFolder(files []File) *Folder {
 // Read fills content from the start of a file. It fails if the file isn't what List saw.
 func (d *Folder) Read(number int, content []byte) error {
 	if uint(number) >= uint(len(d.files)) || int64(len(content)) > d.files[number].Size {
-		return fmt.Errorf("the cache is corrupt: it refers to an unknown file (number %d, %d bytes); clear it with "+
-			"shardfeed cache --remove --all", number, len(content))
+		return fmt.Errorf("the cache is corrupt: its entry for file number %d (%d bytes) does not match any file in the dataset; "+
+			"clear the cache with shardfeed cache --remove --all", number, len(content))
 	}
 	f := d.files[number]
 	if !filepath.IsAbs(f.Name) && !os.IsPathSeparator(f.Name[0]) {

@@ -72,7 +72,7 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 	for i, name := range v.Names {
 		v.Names[i] = strings.TrimPrefix(name, v.Base)
 		if slices.ContainsFunc(strings.Split(v.Names[i], "/"), glob.IsUncleanElement) {
-			return v, fmt.Errorf("%s: cannot index a path that contains //, /./ or /../ after the base directory %s; "+
+			return v, fmt.Errorf("cannot index file %s because its path relative to %s has an empty, \".\" or \"..\" element; "+
 				"rename the file, or create an index for each directory", name, v.Base)
 		}
 	}
@@ -113,9 +113,9 @@ func (v *Inventory) Check() error {
 	}
 	switch {
 	case v.Beside < 0 || v.Beside >= n:
-		return errors.New("the index lists no files, or its file count is invalid")
+		return errors.New("the index's list of data files is empty or invalid")
 	case len(v.Sizes) != n || len(v.Versions) != n || len(v.Depths) != n || len(v.Sums) != sums || len(v.Tails) != sums:
-		return fmt.Errorf("the index lists %d files, but has the wrong number of sizes, checksums or other attributes", n)
+		return fmt.Errorf("the index lists %d files, but its file metadata (such as sizes and checksums) is for a different number of files", n)
 	case slices.Min(v.Sizes) < 0 || slices.Max(v.Sizes) > 1<<50:
 		return errors.New("a file size in the index is negative or too large")
 	}
@@ -128,7 +128,7 @@ func (v *Inventory) checkNames() error {
 	}
 	for i, name := range v.Names {
 		if !fs.ValidPath(name) || !filepath.IsLocal(name) || v.Depths[i] < 0 || v.Depths[i] > strings.Count(name, "/")+1 {
-			return fmt.Errorf("file %q is outside the dataset directory, or its index entry is invalid", name)
+			return fmt.Errorf("the index entry for file %q does not describe a valid path inside the dataset directory", name)
 		}
 	}
 	return nil

@@ -139,8 +139,8 @@ func (l *Located) unlocated(i int, cause error) error {
 		advice = "move it next to its data files or open a local copy of it, " +
 			"because a remote index can only refer to its own host or bucket"
 	}
-	return fmt.Errorf("the index %s lists file %s%s, which was not found (%v): %w; if the index was moved, %s",
-		l.index.Name, l.Base, l.Names[i], cause, errNoneFound, advice)
+	return fmt.Errorf("cannot find file %s%s, which is listed in the index %s (%v); %w; if the index was moved, %s",
+		l.Base, l.Names[i], l.index.Name, cause, errNoneFound, advice)
 }
 
 // dirOfFile returns the first candidate that has file i, and prefers one whose copy has the right size.

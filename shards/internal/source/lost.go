@@ -79,7 +79,7 @@ func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("another file of the dataset, %s, cannot be read either: %v", other.Name, err)
+			return fmt.Errorf("the storage may be unavailable: a second dataset file, %s, also cannot be accessed: %v", other.Name, err)
 		}
 		if err := exists(ctx, f); !errors.Is(err, fs.ErrNotExist) { // the store may just have come back
 			return errors.New("the storage may have been temporarily unavailable; try again")
@@ -89,8 +89,8 @@ func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 	return errNoneFound
 }
 
-var errNoneFound = errors.New("the storage may be unavailable, because no other file of the dataset was found either; " +
-	"check the bucket, server or mount")
+var errNoneFound = errors.New("no other file of the dataset was found either; " +
+	"check that the bucket, server or mount is available")
 
 // isEmpty reports whether a folder has no entries, or can't be read.
 func isEmpty(folder string) bool {

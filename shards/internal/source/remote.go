@@ -41,7 +41,7 @@ func (f File) compare(size int64, tag string) error {
 	if f.indexed != nil {
 		return f.checkIndexed(size, tag)
 	} else if size != f.Size || tag != f.Tag {
-		return fmt.Errorf("%w: expected %d bytes and version tag %q, but got %d bytes and %q",
+		return fmt.Errorf("%w: it had %d bytes and version tag %q, but the server now reports %d bytes and version tag %q",
 			remote.ErrChanged, f.Size, f.Tag, size, tag)
 	}
 	return nil

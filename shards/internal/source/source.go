@@ -96,7 +96,7 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 	if !IsRemote(path) && inflight.Of(ctx).Do(ctx, path, 0, exists) == nil { // a file may have braces in its name
 		names = []string{path}
 	} else if shown := redact.Path(path); err != nil && shown != path {
-		return nil, fmt.Errorf("%s: malformed braces; use {000..099} or {a,b}, or %%7B for a literal { in a URL", shown)
+		return nil, fmt.Errorf("%s: invalid brace expression; use a form like {000..099} or {a,b} (in a URL, write a literal { as %%7B)", shown)
 	} else if err != nil {
 		return nil, err
 	}

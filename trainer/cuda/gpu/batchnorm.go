@@ -61,9 +61,9 @@ func (l *batchNorm) forward(n *network, x matrix) matrix {
 	if l.normalized = n.Train && !l.Frozen; l.normalized {
 		l.moments(n)
 		if l.count == 1 {
-			n.fail(errors.New("expected more than 1 value per channel when training, got 1; " +
-				"increase the batch size, or avoid incomplete batches " +
-				"by enabling DropLast and setting Tail to sampler.Drop"))
+			n.fail(errors.New("expected more than 1 value per channel when training, " +
+				"but the batch has only one sample; increase the batch size, " +
+				"or drop incomplete batches (enable DropLast and set Tail to sampler.Drop)"))
 		}
 		if l.count > 0 {
 			n.launch("track", l.Channels, l.list(listInvStd), l.value(bnMean), l.value(bnVar), l.value(bnBatches), l.list(listMean), l.list(listM2), l.count)

@@ -239,8 +239,8 @@ func (c *Classifier) begin(ctx context.Context, b *batch.Batch, train bool) erro
 func (c *Classifier) prepare(train bool) error {
 	params := c.Params()
 	if train && c.initialized != nil && !slices.Equal(params, c.initialized) {
-		return errors.New("gpu: the model's parameter list changed after trainer.New or trainer.Load; " +
-			"call trainer.New again with KeepWeights set in trainer.Config, and use the DDP that it returns")
+		return errors.New("gpu: the model's parameter list changed after the model was initialized; " +
+			"create a new trainer with trainer.New, and set trainer.Config.KeepWeights to keep the current weights")
 	}
 	if err := checkAllocated(params); err != nil {
 		return err

@@ -30,7 +30,7 @@ func checkGradients(params []*trainer.Param) error {
 	for _, p := range params {
 		if trained(p) && (p.Grad.Device() == nil || p.Grad.Len() != p.Len()) {
 			return fmt.Errorf("gpu: trainable parameter %s has no gradient buffer on the GPU; "+
-				"call trainer.New with an NCCL group before training, and again with KeepWeights set after unfreezing a parameter", p.Name)
+				"call trainer.New with an NCCL group after marking the parameter as trainable (set KeepWeights to keep the current weights)", p.Name)
 		}
 	}
 	return nil
@@ -56,8 +56,8 @@ func moveToGPU(params []*trainer.Param, e *Engine) (*Engine, error) {
 		}
 		e = cmp.Or(e, on)
 		if on != e {
-			return nil, fmt.Errorf("gpu: parameter %s is on a different Engine than the model; "+
-				"create separate layers for each GPU", p.Name)
+			return nil, fmt.Errorf("gpu: parameter %s belongs to a different Engine (GPU) than the rest of the model; "+
+				"do not share layers between models on different Engines", p.Name)
 		}
 	}
 	if e == nil {

@@ -258,8 +258,8 @@ func (g *Group) await(f *pendingCall) error {
 			if _, err := g.comm.Busy(f.name); err != nil {
 				g.ranks.Tell(g.explain(err))
 			} else if f.limit > 0 && time.Since(begin) > f.limit {
-				g.ranks.Tell(fmt.Errorf("nccl: %s did not finish within %v although all ranks called it: %w; "+
-					"a GPU or its interconnect may be hung; try disabling peer-to-peer transfers with NCCL_P2P_DISABLE=1",
+				g.ranks.Tell(fmt.Errorf("nccl: %s did not finish within %v even though all ranks started it (%w); "+
+					"a GPU or a link between GPUs may be hung; try setting NCCL_P2P_DISABLE=1 to disable peer-to-peer transfers",
 					f.name, f.limit, context.DeadlineExceeded))
 			}
 		}

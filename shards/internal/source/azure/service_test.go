@@ -133,7 +133,7 @@ func TestAzureWrongNames(t *testing.T) {
 		sourcetest.WantError(t, err, "az://bkt/x", "set AZURE_STORAGE_ACCOUNT")
 		t.Setenv("AZURE_STORAGE_CONNECTION_STRING", "AccountName=typo;EndpointSuffix=test;SharedAccessSignature=sig=a")
 		_, err = source.List(t.Context(), "az://bkt/x")
-		sourcetest.WantError(t, err, "az://bkt/x", "no such storage account", "typo.blob.test")
+		sourcetest.WantError(t, err, "az://bkt/x", "cannot reach the Azure storage account", "typo.blob.test")
 		_, err = source.List(t.Context(), "az://account.blob.test/bkt/x")
 		sourcetest.WantError(t, err, "use az://container/path")
 	})

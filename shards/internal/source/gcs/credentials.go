@@ -154,7 +154,8 @@ func (t *googleTokens) login() *googleLogin {
 		case inFile:
 			l.token, l.err = t.fromFile(text)
 		case strings.EqualFold(os.Getenv("NO_GCE_CHECK"), "true"):
-			l.err = errors.New("no credentials file was found, and NO_GCE_CHECK disables the metadata server")
+			l.err = errors.New("no Google Cloud credentials are available: there is no credentials file, " +
+				"and the metadata server was not queried because NO_GCE_CHECK is set")
 		default:
 			l.token, l.err = fromMetadata()
 			if l.err != nil && !l.optional {

@@ -245,8 +245,8 @@ func (s snapshot) siblings(ctx context.Context, dir string, recursive bool, noTr
 		return nil, err
 	}
 	if len(info.Siblings) >= maxSiblings {
-		remote.Warnf(ctx, "the file listing of %s may be incomplete because the mirror does not support pagination; "+
-			"verify that the dataset has the expected number of rows, or set HF_ENDPOINT to a different server", s.set)
+		remote.Warnf(ctx, "dataset %s may be incomplete because the Hugging Face mirror cannot list all files of a large dataset; "+
+			"check the number of rows, or set HF_ENDPOINT to a different server", s.set)
 	}
 	for _, f := range info.Siblings {
 		rel, inside := strings.CutPrefix(f.RFilename, dir)

@@ -110,7 +110,7 @@ func (s *Set) launch(t *cuda.Thread, stream cuda.Stream, name string, grid, bloc
 			bits, typ = math.Float64bits(a), "f64"
 		}
 		if typ != k.types[i] {
-			return fmt.Errorf("kernels: argument %d of kernel %s has type %T, but expected PTX type .%s",
+			return fmt.Errorf("internal error: argument %d of kernel %s has type %T, but the GPU code expects PTX type .%s",
 				i, name, a, k.types[i])
 		}
 		s.args = append(s.args, bits)

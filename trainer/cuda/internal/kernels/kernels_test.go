@@ -115,7 +115,7 @@ func TestLaunchChecks(t *testing.T) {
 	}{
 		{"no kernel", nil, 1, "unknown kernel"},
 		{"relu", []any{uintptr(0)}, 1, "relu expects 3 arguments, but got 2"},
-		{"relu", []any{uintptr(0), 1.5}, 1, "argument 1 of kernel relu has type float64, but expected PTX type .u64"},
+		{"relu", []any{uintptr(0), 1.5}, 1, "argument 1 of kernel relu has type float64, but the GPU code expects PTX type .u64"},
 		{"relu", []any{uintptr(0), "x"}, 1, "argument 1 of kernel relu has type string"},
 		{"relu", []any{uintptr(0), uintptr(0)}, math.MaxInt32 + 1, "exceeds the limit of 2^31-1"},
 	} {

@@ -160,7 +160,7 @@ func Unreachable(err error) bool {
 // BrokeOff returns the error for a response that ends early. It isn't io.ErrUnexpectedEOF, which
 // decoders take for a truncated file.
 func BrokeOff(done, all int64, err error) error {
-	return fmt.Errorf("%w after %d of %d bytes: %v", ErrBroken, done, all, err)
+	return fmt.Errorf("%w after %d of %d bytes were downloaded: %v", ErrBroken, done, all, err)
 }
 
 // Broken reports whether a response has ended early.

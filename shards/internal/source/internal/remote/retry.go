@@ -84,7 +84,7 @@ func deadlineOf(ctx context.Context) time.Duration {
 // the store's fault.
 func timedOut(err error, timeout time.Duration) error {
 	const option = "Options.Timeout"
-	return fmt.Errorf("%w; gave up at the timeout of %v (set by %s)", err, timeout, option)
+	return fmt.Errorf("%w; stopped retrying after the timeout of %v (set by %s)", err, timeout, option)
 }
 
 // Try calls do, which sends a request for the URL name, until it succeeds or retrying is of no use.
