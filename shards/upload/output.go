@@ -99,7 +99,7 @@ func (o output) getJSON(ctx context.Context, name string, value any) error {
 }
 
 func (o output) damaged(name string, cause error) error {
-	return fmt.Errorf("%s is corrupt: %v; delete all objects under the output prefix %s to start again", o.url(name), cause, o)
+	return fmt.Errorf("%s is corrupt or missing: %v; delete all objects under the output prefix %s to start again", o.url(name), cause, o)
 }
 
 func (o output) remove(ctx context.Context, names ...string) error {

@@ -233,9 +233,8 @@ func (e *entry) check(size int64) error {
 	case err != nil:
 		return fmt.Errorf("tensor %q: %w", e.name, err)
 	case e.Shape == nil || len(e.Offsets) != 2:
-		return fmt.Errorf("malformed header entry: tensor %q has shape %v and offsets %v; "+
-			"expected a list of dimensions and two offsets (start and end)",
-			e.name, e.Shape, e.Offsets)
+		return fmt.Errorf("malformed header entry: tensor %q must have a shape and two offsets (start and end); "+
+			"found offsets %v", e.name, e.Offsets)
 	case !known:
 		return fmt.Errorf("tensor %q has unsupported type %q; save it as one of %s",
 			e.name, e.Type, strings.Join(slices.Sorted(maps.Keys(types)), ", "))

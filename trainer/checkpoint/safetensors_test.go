@@ -250,7 +250,7 @@ func TestHeaderMemory(t *testing.T) {
 	data := file(`{`+nothing.String()+`"last":{}}`, "")
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if _, err := readBytes(data); err == nil || !strings.Contains(err.Error(), `tensor "0" has shape []`) {
+	if _, err := readBytes(data); err == nil || !strings.Contains(err.Error(), `tensor "0" must have a shape`) {
 		t.Errorf("a million tensors of nothing: %v", err)
 	}
 	runtime.ReadMemStats(&after)

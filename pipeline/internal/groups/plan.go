@@ -83,8 +83,8 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 	numGroups := len(g.ends)
 	matchesCounts := numGroups == p.Groups[i] && tokens == p.Tokens[i]
 	if alreadyCounted && !matchesCounts {
-		return g, 0, fmt.Errorf("pipeline: %s: the token counts of rows %d to %d do not match the stored lengths in the dataset's metadata; "+
-			"rewrite the dataset or rebuild its index", p.cfg.Name, w.first, w.end-1)
+		return g, 0, fmt.Errorf("pipeline: %s: the token counts of rows %d to %d do not match the lengths that were recorded earlier; "+
+			"rewrite the dataset, or rebuild its index if the lengths came from shardfeed index --lengths", p.cfg.Name, w.first, w.end-1)
 	}
 	p.store.save(i, g)
 	return g, tokens, nil

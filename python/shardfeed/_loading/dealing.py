@@ -116,8 +116,8 @@ class Dealer:
         if not pool.wait([ticket]):
             if awaited := self._waiting_for():
                 raise RuntimeError(
-                    f"The Loader timed out after {pool.timeout:g} s while reading files (waiting for {awaited}). "
-                    "Increase the timeout argument."
+                    f"The Loader timed out after {pool.timeout:g} s while waiting for {awaited}. "
+                    "If that is slow rather than stuck, increase the timeout argument."
                 )
             raise RuntimeError(f"The Loader timed out after {pool.timeout:g} s. {pool.hanging(ticket)}")
         result = pool.take(ticket)

@@ -98,8 +98,8 @@ func TestJSON(t *testing.T) {
 		`[{"Op":"Identity"},{"Op":"Mixup"}]`:   `operation 1: unknown operation "Mixup"`,
 		`[null]`:                               "missing operation name",
 		`[{"Op":"RandAugment","P":1}]`:         `RandAugment has no field "P"`,
-		`[{"Op":"RandAugment","Fill":[1]}]`:    "Fill: array has 1 values, expected 3",
-		`[{"Op":"ColorJitter","Hue":[0,0,0]}]`: "Hue: array has 3 values, expected 2",
+		`[{"Op":"RandAugment","Fill":[1]}]`:    "Fill: the JSON array has 1 values, expected 3",
+		`[{"Op":"ColorJitter","Hue":[0,0,0]}]`: "Hue: the JSON array has 3 values, expected 2",
 		`[{"Op":"Resize","Shorter":1.5}]`:      "Resize.Shorter",
 		strings.Repeat(`[{"Op":"RandomApply","Then":`, 40) + "[]" + strings.Repeat("}]", 40): "levels deep",
 	} {

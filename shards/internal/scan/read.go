@@ -50,7 +50,7 @@ func (s *Stream) readUnit(ctx context.Context, name string, skip int, types []fo
 	case r.stopped != nil:
 		return stop{r.stopped}
 	case err == nil && r.row < skip:
-		return stop{fmt.Errorf("shards: file %s has only %d rows, but the saved state resumes at row %d: %w",
+		return stop{fmt.Errorf("shards: file %s has only %d rows, but reading should start at row %d: %w",
 			u.path, r.row, skip, fault.ErrShortened)}
 	}
 	return err

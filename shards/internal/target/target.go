@@ -37,7 +37,7 @@ func checkURL(url string) error {
 		return fmt.Errorf("cannot write to %s: expected an object storage URL, such as s3://bucket/name, "+
 			"gs://bucket/name or az://container/name", shown)
 	case !fs.ValidPath(rest):
-		return fmt.Errorf("cannot write to %s: the path must be valid UTF-8, and must not contain //, /./ or /../", shown)
+		return fmt.Errorf("cannot write to %s: the path must be valid UTF-8, and must not contain // or a \".\" or \"..\" element", shown)
 	}
 	return CheckName(shown, rest)
 }

@@ -163,8 +163,8 @@ func (s *checkedStream) nextMetadata() ([]byte, error) {
 // explainEOF replaces the error for input that ends too early.
 func explainEOF(err error) error {
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
-		return fmt.Errorf("%w: the input has no end marker, so it is truncated or is not an Arrow IPC stream; "+
-			"check that the writer was closed", io.ErrUnexpectedEOF)
+		return fmt.Errorf("%w: the input has no end marker, so it may be truncated or not be an Arrow IPC stream; "+
+			"check that the IPC writer was closed", io.ErrUnexpectedEOF)
 	}
 	return err
 }

@@ -152,7 +152,7 @@ func (s *azureStore) send(ctx context.Context, account *azureAccount, c azureCal
 		account.explain(r, c, token != "", h)
 	})
 	if errors.Is(err, remote.ErrNoHost) {
-		return nil, fmt.Errorf("cannot reach the Azure storage account: %w; check the account name and the network connection", err)
+		return nil, fmt.Errorf("cannot reach the Azure storage account: %w; check the account name, the endpoint and the network connection", err)
 	}
 	return resp, err
 }
