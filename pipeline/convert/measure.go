@@ -24,24 +24,26 @@ type layout struct {
 // measure reads a few rows, called probes, to learn how large they are, and returns the resulting layout.
 // If rowsPerShard is 0, it is derived from bytesPerShard.
 func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShard int64) (layout, error) {
-	rows := c.probeRows()
-	if err := c.announceProbes(rows); err != nil {
+	probes := c.probeRows()
+	if err := c.announceProbes(probes); err != nil {
 		return layout{}, err
 	}
 	sum := sha256.New()
-	totalBytes, err := c.readProbes(ctx, rows, sum)
+	totalBytes, err := c.readProbes(ctx, probes, sum)
 	if err != nil {
 		return layout{}, err
 	}
-	rowBytes := max(1, totalBytes/max(1, len(rows)))
+	rowBytes := max(1, totalBytes/max(1, len(probes)))
 	shardRows := cmp.Or(rowsPerShard, max(1, int(bytesPerShard)/rowBytes))
 	const stepBytes, maxStepRows = 4 << 20, 4096
 	stepRows := min(max(1, stepBytes/rowBytes), maxStepRows)
 
-	// So far, sum has hashed the probes' data. Add the table's shape, and how its rows are divided.
+	// So far, sum has hashed the probes' data. Add the table's shape, and how its rows are divided among shards,
+	// processes (Parts) and splits, such as train and test.
 	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), shardRows, c.job.Parts)
-	for _, s := range c.splits { // the first and the middle row stand for the split's order
-		fmt.Fprintln(sum, s.name, s.rows, s.at(0), s.at(s.rows/2))
+	for _, s := range c.splits {
+		firstRow, middleRow := s.at(0), s.at(s.rows/2) // these stand for the split's order
+		fmt.Fprintln(sum, s.name, s.rows, firstRow, middleRow)
 	}
 	return layout{shardRows: shardRows, stepRows: stepRows, hash: fmt.Sprintf("%.16x", sum.Sum(nil))}, nil
 }

@@ -38,7 +38,7 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 	case anyDiffers:
 		// A restart is exact if the bookmarks are complete and up to date. Otherwise it is approximate, and
 		// needs AllowChanges.
-		coverageErr := start.CanChange()
+		coverageErr := start.CanChange() // nil if the bookmarks allow an exact restart
 		if coverageErr != nil && !start.AllowChanges {
 			return fmt.Errorf("pipeline: stream %s produces different rows than when the state was saved: %w", s.name, coverageErr)
 		}
@@ -50,8 +50,8 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 		// Nothing differs now, but the stream changed at an earlier resume. It can continue exactly only if each lane
 		// that has delivered rows has a bookmark. A rank that resumes from its own state (OwnOnly) skips that check.
 		if !start.OwnOnly {
-			lacksBookmarks := start.CanGoOn() != nil
-			outcome.isApproximate = lacksBookmarks
+			missingBookmarksErr := start.CanGoOn()
+			outcome.isApproximate = missingBookmarksErr != nil
 		}
 	default: // the stream has never changed
 		return nil
@@ -132,7 +132,8 @@ func (s *Stream) planRestarts(ctx context.Context, set *laneSet, start bookmark.
 				return err
 			})
 		case fromEstimate:
-			r, err := estimateRestart(lane, start.Passed[lane])
+			firstUndeliveredRow := start.Passed[lane]
+			r, err := estimateRestart(lane, firstUndeliveredRow)
 			if err != nil {
 				return nil, errors.Join(err, group.Wait())
 			}

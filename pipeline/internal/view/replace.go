@@ -30,7 +30,8 @@ type Replacer struct {
 // The samples of a step may form groups, such as buckets, whose total size is limited. A replacement must then also
 // fit in its group. If none does, the lost sample is left in the step.
 func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allowed, error)) (batch.Step, error) {
-	if lost.files == nil || !slices.ContainsFunc(step.Samples, lost.Has) { // fast path: nothing is lost
+	noFileIsLost := lost.files == nil
+	if noFileIsLost || !slices.ContainsFunc(step.Samples, lost.Has) {
 		return step, nil
 	}
 	allowedRows, err := allowed()
@@ -118,8 +119,9 @@ func (s *Set) joinedPartWith(sample int) (part *Set, start int) {
 func (s *Set) sourceOf(sample int) *Set {
 	node, row := s.find(sample)
 	isPackedRow := node.plan != nil
-	joinedBeforePacking := isPackedRow && node.source == noSource && len(node.tables()) > 1
-	if joinedBeforePacking { // the packed set spans several sources, so use that of the row's first document
+	isInsideJoin := node.source != noSource // if so, the whole set belongs to one source of a mixture or concatenation
+	if isPackedRow && !isInsideJoin && len(node.tables()) > 1 {
+		// Several sources were joined and then packed, so use the source of the row's first document.
 		if pieces := node.plan.Planned(row); len(pieces) > 0 { // empty until the row's documents have been chosen
 			node, _ = node.child.find(pieces[0].Document)
 		}

@@ -31,18 +31,18 @@ class Collation(NamedTuple):
 
 def collation_for(collate_fn: Collator, batched: bool, context: WorkerContext, recorder: Recorder) -> Collation:
     """Return the Collation for a loader's collate_fn. `batched` is False if the loader yields single samples."""
-    if not batched or not _is_default_collate(collate_fn):
+    if not batched or not _can_substitute(collate_fn):
         return Collation(recorder.collator(collate_fn), is_default=False, may_bypass=False)
     substitute = torch_collator(stacking(context) if context.workers else _stack_in_main_process)
-    # The substitute respects the program's handlers, but a fast path would skip them, such as one for tuples or images.
+    # The program may have handlers for other types, such as images. The substitute calls them; a fast path would not.
     has_only_stock_handlers = all(map(_is_stock_handler, collate.default_collate_fn_map.values()))
     return Collation(recorder.collator(substitute), is_default=True, may_bypass=has_only_stock_handlers)
 
 
-def _is_default_collate(collate_fn: object) -> bool:
-    """Report whether collate_fn is default_collate, with stock handlers for tensors, arrays and ints.
+def _can_substitute(collate_fn: object) -> bool:
+    """Report whether torch_collator can replace collate_fn.
 
-    The default device must also be the CPU. torch_collator can then replace collate_fn.
+    It replaces only default_collate, on the CPU, and with stock handlers for tensors, arrays and ints.
     """
     default_device = torch.empty(()).device  # the program may have called torch.set_default_device
     if default_device.type != "cpu" or collate_fn is not default_collate:
@@ -53,7 +53,7 @@ def _is_default_collate(collate_fn: object) -> bool:
 
 def _is_stock_handler(handler: object) -> bool:
     """Report whether a handler of default_collate was defined by PyTorch or shardfeed, rather than by the user."""
-    return getattr(handler, "__module__", None) in (collate.__name__, stacking.__module__)
+    return getattr(handler, "__module__", None) in (collate.__name__, __name__)
 
 
 def stacking(context: WorkerContext) -> Callable[..., Collated]:

@@ -57,7 +57,7 @@ class Cursor:
         self.checksum = 0  # the running checksum of those batches
         self.last_batch_checksum = 0
         self.used_rng = False  # whether iter(dataset) or the first batch used an RNG
-        self.ended = False  # whether the Dataset is exhausted
+        self.ended = False  # whether reading has gone past the last batch
         self.bookmark: Bookmark | None = None
         self._next_bookmark: Bookmark | None = None  # taken after the last batch; replaces `bookmark` at the next read
 
@@ -108,7 +108,8 @@ class Cursor:
         assert self.bookmark is not None
         if not self.state.is_usable:
             return
-        if self._fetcher.ended:  # the Dataset may already have reset its state for the next iteration
+        iterator_stopped_in_this_batch = self._fetcher.ended  # as in a short last batch
+        if iterator_stopped_in_this_batch:  # the Dataset may already have reset its state for the next iteration
             return
         state_size = len(mid_iteration_state(self.bookmark) or "")
         batches_since_bookmark = self.reads - self.bookmark.reads
@@ -168,7 +169,7 @@ class Cursor:
         assert bookmark is not None
         self.reads = bookmark.reads
         self.checksum = bookmark.checksum
-        self.used_rng = mark.drew
+        self.used_rng = mark.drew  # a Mark stores this flag as "drew", as in "drew random numbers"
         state = mid_iteration_state(bookmark)
         if state is None:
             self._restore_rngs(bookmark.opening)

@@ -109,26 +109,30 @@ def _unwrap_batch_sampler(fields: SavedFields, samplers: SamplerStack) -> SavedF
 
 def matching_sampler(fields: SavedFields, samplers: SamplerStack) -> Any:
     """Return the sampler that the saved states belong to, and check that it is of the saved kind."""
-    has_batch_sampler = fields.rows_at_snapshot is not None
-    sampler: Any = getattr(samplers.outer, "sampler", None) if has_batch_sampler else samplers.outer
+    saved_with_batch_sampler = fields.rows_at_snapshot is not None
+    sampler: Any = getattr(samplers.outer, "sampler", None) if saved_with_batch_sampler else samplers.outer
 
     # Only one iterator state is supported: that of torchdata's RandomSampler, whose sampler_state is always None.
     shuffle_keys = {"generator", "yielded"}
-    has_shuffle = isinstance(fields.iterator_state, Mapping) and set(fields.iterator_state) == shuffle_keys
-    has_only_shuffle = has_shuffle and fields.sampler_state is None
-    if fields.iterator_state is not None and not has_only_shuffle:
+    was_random_sampler = isinstance(fields.iterator_state, Mapping) and set(fields.iterator_state) == shuffle_keys
+    is_supported_state = was_random_sampler and fields.sampler_state is None
+    if fields.iterator_state is not None and not is_supported_state:
         raise load_error("Restoring the state of a custom sampler iterator is not supported.", WITHOUT_STATE)
 
     # The sampler must be able to load any saved state, and be a RandomSampler if and only if the saved one was.
     cannot_load_state = fields.sampler_state is not None and not _is_stateful(sampler, samplers)
-    if sampler is None or cannot_load_state or has_shuffle != iterates_as(sampler, _SHUFFLING):
+    if sampler is None or cannot_load_state or was_random_sampler != _is_random_sampler(sampler):
         raise load_error("The state was saved with a different type of sampler than this loader has.", SAME_LOADER)
-    if has_shuffle and fields.is_v0_10 and sampler.generator is samplers.generator:
+    if was_random_sampler and fields.is_v0_10 and sampler.generator is samplers.generator:
         raise load_error(
             "The state was saved by torchdata 0.10, which shuffles differently when the generator argument is set.",
             WITHOUT_STATE,
         )
     return sampler
+
+
+def _is_random_sampler(sampler: object) -> bool:
+    return iterates_as(sampler, _SHUFFLING)
 
 
 def _is_stateful(sampler: object, samplers: SamplerStack) -> bool:

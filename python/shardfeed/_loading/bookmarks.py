@@ -62,8 +62,8 @@ class Bookmarks:
         if (epoch, batch) != self._reached:  # the loop has jumped, for example by skipping batches
             self._jump(feed, epoch, batch)
         self._reached = epoch, batch + 1
-        if self._is_unchecked:
-            # Before this first batch, Go has applied any configuration change, which makes the loaded bookmarks stale.
+        if self._is_unchecked:  # this is the first batch since load()
+            # By now, Go has applied any configuration change, so the loaded bookmarks may be stale.
             self._is_unchecked = False
             self.fetch(feed, epoch, batch + 1)
 
@@ -119,7 +119,7 @@ class Bookmarks:
     def for_new_process(self, epoch: int, batch: int) -> str:
         """Return the bookmarks to send to a new reader process. Those that this run produced are marked as "own"."""
         cached = self.cached(epoch, batch)
-        is_from_this_run = cached != self._loaded
+        is_from_this_run = cached != self._loaded  # apart from the loaded state, only this run adds to the cache
         return as_own(cached) if is_from_this_run else cached
 
 

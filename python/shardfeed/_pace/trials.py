@@ -43,7 +43,7 @@ class Trials:
         If the current trial is still too small to judge, the new workers become part of that trial instead.
         recent_need covers only the latest steps, and average_need all steps since the last adjustment.
         """
-        if self._can_judge(workers):
+        if not self._baselines or self._has_grown_enough(workers):
             need = recent_need
             is_retry_after_full_delay = self.last_has_failed() and self._steps_to_retry == 0
             if is_retry_after_full_delay:
@@ -51,9 +51,9 @@ class Trials:
             self._baselines.append(_Baseline(workers, need))
         self._failed_need, self._steps_to_retry = 0.0, 0
 
-    def _can_judge(self, workers: int) -> bool:
-        """Report whether the current trial, if any, has added enough workers for its gain to stand out from noise."""
-        return not self._baselines or workers >= _JUDGED_GROWTH * self._baselines[-1].workers
+    def _has_grown_enough(self, workers: int) -> bool:
+        """Report whether the current trial has added enough workers for its gain to stand out from noise."""
+        return workers >= _JUDGED_GROWTH * self._baselines[-1].workers
 
     def accept_all(self) -> None:
         """Stop evaluating the trials so far, so that their workers stay."""
@@ -61,7 +61,7 @@ class Trials:
 
     def is_failing(self, workers: int, need: float) -> bool:
         """Report whether the current trial has achieved too little of the ideal gain."""
-        if not self._baselines or not self._can_judge(workers):
+        if not self._baselines or not self._has_grown_enough(workers):
             return False
         before = self._baselines[-1]
         ideal_gain = before.need * (1 - before.workers / workers)

@@ -33,6 +33,7 @@ def choose_columns(row: _Row, options: ColumnOptions) -> list[TokenColumn]:
     token_key = options.token_key or _default_token_key(row)  # "" if the token column is unknown
     names = options.listed or _candidates(row, token_key)
 
+    # numeric_length is 0 for an empty list, and None for a value that is not a list of numbers.
     if is_detecting and numeric_length(row.get(token_key)) == 0:
         return []  # an empty document, such as {"input_ids": []}
     if not names:  # the row has neither the token column nor a nonempty list of numbers

@@ -165,7 +165,8 @@ class Scheduler:
             self._current_report().warnings.add(USES_RANDOM.format(name=read.mark.name, source=source))
             return value
         self._approved.add(read.method)
-        # The sampler may yield a numpy.int64, say, which __getitem__ converts to int. _start must then convert it too.
+        # The types can differ in only one way: __getitem__ has converted the index, say a numpy.int64, to int.
+        # Plan.take rejects any other difference. _start must then convert the later indices too.
         if type(index) is not type(read.index):
             self._called_with_int.add(read.method)
         for plan in self._plans.values():
