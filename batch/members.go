@@ -22,7 +22,7 @@ type member struct {
 	isQuoted        bool // the json tag has the "string" option
 	isJSONInParquet bool // the parquet tag has the "json" option
 	scale           int  // number of decimal places, if the field is tagged decimal
-	inJSON          bool // the member is decoded from a JSON object instead of from columns
+	inJSON          bool // the whole tree is decoded from a JSON object instead of from columns; inherited from the root
 }
 
 // isFlattened reports whether the member is the root or an embedded struct, and so adds no part to column names.
@@ -89,8 +89,8 @@ func (m *member) directFields(t reflect.Type, in scope) (fields []member, err er
 				"export the struct type or embed it by value", field.path)
 		}
 		jsonName := tagName(f.Tag, "json")
-		flattened := embedded && jsonName == "" // a json name turns an embedded struct into an ordinary field
-		if !flattened {
+		hasOwnColumnName := !embedded || jsonName != "" // a json name turns an embedded struct into an ordinary field
+		if hasOwnColumnName {
 			field.column = in.prefix + cmp.Or(jsonName, tagName(f.Tag, "parquet"), tagName(f.Tag, "csv"), f.Name)
 		}
 		fields = append(fields, field)

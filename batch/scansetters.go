@@ -17,11 +17,13 @@ import (
 // A setter decodes one row of a column into dst.
 type setter func(dst reflect.Value, row int) error
 
-// chooseSetter sets s.set from the types of the field and the column. It also sets s.directCopySize, which
-// lets the scanner skip the setter and copy a number's bytes.
+// chooseSetter sets s.set from the types of the field and the column, or to nil if they are incompatible.
+// It also sets s.directCopySize, which lets the scanner skip the setter and copy a number's bytes.
 func (s *scanner) chooseSetter() {
-	if s.set = s.formatSetter(); s.set != nil {
-		return // the field has Unmarshal methods, and the file format decides how to use them
+	// If the field has Unmarshal methods, the file format may require a setter that calls or bypasses them.
+	if special := s.formatSetter(); special != nil {
+		s.set = special
+		return
 	}
 	if s.isByteStringColumn() {
 		s.set = s.bytesSetter()
@@ -132,7 +134,7 @@ func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
 // wasJSONText reports whether a CSV, Parquet or Arrow file stored a row's JSON as text. The alternative is a
 // native list, map or struct of Parquet or Arrow, which is converted to JSON when the file is read.
 func (s *scanner) wasJSONText(row int) bool {
-	if isParquetOrArrow := s.format == traits.Binary; !isParquetOrArrow {
+	if s.format != traits.Binary { // Binary stands for the typed file formats, such as Parquet and Arrow
 		return s.format == traits.CSV
 	}
 	// The conversion only produces arrays and objects, in columns of the kind "json". Anything else was text.

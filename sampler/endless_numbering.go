@@ -30,8 +30,8 @@ type slotSplit struct {
 }
 
 // restart starts over with a new assignment of samples, keeping only the total number of rows read.
-func (n *numbering) restart(sample slotLookup, slots int) {
-	*n = numbering{sample: sample, priorRows: make([]int, slots), retiredRows: n.retiredRows + intmath.Sum(n.priorRows)}
+func (n *numbering) restart(sampleAt slotLookup, slots int) {
+	*n = numbering{sample: sampleAt, priorRows: make([]int, slots), retiredRows: n.retiredRows + intmath.Sum(n.priorRows)}
 }
 
 // split divides each slot into parts.
@@ -55,10 +55,10 @@ func (n *numbering) originalSlots() int {
 }
 
 // commonPrefix returns a length such that every original slot has read that many of its first samples. counts has
-// the rows that each current slot has read. If beyond is not nil, it is called for each sample read past that prefix.
-// For example, without splits, counts of 5 and 7 give 5, and beyond gets samples 5 and 6 of the second slot.
-func (n *numbering) commonPrefix(counts []int, beyond func(sample int)) int {
-	prefix := cutToShortest(counts, n.sample, beyond)
+// the rows that each current slot has read. If visitExtra is not nil, it is called for each sample read past that prefix.
+// For example, without splits, counts of 5 and 7 give 5, and visitExtra gets samples 5 and 6 of the second slot.
+func (n *numbering) commonPrefix(counts []int, visitExtra func(sample int)) int {
+	prefix := shortestCount(counts, n.sample, visitExtra)
 	// Undo the splits, newest first.
 	for _, split := range slices.Backward(n.splits) {
 		// Every part has read prefix rows, so each old slot has advanced by prefix*parts rows without gaps.
@@ -67,21 +67,21 @@ func (n *numbering) commonPrefix(counts []int, beyond func(sample int)) int {
 		for slot := range oldCounts {
 			oldCounts[slot] += prefix * split.parts
 		}
-		prefix = cutToShortest(oldCounts, split.sample, beyond)
+		prefix = shortestCount(oldCounts, split.sample, visitExtra)
 	}
 	return prefix
 }
 
-// cutToShortest returns the smallest of the slots' row counts. If beyond is not nil, it is called for each sample
+// shortestCount returns the smallest of the slots' row counts. If visitExtra is not nil, it is called for each sample
 // that a slot has read past that count.
-func cutToShortest(counts []int, sample slotLookup, beyond func(sample int)) int {
+func shortestCount(counts []int, sampleAt slotLookup, visitExtra func(sample int)) int {
 	shortest := slices.Min(counts)
-	if beyond == nil {
+	if visitExtra == nil {
 		return shortest
 	}
 	for slot, count := range counts {
 		for k := shortest; k < count; k++ {
-			beyond(sample(slot, k))
+			visitExtra(sampleAt(slot, k))
 		}
 	}
 	return shortest

@@ -36,8 +36,7 @@ func (st Start) RewindToBookmarks() Start {
 			continue
 		}
 		st.SkippedSteps = true
-		// A bookmark without rows, which has no WindowEnd, already says where the lane restarts.
-		if hasNoRows := !last.HasWindowEnd(); hasNoRows {
+		if !last.HasWindowEnd() { // the bookmark is only a position, and already says where the lane restarts
 			continue
 		}
 		st.Passed[lane] = last.Passed
@@ -52,7 +51,8 @@ func (b Bookmark) storesPassed() bool {
 	if b.IsRecent { // the current format
 		return true
 	}
-	return b.HasWindowEnd() // tells v0.3.0, which added both fields, from v0.2.0
+	// v0.3.0 added Passed together with WindowEnd. Passed may really be 0, so test WindowEnd instead.
+	return b.HasWindowEnd()
 }
 
 // Delivered handles steps that were skipped before the state was saved. Given a lane and its bookmarks, it returns

@@ -30,7 +30,7 @@ type BatchDecoder struct {
 
 	aligner    *aligner                 // keeps the crops of a row's images aligned; nil unless images are resized, cropped or flipped
 	checkMasks func(files *batch.Batch) // warns if a segmentation mask is decoded like an ordinary image
-	decoders   []columnDecoder          // in the order in which they run
+	stages     []columnDecoder          // one for each column to decode, in the order in which they run
 }
 
 // columnDecoder decodes one column. Its decode returns a copy of a batch in which that column has pixels instead of
@@ -69,8 +69,8 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 	return b, nil
 }
 
-// addDecoders sets b.Columns, b.checkMasks and b.decoders. The argument decoders has an entry for each
-// column to decode. A column in mode "labels" is a segmentation mask.
+// addDecoders sets b.Columns, b.checkMasks and b.stages. decoders has an entry for each column to decode.
+// A column in mode "labels" is a segmentation mask.
 func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) error {
 	var masks, others []images.Decoder
 	for _, c := range columns {
@@ -96,7 +96,7 @@ func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders
 	}
 	b.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
 	// Masks are decoded first, because they need the size from their image's file, which decoding replaces.
-	b.decoders = columnDecoders(cfg, slices.Concat(masks, others))
+	b.stages = columnDecoders(cfg, slices.Concat(masks, others))
 	return nil
 }
 
@@ -110,8 +110,8 @@ func decodedColumns(d images.Decoder, c shards.Column) ([]shards.Column, error) 
 	kinds := []string{"image", "size"}
 	// A boolean mask keeps its kind if it is resized to a fixed shape, and not converted to another type.
 	staysBoolean := c.Kind == "bool" && d.Type == 0
-	isResized := len(fields) == 1
-	if staysBoolean && isResized {
+	hasFixedShape := len(fields) == 1 // there is no column of sizes
+	if staysBoolean && hasFixedShape {
 		kinds[0] = c.Kind
 	}
 	columns := make([]shards.Column, len(fields))
@@ -142,7 +142,7 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 }
 
 // Decodes reports whether there is any column to decode. If not, don't call Decode.
-func (b *BatchDecoder) Decodes() bool { return len(b.decoders) > 0 }
+func (b *BatchDecoder) Decodes() bool { return len(b.stages) > 0 }
 
 // Frames returns the frames of a row. The images of a row share a random crop, which is chosen for the largest image
 // and scaled to the others. The size of that image is the frame.
@@ -168,7 +168,7 @@ func (b *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 	// Each decoder replaces one column, and its output is the input of the next.
 	current := files
 	columnFrames := make([]image.Point, len(rowFrames)) // each row's frame for the column being decoded
-	for _, d := range b.decoders {
+	for _, d := range b.stages {
 		for row := range rowFrames {
 			// A row may have several images in one column. Passing nil selects the first.
 			columnFrames[row] = rowFrames[row].Of(d.column, nil)

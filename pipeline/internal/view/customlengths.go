@@ -26,7 +26,7 @@ func (s *Set) preloadLengths(cfg groups.Config) (groups.Config, error) {
 	// Do not cache the plan on disk. That would save little, because each run must read the lengths anyway.
 	cfg.InMemory = true
 	if cfg.Strategy == groups.GivenLengths { // the user provides the lengths, so no tokens are counted
-		given, err := cfg.Given(ctx)
+		given, err := cfg.Given(ctx) // call the original callback once, and then replace it
 		s.plannedLength = func(row int) float64 { return given[row] }
 		cfg.Given = func(context.Context) ([]float64, error) { return given, nil }
 		return cfg, err
@@ -76,7 +76,7 @@ func (t *customTable) LengthsIn(ctx context.Context, column string, first, end i
 // lengthsOf returns the lengths of rows, which may contain duplicates. A skipped row has length 0.
 func (t *customTable) lengthsOf(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
 	distinct := slices.Compact(slices.Sorted(slices.Values(rows)))
-	distinctLengths, err := t.readLengths(ctx, column, distinct, onBadRow)
+	distinctLengths, err := t.measureInChunks(ctx, column, distinct, onBadRow)
 	if err != nil || slices.Equal(rows, distinct) {
 		return distinctLengths, err
 	}
@@ -89,8 +89,8 @@ func (t *customTable) lengthsOf(ctx context.Context, column string, rows []int, 
 	return lengths, nil
 }
 
-// readLengths reads rows in parallel chunks, and returns their lengths.
-func (t *customTable) readLengths(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
+// measureInChunks reads rows in parallel chunks, and returns their lengths.
+func (t *customTable) measureInChunks(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
 	const readers = 4
 	lengths := make([]int, len(rows))
 	chunks := (len(rows) + customChunkRows - 1) / customChunkRows

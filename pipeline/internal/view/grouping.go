@@ -78,7 +78,7 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 // of the download.
 func (s *Set) storedLengths(strategy groups.Strategy) (histogramFunc, error) {
 	t := s.tables()[0]
-	var advice string
+	var advice string // for the warning below, which only remote files get
 	switch {
 	case strategy == groups.Buckets:
 		advice = "bucketing always requires this download, but packing can avoid it"
@@ -87,8 +87,9 @@ func (s *Set) storedLengths(strategy groups.Strategy) (histogramFunc, error) {
 		if histogramOf != nil || err != nil {
 			return histogramOf, err
 		}
+		// The table has no stored lengths.
 		advice = fmt.Sprintf("to avoid the download, use an index created with shardfeed index --lengths %q", t.tokenColumn)
-	default: // s is a selection, or has local files and so gets no warning
+	default: // if the files are remote, s is a selection rather than a whole table
 		advice = "to avoid the download, call pack before select, or write the selected rows to a new dataset"
 	}
 	if s.hasRemoteFiles() {

@@ -32,8 +32,9 @@ func (t *table) chooseTokens(requested string, columns []shards.Column, isCandid
 	}
 	// Before guessing, fail if the expected column is unusable, or if there is nothing to choose from.
 	expected := cmp.Or(requested, inputIDs)
+	isExpectedBinary := slices.Contains(descriptions, expected+" binary")
 	switch {
-	case slices.Contains(descriptions, expected+" binary"):
+	case isExpectedBinary:
 		return fmt.Errorf("pipeline: %s: column %q contains bytes instead of token lists (shards store uint8 lists as "+
 			"bytes); store tokens as uint16 or wider", t.name, expected)
 	case t.hasTensors(expected):

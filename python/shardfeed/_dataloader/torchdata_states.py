@@ -100,7 +100,7 @@ class TorchdataState:
             self._run_sampler(record, samplers, self.given, ahead=0)
         elif self._fields.sampler_state is not None and not _is_distributed(sampler):  # case 2
             self._load_sampler(record, samplers, sampler)  # sets self.left if the epoch turns out to be over
-        elif not self.left:  # case 3
+        elif not self.left:  # case 3, in the middle of an epoch
             self._run_sampler_twice(record, samplers, sampler)
         elif samplers.epoch_sampler is None and not isinstance(sampler, (SequentialSampler, list, range)):
             # The epoch is over, so there is no order to recover. But this sampler may shuffle without set_epoch.
@@ -142,7 +142,8 @@ class TorchdataState:
         """
         record.start = samplers.snapshot()
         batches = iter(samplers.outer)
-        if self._fields.base_seed is None:
+        had_no_workers = self._fields.base_seed is None  # only a loader with workers saves a base seed
+        if had_no_workers:
             # Without workers, torchdata draws the base seed after the shuffle, possibly from the same generator.
             record.base_seed = int(torch.empty((), dtype=torch.int64).random_(generator=samplers.generator))
         record.first = samplers.snapshot()

@@ -72,20 +72,20 @@ def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str
 def each(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Iterator[Any]:
     """Yield each row of a payload, or the exception for a bad row. This is faster than decode()."""
     rows = _Rows(payload, _Unpickler, make_image)
-    load = rows.loader(0)
+    load = rows.load_function(0)
     for k in range(len(rows)):
         try:
             row = load()
         except Exception as error:
             row = error
-            load = rows.loader(k + 1)  # The unpickler stopped mid-row, so start a new one at the next row.
+            load = rows.load_function(k + 1)  # The unpickler stopped mid-row, so start a new one at the next row.
         yield row
 
 
 def all_good(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> list[Any] | None:
     """Return all rows of a payload, or None if any row is bad. This is faster than each()."""
     rows = _Rows(payload, _Unpickler, make_image)
-    load = rows.loader(0)
+    load = rows.load_function(0)
     try:
         return [load() for _ in range(len(rows))]
     except Exception:
@@ -100,7 +100,7 @@ def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, An
     """
     rows = _HeldRows(payload, _HeldUnpickler)
     rows.held_image = image
-    load = rows.loader(0)
+    load = rows.load_function(0)
     try:
         return [load() for _ in range(len(rows))]
     except Exception:
@@ -109,8 +109,8 @@ def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, An
 
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
     """Return each row's Undecoded in a column, or None if it has none. No image is decoded, and no row raises."""
-    # This unpickler turns a bad row into None.
-    values = [row and row[column] for row in _Rows(payload, _EncodedImageUnpickler)]
+    rows = _Rows(payload, _EncodedImageUnpickler)  # this unpickler turns a bad row into None
+    values = [row[column] if row else None for row in rows]
     return [value if isinstance(value, Undecoded) else None for value in values]
 
 
@@ -131,12 +131,12 @@ class _Rows(Sequence[dict[str, Any]]):
     def __init__(
         self,
         payload: _Payload,
-        unpickler: type[_Unpickler],
+        unpickler_type: type[_Unpickler],
         make_image: lazy_images.MakeImage = lazy_images.encoded_image,
     ) -> None:
         self._make_image = make_image
         self._payload = memoryview(payload)
-        self._unpickler = unpickler
+        self._unpickler_type = unpickler_type
         # The payload ends with these int64 values: count + 1 pickle offsets, and then count itself.
         count = self._payload[-8:].cast("q")[0]
         self._rows = range(count)
@@ -144,7 +144,7 @@ class _Rows(Sequence[dict[str, Any]]):
 
     def __reduce__(self) -> tuple[object, ...]:
         """Pickle the raw payload, so that rows are decoded only in the process that uses them."""
-        return type(self), (self._payload.obj, self._unpickler, self._make_image)
+        return type(self), (self._payload.obj, self._unpickler_type, self._make_image)
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -153,14 +153,14 @@ class _Rows(Sequence[dict[str, Any]]):
         if isinstance(index, slice):
             return [self[k] for k in self._rows[index]]
         k = self._rows[index]
-        return self._reader(k, k + 1).load()
+        return self._open_unpickler(k, k + 1).load()
 
-    def _reader(self, first: int, end: int) -> _Unpickler:
+    def _open_unpickler(self, first: int, end: int) -> _Unpickler:
         """Return an unpickler for the rows from first up to end. If end is -1, it reads through the last row."""
-        reader = self._unpickler(io.BytesIO(self._payload[self._offsets[first] : self._offsets[end]]))
-        reader.payload = self._payload
-        reader.make_image = self._make_image
-        return reader
+        unpickler = self._unpickler_type(io.BytesIO(self._payload[self._offsets[first] : self._offsets[end]]))
+        unpickler.payload = self._payload
+        unpickler.make_image = self._make_image
+        return unpickler
 
     def has_attachments(self) -> bool:
         """Report whether the payload has attachments, which come before its pickles."""
@@ -172,11 +172,11 @@ class _Rows(Sequence[dict[str, Any]]):
         pickles = self._payload[offsets[0] : offsets[-1]]
         trailer = array("q", [offset - offsets[0] for offset in offsets])
         trailer.append(end - first)
-        return _Rows(b"".join([pickles, trailer]), self._unpickler, self._make_image)
+        return _Rows(b"".join([pickles, trailer]), self._unpickler_type, self._make_image)
 
-    def loader(self, first: int) -> Callable[[], Any]:
+    def load_function(self, first: int) -> Callable[[], Any]:
         """Return a function that decodes one row per call, starting at first. It is unusable after an error."""
-        return self._reader(first, -1).load
+        return self._open_unpickler(first, -1).load
 
 
 class _HeldRows(_Rows):
@@ -184,11 +184,11 @@ class _HeldRows(_Rows):
 
     held_image: Callable[..., Any]
 
-    def _reader(self, first: int, end: int) -> _Unpickler:
-        reader = super()._reader(first, end)
-        assert isinstance(reader, _HeldUnpickler)
-        reader.held_image = self.held_image
-        return reader
+    def _open_unpickler(self, first: int, end: int) -> _Unpickler:
+        unpickler = super()._open_unpickler(first, end)
+        assert isinstance(unpickler, _HeldUnpickler)
+        unpickler.held_image = self.held_image
+        return unpickler
 
 
 class _StreamRows(_Rows):
@@ -205,9 +205,9 @@ class _StreamRows(_Rows):
         is_from_transform = self._payload[k]
         if not is_from_transform:
             return super().__getitem__(index)
-        reader = _StreamUnpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
-        reader.make_image = self._make_image
-        return reader.load()
+        unpickler = _StreamUnpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
+        unpickler.make_image = self._make_image
+        return unpickler.load()
 
 
 class _StreamUnpickler(pickle.Unpickler):

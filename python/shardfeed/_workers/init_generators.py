@@ -67,7 +67,7 @@ class InitGenerators:
         Each existing generator first gets a mark in its state. The mark does not affect the output; seeding erases it.
         """
         snapshots = [Snapshot.of(each) for each in self._reachable_generators()]
-        marked = [_MarkedGenerator(snapshot) for snapshot in snapshots]
+        marked = [_MarkedGenerator(snapshot, _mark(snapshot.generator)) for snapshot in snapshots]
         yield  # worker_init_fn runs here
 
         # Record all generators, except those that existed before and that it has left untouched.
@@ -136,17 +136,19 @@ class _MarkedGenerator:
     detected only if it changes the output.
     """
 
-    def __init__(self, unmarked: Snapshot) -> None:
-        self.generator = unmarked.generator
-        self._unmarked = unmarked
-        self._mark = _mark(self.generator)
+    def __init__(self, before_marking: Snapshot, mark: object) -> None:
+        self.generator = before_marking.generator
+        self._before_marking = before_marking
+        self._mark = mark  # None for a type that can't be marked
 
     def is_untouched(self) -> bool:
-        return self._unmarked.is_unchanged() and _marked_part(self.generator) == self._mark
+        has_same_output = self._before_marking.is_unchanged()
+        return has_same_output and _marked_part(self.generator) == self._mark
 
     def remove_mark(self) -> None:
         if self._mark is not None:
-            set_generator_state(self.generator, generator_state(self._unmarked.earlier))
+            unmarked_copy = self._before_marking.earlier
+            set_generator_state(self.generator, generator_state(unmarked_copy))
 
 
 def _mark(generator: Any) -> object:
