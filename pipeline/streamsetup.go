@@ -52,7 +52,8 @@ const marginPerSlot = 4
 func (s *streamPlan) slotDrift(sourceID int, start bookmark.Start) int {
 	distance := 0
 	for lane := range start.Passed {
-		// If rows 0 to 5 and 7 of the lane were used, the slowest slot is at row 6, and the fastest at row 8.
+		// If rows 0 to 5 and 7 of the lane were used, the slowest slot is at row 6 (Passed), and the
+		// fastest at row 8 (Reached).
 		slowest, fastest := start.Passed[lane], start.Reached[lane]
 		distance = max(distance, fastest-slowest)
 	}
@@ -76,9 +77,10 @@ func (d *openData) bufferedRows(p *plan, sourceID, weight int) int {
 
 	slotDrift := p.stream.slotDrift(sourceID, p.stream.starts[sourceID])
 	if hasLargeRows && len(p.stream.Components) == 1 {
-		// Without a mixture, no slot gets far ahead. So save memory by reducing the margin to 1 row per slot.
-		const savedPerSlot = marginPerSlot - 1
-		slotDrift -= savedPerSlot * p.stream.Slots / lanes
+		// slotDrift includes marginPerSlot rows for each slot. Without a mixture, no slot gets far ahead, so save
+		// memory by keeping only 1 of those rows.
+		unneededMargin := (marginPerSlot - 1) * p.stream.Slots / lanes
+		slotDrift -= unneededMargin
 	}
 	return rowsInFlight/lanes + slotDrift
 }

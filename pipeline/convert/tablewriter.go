@@ -18,7 +18,7 @@ type tableWriter struct {
 	dir      string
 	lostRace bool // whether the other process has won
 
-	// At most one of these is set.
+	// The first rows create one of these writers. Until then, both are nil.
 	typed *typed.Writer  // preserves Arrow types; used if identity.Typed is set
 	flat  *shards.Writer // writes the columns as batches have them; used otherwise
 }
@@ -40,8 +40,8 @@ func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	return err
 }
 
-// storesTensors says whether equally long lists of numbers get a fixed-size type. It is a constant so that
-// coltype.Fields and output.Fit receive the same value.
+// storesTensors says whether equally long lists of numbers get a fixed-size type. It must be the same when
+// the rows are written, and when output.Fit later rewrites them with wider types.
 const storesTensors = false
 
 // writeTyped appends typed rows. It widens the conversion's column types if the rows require it, as when a
@@ -81,7 +81,7 @@ func (w *tableWriter) copyFlat(ctx context.Context, step batch.Step) (err error)
 	return w.flat.Copy(ctx, w.c.table, step)
 }
 
-// close completes the table. It is not an error if another process has finished it first.
+// close completes the table, which must not be empty. It is not an error if another process has finished it first.
 func (w *tableWriter) close() (err error) {
 	switch {
 	case w.lostRace: // copy has already aborted the writer

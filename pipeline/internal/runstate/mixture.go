@@ -134,7 +134,9 @@ func (c *comparison) updateHistory(stage Stage) {
 		for i, component := range stage.Components { // fingerprint all files, for later resumes to compare with
 			c.result.Sources[component.ID].Files = listing(c.datasets[i].Set, math.MaxInt)
 		}
-	default: // nothing has changed, so the saved history is still valid; put back whatever rewoundTo has dropped
+	default:
+		// Nothing has changed, so the whole saved history is valid, even if the run was rewound. The result began
+		// as a rewound copy, which may lack the earlier stages and the sources' growth, so restore both.
 		c.result.Stages = c.saved.Stages
 		for id, source := range c.saved.Sources {
 			c.result.Sources[id].Grown = source.Grown
@@ -163,7 +165,10 @@ func (c *comparison) savedStreamingBatch() int {
 // Streaming mixtures draw from their sources by a different algorithm. sampler.Staged applies one algorithm to
 // all stages, so it would miscount the rows of the earlier ones.
 func (c *comparison) checkStreaming() error {
-	usesOrder := func(source view.Source) bool { return source.Weight > 0 && len(source.OrderedSets()) > 0 }
+	usesOrder := func(source view.Source) bool {
+		// A source that draws its rows by weight ignores the user's sampling order, and has no OrderedSets.
+		return source.Weight > 0 && len(source.OrderedSets()) > 0
+	}
 	isStreaming := strings.HasPrefix(c.data.Order, "streaming") && slices.ContainsFunc(c.datasets, usesOrder)
 	wasStreaming := c.savedStreamingBatch() > 0
 	if len(c.result.Stages) > 1 && isStreaming != wasStreaming {

@@ -34,8 +34,10 @@ func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliv
 	if len(marks) == 0 { // assume that the lane is in its first window
 		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), noMinRows)
 	}
-	last, ok := marks.At(deliveredEnd - 1) // the last bookmark at or before the highest delivered row
-	if !ok {                               // no row was delivered since an earlier restart
+	highestDelivered := deliveredEnd - 1
+	last, ok := marks.At(highestDelivered) // the last bookmark that begins at or before that row
+	if !ok {
+		// All bookmarks begin after the delivered rows, so start at the first one.
 		return marks[0].Position, nil
 	}
 	if !last.HasRows() { // the bookmark only marks the position of an earlier restart
@@ -51,9 +53,10 @@ func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliv
 // guesses how many windows they came from, and returns the position after those.
 func (l *lane) skipBeyondBookmark(ctx context.Context, last bookmark.Bookmark, rowsBeyond int) (bookmark.Position, error) {
 	if isUnpacked := last.PackedLength <= 0; isUnpacked {
-		// Assume that the rows are within 1024 input rows of the bookmark, which starts at row Offset of its
-		// window. If the window ends sooner than that, the next one is skipped too.
-		minRows := last.Offset + 1024
+		// Assume that the delivered rows came from the first assumedInputRows input rows after the start of the
+		// bookmark, which is row Offset of its window. If the window ends sooner, the next one is skipped too.
+		const assumedInputRows = 1024
+		minRows := last.Offset + assumedInputRows
 		return l.skipWindow(ctx, last.Position, last.PackedLength, minRows)
 	}
 	// Assume that each window yields as many packed rows as the bookmarked one, and add a margin of 25%.
@@ -83,9 +86,10 @@ const noMinRows = 0
 func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, packedLength, minRows int) (bookmark.Position, error) {
 	// The files are divided into one group per lane, and a lane reads another group in each pass. If no rows are
 	// left in this pass, try the following ones, until every group has been tried.
-	lastPass := from.Pass + l.set.Lanes
+	numLanes := l.set.Lanes
+	lastPass := from.Pass + numLanes
 	for ; from.Pass <= lastPass; from = from.NextPass() {
-		files := l.set.passFiles(l.set.Lanes, l.number, from.Pass)
+		files := l.set.passFiles(numLanes, l.number, from.Pass)
 		unread := files[min(from.File, len(files)):]
 		scanner := l.stream.files.Scan(ctx, unread, from.Row, l.stream.windowLimit(packedLength))
 		loaded, err := scanner.Next()

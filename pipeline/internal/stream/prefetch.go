@@ -59,15 +59,17 @@ func (l *lane) needsSection(session *readSession) bool {
 	if session.inFlight >= pace.Sections { // the concurrency limit
 		return false
 	}
-	missingRows := session.maxRequested + 1 - session.end // negative if the buffer extends beyond the requests
+	requestedEnd, bufferedEnd := session.maxRequested+1, session.end
+	missingRows := requestedEnd - bufferedEnd // negative if the buffer extends beyond the requests
 	// Do not prefetch if rows keep extra columns (Packing.Keep). Those may be images, which make sections very large.
 	if l.stream.keepsColumns() {
 		return missingRows > 0
 	}
-	if session.totalSections == 0 && session.inFlight > 0 { // wait for the first section, to learn the typical size
+	finishedSections, finishedRows := session.totalSections, session.totalRows
+	if finishedSections == 0 && session.inFlight > 0 { // wait for the first section, to learn the typical size
 		return false
 	}
-	rowsPerSection := session.totalRows / max(1, session.totalSections)
+	rowsPerSection := finishedRows / max(1, finishedSections)
 	// Prefetch one section or a quarter of the slack, whichever is more. But first wait until the requests have
 	// advanced by a quarter of a section, so that at startup every lane produces one section before any starts a second.
 	prefetchRows := 0

@@ -41,7 +41,7 @@ func (set *laneSet) restartFromRecords(numLanes int, marks bookmark.List) restar
 	last := saved.last
 	if !last.HasRows() { // the lane has delivered nothing since its previous restart, which is therefore still valid
 		backlog := saved.backlog.After(last.Position)
-		backlog.UsedNumbers = saved.backlog.UsedNumbers
+		backlog.UsedNumbers = saved.backlog.UsedNumbers // After does not copy them
 		return restart{backlog: backlog, firstRow: last.FirstRow, losses: last.EarlierLosses}
 	}
 	r := restart{firstRow: saved.firstPendingRow(), omitted: saved.omittedDocuments()}
@@ -69,7 +69,8 @@ func positionAfterWindow(mark bookmark.Bookmark) bookmark.Position {
 	return bookmark.Position{RangesLeft: mark.RangesLeft, Pass: mark.Pass, File: end.File, Row: end.Row}
 }
 
-// savedLane is the saved state of one lane.
+// savedLane is the saved state of one lane. A bookmark's Record may be nil. It is then unknown which of the section's
+// rows are pending, so the methods below skip that section, and omittedDocuments counts it as lost.
 type savedLane struct {
 	passed     int               // training had received or skipped all output rows below this number
 	unfinished bookmark.List     // the bookmarks that have output rows numbered passed or higher

@@ -19,17 +19,17 @@ const givenLengthsMarker = "*"
 // bucketByLengths returns buckets for the lengths in b.Lengths, or in a column of numbers.
 func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	// The plan of the buckets requires the same rows in every epoch. If s draws them by weight, use the draw of one epoch.
-	rows := s.freezeDrawFor("bucket")
-	if rows.n > math.MaxInt32 {
-		return nil, rows.errorf("cannot bucket %d rows: the maximum is %d; bucket smaller subsets and then mix them",
-			rows.n, math.MaxInt32)
+	fixed := s.freezeDrawFor("bucket")
+	if fixed.n > math.MaxInt32 {
+		return nil, fixed.errorf("cannot bucket %d rows: the maximum is %d; bucket smaller subsets and then mix them",
+			fixed.n, math.MaxInt32)
 	}
-	tables := rows.tables()
+	tables := fixed.tables()
 	cfg := groups.Config{
 		Strategy:  groups.GivenLengths,
 		GivenSize: b.Size,
-		Name:      rows.name,
-		Shards:    rows.sizes.Shards,
+		Name:      fixed.name,
+		Shards:    fixed.sizes.Shards,
 		Options:   tables[0].opts,
 	}
 	// cfg.Version identifies the lengths in the plan's cache key. cfg.Given loads them if the plan must be computed.
@@ -37,13 +37,13 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 		cfg.Version = fmt.Sprint(b.Size, " ", digest(b.Lengths))
 		cfg.Given = func(context.Context) ([]float64, error) { return b.Lengths, nil }
 	} else {
-		cfg.Version = fmt.Sprintf("%v %q %s", b.Size, b.Column, rows.Version())
-		cfg.Given = func(ctx context.Context) ([]float64, error) { return rows.readLengthColumn(ctx, b.Column) }
+		cfg.Version = fmt.Sprintf("%v %q %s", b.Size, b.Column, fixed.Version())
+		cfg.Given = func(ctx context.Context) ([]float64, error) { return fixed.readLengthColumn(ctx, b.Column) }
 	}
 	for _, t := range tables {
 		t.tokenColumn = givenLengthsMarker
 	}
-	buckets, err := rows.planGroups(cfg)
+	buckets, err := fixed.planGroups(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +157,8 @@ func (t *table) readLengthsInto(ctx context.Context, lengths []float64, lengthTa
 		// Custom data may have unreadable rows, which count against Options.SkipBad. Their lengths stay 0, and b has only
 		// the other rows: its row k is rows[goodIndexes[k]].
 		return custom.readGoodRows(ctx, rows, t.countUnmeasuredRow, func(b *batch.Batch, goodIndexes []int) {
-			for k, length := range t.lengthValues(b, nil) {
+			goodLengths := t.appendLengths(nil, b)
+			for k, length := range goodLengths {
 				lengths[goodIndexes[k]] = length
 			}
 		})
@@ -167,19 +168,18 @@ func (t *table) readLengthsInto(ctx context.Context, lengths []float64, lengthTa
 		return fmt.Errorf("pipeline: %s: failed to read the row lengths: %w", t.name, err)
 	}
 	defer b.Release()
-	t.lengthValues(b, lengths) // lengths has room for all rows, so it receives the values
+	t.appendLengths(lengths[:0], b) // fills lengths in place, since it has room for all rows
 	return nil
 }
 
-// lengthValues returns the values of a single-column batch, with NaN for nulls that have no fill value. It
-// stores them in buffer if that is large enough.
-func (t *table) lengthValues(b *batch.Batch, buffer []float64) []float64 {
+// appendLengths appends the values of a single-column batch to dst, with NaN for nulls that have no fill value.
+func (t *table) appendLengths(dst []float64, b *batch.Batch) []float64 {
 	column := b.Layout.Fields()[0].Name
-	values := batch.Append(buffer[:0], b.Column(column))
+	values := batch.Append(dst, b.Column(column))
 	_, filled := t.fillOf(column)
 	for k, null := range b.Nulls[column] {
 		if null.Any() && !filled {
-			values[k] = math.NaN()
+			values[len(dst)+k] = math.NaN()
 		}
 	}
 	return values

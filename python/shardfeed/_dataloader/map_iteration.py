@@ -2,8 +2,9 @@
 
 MapIteration draws (takes) batches of indices from the sampler, and turns each into a task for a worker. It tracks its
 progress in a Record, which is what state_dict saves: record.drawn counts the batches taken from the sampler, and
-record.given those delivered to the training loop. map_resume.py resumes from such a record by "replaying" the
-iteration: it draws the saved run's batches from the sampler again, without delivering them twice.
+record.given (short for record.progress.given) those delivered to the training loop. map_resume.py resumes from such a
+record by "replaying" the iteration: it draws the saved run's batches from the sampler again, without delivering them
+twice.
 
 Each task has a key, "ROOT EPOCH REPEAT SHARD BATCH", from which the batch's random seed is derived. ROOT is the run's
 seed, REPEAT counts the immediately preceding iterations with the same EPOCH, SHARD identifies this rank's data, and
@@ -127,7 +128,8 @@ class MapIteration:
     def _draw(self) -> BatchTask | None:
         """Draw the next batch that isn't skipped."""
         record = self.record
-        if record.first is None:  # next() has not been called on the sampler's iterator yet
+        is_first_draw = record.first is None  # record.first is the snapshot that is taken here
+        if is_first_draw:
             self._snapshot_before_first_batch()
             self._last_epoch = record.epoch
         # A replay stops once the sampler is exhausted. A running iteration still calls next(), as PyTorch does.
@@ -139,7 +141,7 @@ class MapIteration:
             if task.number == 0:  # the first batch also serves to detect epochs that repeat the same order
                 self._position.history.note_first_batch()
                 self._position.repeated_epochs.add(record, task.checksum)
-            if task.number >= record.progress.given:  # earlier batches count as delivered, so they are skipped
+            if task.number >= record.given:  # earlier batches count as delivered, so they are skipped
                 return task
         return None
 
@@ -147,7 +149,7 @@ class MapIteration:
         """Record the generator and sampler states before the first batch. They may have changed since iter(sampler)."""
         record = self.record
         record.first = self._samplers.snapshot()
-        if record.sampler_states is not None:
+        if record.sampler_states is not None:  # a sampler is stateful (has a state_dict)
             states = sampler_states.take(self._samplers)
             if states != record.sampler_states.start:  # to save space, store them only if they have changed
                 record.sampler_states = record.sampler_states._replace(first=states)
@@ -175,9 +177,10 @@ class MapIteration:
         if is_after_the_end and indices is not END and self.record.workers:
             self._position.warn_once(_AFTER_THE_END)
         self.record.exhausted = indices is END
-        if self.record.drawn == 0 and self.record.first is not None:
-            # This was the first batch. Record whether the sampler used random numbers for it.
-            self.record.drew = self._samplers.snapshot().has_drawn_since(self.record.first)
+        before_first_batch = self.record.first
+        if self.record.drawn == 0 and before_first_batch is not None:  # this was the first batch
+            used_random_numbers = self._samplers.snapshot().has_drawn_since(before_first_batch)
+            self.record.drew = used_random_numbers
         return indices
 
     def _add_task(self, indices: Index) -> BatchTask:
@@ -194,8 +197,9 @@ class MapIteration:
         task = BatchTask(record.drawn, indices, fingerprint(indices), key)
         if task.number == 0:
             record.first_checksum = task.checksum
-        if record.sampler_states is not None and task.number >= record.given:
-            # Copy the indices, since the sampler may reuse its list.
+        has_stateful_sampler = record.sampler_states is not None
+        if has_stateful_sampler and task.number >= record.given:
+            # Keep the indices of an undelivered batch for state_dict. Copy them, since the sampler may reuse its list.
             record.recent[task.number] = list(indices) if type(indices) is list else copy_row(indices)
         record.drawn += 1
         record.checksum = extend(record.checksum, task.checksum)

@@ -53,7 +53,7 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
 
 def _began_new_epoch(saved: Record) -> bool:
     """Report whether the saved iteration is known not to repeat the epoch of the iteration before it."""
-    if saved.key is None:
+    if saved.key is None:  # the key, from which batches are seeded, is only set with the first batch
         return False
     _seed, _epoch, earlier_iterations_of_epoch = saved.key
     return earlier_iterations_of_epoch == 0
@@ -73,10 +73,12 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
 def warn_of_lost_states(saved: Record, replayed: Record) -> None:
     """Warn that the samplers' states differ from the saved ones after the replay, and cannot be restored."""
     # A rank can restore its own states, unless the checkpoint lacks them: it is too old, or serializing them failed.
-    if not replayed.is_own(saved):
+    is_from_this_rank = replayed.is_own(saved)
+    is_from_old_release = old_release_note(saved) != ""
+    if not is_from_this_rank:
         cause = f"its state_dict differs from the one that rank {saved.rank} saved"
         advice = OWN_STATE_ADVICE
-    elif old_release_note(saved):
+    elif is_from_old_release:
         cause = "the checkpoint is from shardfeed v0.5.0, which did not save the sampler's latest state"
         advice = "To keep them, resume from a checkpoint saved by a later version."
     else:

@@ -81,12 +81,6 @@ def seed_loader_worker(seed: int, epoch: int, rank: int, worker: int) -> int:
     return sample_seed()
 
 
-def torch_seeder(*key: object) -> Callable[[int], int]:
-    """Like seeder, but the function only returns the seed for torch, without seeding anything."""
-    template = _template(key)
-    return lambda number: torch_seed(template % number)
-
-
 def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
     """Set sample_seed from a key. If this thread owns the global generators, also seed random, numpy and torch.
 
@@ -103,9 +97,15 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
 
 
 def torch_seed(text: bytes, torch_mask: int = 2**64 - 1) -> int:
-    """Return the seed that seed_from gives torch."""
+    """Return the seed that seed_from gives torch, without seeding anything."""
     _, for_torch, _, _ = _derive(text)
     return for_torch & torch_mask
+
+
+def torch_seeder(*key: object) -> Callable[[int], int]:
+    """Return a function that appends a number to the key, and returns torch_seed of the result. It seeds nothing."""
+    template = _template(key)
+    return lambda number: torch_seed(template % number)
 
 
 def set_sample_seed(text: bytes) -> None:
@@ -159,9 +159,11 @@ class ThreadWarning:
 
     def watching(self) -> AbstractContextManager[None]:
         """Return a context for the user's code, which warns if any thread uses a global generator meanwhile."""
-        if not self._has_warned and claim_warning():
-            self._has_warned = True
-            warn(claim_warning())
+        if not self._has_warned:
+            message = claim_warning()  # "" unless this thread has claimed the generators with a warning
+            if message:
+                self._has_warned = True
+                warn(message)
         if self._has_warned or owns_generators():
             return nullcontext()
         return self._warning_if_generators_change()

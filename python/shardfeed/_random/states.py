@@ -54,9 +54,11 @@ def set_states(states: States) -> None:
     """Set the states of the global generators. A thread that doesn't own them sets only its private torch generator."""
     global _seed_at_import
     private = private_generator()
-    may_set_torch = private is not None or owns_generators()
-    if states.torch is not None and may_set_torch:
-        set_torch_state(private or sys.modules["torch"].default_generator, states.torch)
+    if states.torch is not None:
+        if private is not None:
+            set_torch_state(private, states.torch)
+        elif owns_generators():
+            set_torch_state(sys.modules["torch"].default_generator, states.torch)
     if not owns_generators():
         return
     _seed_at_import = None  # cancels a seed_torch call that is waiting for the import of torch
@@ -76,10 +78,9 @@ def keep_states() -> Callable[[], None]:
     random_memory = twisters.memory_of_random()
     bit_generator = NUMPY._bit_generator
     numpy_memory = twisters.memory_of_numpy(bit_generator)
+    # The fast path restores all three global generators, random and numpy through their raw memory.
     uses_global_generators = owns_generators() and private_generator() is None
-    if torch is None or not uses_global_generators:
-        return functools.partial(set_states, get_states())
-    if random_memory is None or numpy_memory is None:  # the raw memory isn't accessible
+    if torch is None or not uses_global_generators or random_memory is None or numpy_memory is None:
         return functools.partial(set_states, get_states())
 
     random_data, random_normal = random_memory.raw, RANDOM.gauss_next
