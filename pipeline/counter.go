@@ -50,16 +50,17 @@ func newCounter(data *openData, p *plan) *counter {
 		Ahead:        2*data.cfg.Prefetch + pythonSteps, // the most steps that are read but not yet delivered
 	})
 	c := &counter{history: history, data: data, steps: stepFinder{plan: p}}
-	c.steps.loaderPlan.Store(p) // lets c.steps reuse the steps that the loader has computed
+	// c.steps reuses the steps that the loader has computed. The loader also reads p, until a resume replaces its plan.
+	c.steps.loaderPlan.Store(p)
 	return c
 }
 
-// count records a step that is being read. It ignores a step that differs from the plan, such as one with
-// replaced samples.
+// count records a step that is being read. It ignores a step that is not in the plan, or whose samples differ from
+// the planned ones, for example because some were replaced.
 func (c *counter) count(ctx context.Context, step batch.Step) error {
-	validEpoch := c.data.hasEpoch(step.Epoch)
-	validIndex := step.Index >= 0 && step.Index < c.history.Steps
-	if !validEpoch || !validIndex {
+	stepsPerEpoch := c.history.Steps
+	isInPlan := c.data.hasEpoch(step.Epoch) && 0 <= step.Index && step.Index < stepsPerEpoch
+	if !isInPlan {
 		return nil
 	}
 	if err := c.countBacklog(ctx); err != nil {

@@ -38,8 +38,8 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 		return nil, err
 	}
 	inheritMetadata(out, metadata, step.Samples)
-	inheritTraits(out, in)
-	out.Dropped = in.Dropped
+	inheritTraits(out, in)   // such as the units and encodings of columns
+	out.Dropped = in.Dropped // the bad samples that Config.DropBad has omitted
 	return out, nil
 }
 
@@ -59,9 +59,11 @@ func (c *Config) finishInPlace(b *batch.Batch, step batch.Step, metadata rowMeta
 }
 
 // hasAmbiguousPadding reports whether step has padding rows that cannot be located in out, because out has
-// the same number of rows but not their sample numbers. Traits.Unnumbered marks a batch that was built without them.
+// the same number of rows but not their sample numbers.
 func hasAmbiguousPadding(out *batch.Batch, step batch.Step) bool {
-	if !out.Traits.Unnumbered || step.Padded <= 0 {
+	// If batch.FromStructs gets no sample numbers, it fills Samples with the placeholders 0, 1, 2 and so on.
+	hasPlaceholders := out.Traits.Unnumbered
+	if !hasPlaceholders || step.Padded <= 0 {
 		return false
 	}
 	return len(out.Samples) == len(step.Samples) && !slices.Equal(out.Samples, step.Samples)

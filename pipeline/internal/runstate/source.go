@@ -98,7 +98,8 @@ func (s State) firstPaths() string {
 // checkFiles compares the files of a source whose facts are unchanged. Different files under the same paths only
 // cause a warning, since they may have been rewritten with the same rows.
 func (c *comparison) checkFiles(id int, saved, now Source, set *view.Set) error {
-	if !saved.Files.differsFromFirstFiles(set) { // the set still begins with the saved files, as far as is known
+	filesChanged := saved.Files.differsFromFirstFiles(set) // files appended after the saved ones do not count
+	if !filesChanged {
 		return nil
 	}
 	if hasMoved(saved, now) {
@@ -114,9 +115,9 @@ func (c *comparison) checkFiles(id int, saved, now Source, set *view.Set) error 
 // warnIfMoved warns if a path has changed. Moving data is allowed, so it warns only in a run with several paths,
 // which could have been mixed up.
 func (c *comparison) warnIfMoved(label string, saved, now Source) {
-	moved := len(saved.Paths) > 0 && !slices.Equal(saved.Paths, now.Paths)
+	hadPaths := len(saved.Paths) > 0
 	hasSeveralPaths := len(c.now.Sources) > 1 || len(now.Paths) > 1
-	if moved && hasSeveralPaths {
+	if hadPaths && hasMoved(saved, now) && hasSeveralPaths {
 		c.warn("the path of %s has changed from %s to %s since the state was saved; "+
 			"resuming on the assumption that the new path contains the original rows",
 			label, strings.Join(saved.Paths, ", "), strings.Join(now.Paths, ", "))

@@ -40,7 +40,7 @@ func (w *repeatWatch) count(sec *section) {
 	case w.offsets == nil: // the first section, which may lie in the middle of a pass after a resume
 		w.startPass(sec)
 	case sec.Pass != w.from.Pass: // the previous pass has ended
-		w.yield.complete = w.countsWholePass
+		w.yield.complete = w.countsWholePass // its row count is final, and exact unless its start was missed
 		w.compare()
 		w.startPass(sec)
 		w.countsWholePass = true // the new pass is counted from its start
@@ -92,8 +92,8 @@ func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 	if !ok || !mark.HasWindowEnd() { // WindowEnd says how far the lane has read
 		return low, high, false
 	}
-	laneCountChanged := mark.Deal > 0
-	if mark.InBacklog() || laneCountChanged { // after a change, row numbers no longer reflect the bytes read
+	laneCountChanges := mark.Deal                 // how often the number of lanes has changed
+	if mark.InBacklog() || laneCountChanges > 0 { // after a change, row numbers no longer reflect the bytes read
 		return low, high, false
 	}
 	offsets := l.set.fileOffsets(l.set.Lanes, l.number, mark.Pass)
@@ -104,8 +104,8 @@ func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 	earlierPassBytes := int64(mark.Pass) * offsets[numFiles]
 	low = groupYield{storedBytes: earlierPassBytes + offsets[mark.WindowEnd.File+1], rows: mark.End()}
 	high = groupYield{storedBytes: earlierPassBytes + offsets[mark.File], rows: mark.FirstRow}
-	// A lane's yield is too small only if even its upper bound is. isFarBelow judges a row count only if it is marked
-	// as complete, so mark high, but not low.
+	// Only a count that cannot grow (is complete) can be found too small. That holds for an upper bound, even though
+	// the pass has not ended.
 	high.complete = true
 	return low, high, true
 }

@@ -43,11 +43,15 @@ func (r *Reader) Loss(err error) *shards.LostError {
 	return nil
 }
 
-// tableOf returns the table that a lost file belongs to, or nil. The error may come from the table's main reader,
-// from the one that measures lengths, or from a shards.Table that is used as custom data.
+// tableOf returns the table that a lost file belongs to, or nil.
 func (r *Reader) tableOf(lost *shards.LostError) *table {
 	for _, t := range r.tables {
-		if t.Table == lost.Table || t.lengths == lost.Table || t.passthrough == Data(lost.Table) {
+		switch {
+		case t.Table == lost.Table: // the error comes from reading the table's rows
+			return t
+		case t.lengths == lost.Table: // from measuring their lengths
+			return t
+		case t.passthrough == Data(lost.Table): // from a shards.Table that is used as custom data
 			return t
 		}
 	}
@@ -102,8 +106,8 @@ func (l *Losses) Has(sample int) bool {
 	if l.files == nil {
 		return false
 	}
-	rows := l.reader.rows
-	return rows.inRange(sample) && l.isLostIn(rows, sample)
+	set := l.reader.rows
+	return set.inRange(sample) && l.isLostIn(set, sample)
 }
 
 // isLostIn is like Has, but sample is numbered within s, which may be any set of plain or packed rows in the tree.
@@ -127,13 +131,13 @@ func (l *Losses) isPackedRowLost(packed *Set, row int) bool {
 	}
 	// The documents come from a selection or a join, so check them one by one, and cache the answer.
 	key := windowKey{packed: packed, first: first}
-	if lost, ok := l.windows.Load(key); ok {
-		return lost.(bool)
+	if cached, ok := l.windows.Load(key); ok {
+		return cached.(bool)
 	}
-	lost := false
-	for document := first; document < end && !lost; document++ {
-		lost = l.isLostIn(documents, document)
+	anyLost := false
+	for document := first; document < end && !anyLost; document++ {
+		anyLost = l.isLostIn(documents, document)
 	}
-	l.windows.Store(key, lost)
-	return lost
+	l.windows.Store(key, anyLost)
+	return anyLost
 }

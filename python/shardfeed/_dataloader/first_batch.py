@@ -33,7 +33,7 @@ class FirstBatch(NamedTuple):
 
     def compare_origins(self, other: FirstBatch) -> list[bool]:
         """For each generator that both batches used, report whether PyTorch would have produced the same numbers."""
-        return [origin == other.origins[name] for name, origin in self.origins.items() if name in other.origins]
+        return [checksum == other.origins[name] for name, checksum in self.origins.items() if name in other.origins]
 
 
 class FirstBatchFinder:
@@ -65,18 +65,19 @@ class FirstBatchFinder:
     def end_batch(self, rows: int, seed: bytes, batch: Collated) -> FirstBatch | None:
         """Return a description of the batch if it used random numbers, or else None.
 
-        `rows` and `seed` become the FirstBatch's fields of the same names.
+        `rows` is a checksum of the batch's indices, and `seed` is the string from which its seeds were derived.
         """
         self.note_used_generators()
         self._batches += 1
         self.is_done = bool(self._used_generators) or self._batches == _MAX_BATCHES
         if not self._used_generators:
             return None
-        origins = checksums(self._pytorch_states)
+        pytorch_checksums = checksums(self._pytorch_states)
         content = 0
         with suppress(Exception):  # a batch may be any object, and a warning isn't worth an error
             content = fingerprint([_alias(leaf) for leaf in leaves(batch, _is_leaf)])
-        return FirstBatch(rows, seed.decode(), {name: origins[name] for name in self._used_generators}, content)
+        origins = {name: pytorch_checksums[name] for name in self._used_generators}
+        return FirstBatch(rows, seed.decode(), origins, content)
 
 
 def _is_leaf(value: object) -> bool:

@@ -38,13 +38,14 @@ class RepeatedEpochs:
             return
         self._first_batch_checksums = saved.openings
         # A sampler that counts epochs internally restarts its count in a new process, so watch it for repeats.
-        # counts_epochs_internally recognizes such a sampler by comparing two or more epochs. If only one has run,
-        # suspect any sampler whose state could not be saved.
-        has_unsaved_state = saved.sampler_states is not None and None in saved.sampler_states.start
-        has_only_one_epoch = len(saved.openings) == 1
-        may_count_epochs = has_unsaved_state and saved.epoch is None and has_only_one_epoch
-        if counts_epochs_internally(saved) or may_count_epochs:
-            self._must_not_repeat = saved.openings
+        if len(self._first_batch_checksums) == 1:
+            # One epoch is too few to recognize such a sampler. Suspect any whose state could not be saved.
+            has_unsaved_state = saved.sampler_states is not None and None in saved.sampler_states.start
+            is_suspect = has_unsaved_state and saved.epoch is None
+        else:
+            is_suspect = counts_epochs_internally(saved)
+        if is_suspect:
+            self._must_not_repeat = self._first_batch_checksums
 
     def add(self, record: Record, first_batch_checksum: int) -> None:
         """Remember the checksum of a new iteration's first batch, and warn if an epoch is being repeated."""

@@ -27,7 +27,7 @@ from .sampler_stack import SamplerStack
 from .sampler_states import checksum
 from .shares import Order
 
-_OWN_STATE = "Save and load a separate state for each rank, for example with AllRanks(loader)."
+_SAVE_PER_RANK = "Save and load a separate state for each rank, for example with AllRanks(loader)."
 _DATASET_CHANGED = (
     "The Dataset has changed since the state was saved: its length, the datasets in a ConcatDataset or the indices "
     "of a Subset are different. Use the same data, sort any list of files, and seed random_split."
@@ -112,7 +112,7 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
     return (
         f"The sampler's first {saved.drawn} batches do not match the saved run. Resume with the same dataset, batch "
         "size, world size and sampler seed. Call set_epoch before iterating, and do not share the sampler's random "
-        f"number generator with the training loop. {_OWN_STATE} A sampler that counts epochs internally must "
+        f"number generator with the training loop. {_SAVE_PER_RANK} A sampler that counts epochs internally must "
         f"implement state_dict and load_state_dict using built-in types.{old_release_note(saved)}"
     )
 
@@ -120,7 +120,8 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
 def old_release_note(saved: Record) -> str:
     """Return a sentence to append to a message if the state is from v0.5.0 and has sampler states, or else ""."""
     states = saved.sampler_states
-    if saved.has_sampler_states and states is not None and states.latest is None:  # v0.5.0 did not save `latest`
+    is_old_format = states is not None and states.latest is None  # v0.5.0 did not save `latest`
+    if is_old_format and saved.has_sampler_states:
         return " This state is from shardfeed v0.5.0, which did not save the training loop's changes to a sampler."
     return ""
 
@@ -129,9 +130,10 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     """Compare this rank's sampler states with those that another rank saved.
 
     Only the rank that saved the states can load them. This rank keeps its current ones, which may give other indices.
+    Return an error message only if this rank would repeat its epochs. Otherwise return "", and warn if in doubt.
     """
     theirs, ours = saved.sampler_states, replayed.sampler_states
-    if theirs is None or ours is None:
+    if theirs is None or ours is None:  # there is nothing to compare
         return ""
     began_with_same_states = theirs.start == ours.start
     if began_with_same_states or saved.checksum == replayed.checksum:
@@ -146,7 +148,7 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
         if counts_epochs_internally(saved):  # this rank would restart from its first epoch
             return (
                 f"Rank {replayed.rank} cannot resume from a state that was saved by rank {saved.rank}, because the two "
-                f"ranks' samplers have different state_dicts. {_OWN_STATE}"
+                f"ranks' samplers have different state_dicts. {_SAVE_PER_RANK}"
             )
         if has_epoch_attribute:  # the saved state differs only by harmless leftovers of an earlier epoch
             return ""
@@ -222,7 +224,7 @@ def _global_batch_differs(old: Share, new: Share) -> bool:
 def _different_seeds_message(saved: Record, replayed: Record) -> str:
     return (
         f"The state was saved by rank {saved.rank}, whose sampler is seeded differently from the sampler on rank "
-        f"{replayed.rank}. {_OWN_STATE}"
+        f"{replayed.rank}. {_SAVE_PER_RANK}"
     )
 
 
@@ -240,7 +242,7 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
     if _needs_own_state(saved, record, dataset):
         raise ValueError(
             f"The state was saved by rank {saved.rank}, and cannot restore the position of the IterableDataset on "
-            f"rank {record.rank}. {_OWN_STATE}"
+            f"rank {record.rank}. {_SAVE_PER_RANK}"
         )
 
 

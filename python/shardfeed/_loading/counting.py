@@ -103,7 +103,8 @@ class Count:
             self.shift += self.skipped  # the jump from Loader.skip
             self.saved = None
         epoch_length = reader.table["batches"]
-        remaining = max(0, epoch_length - self.skip)  # what the program expects, whatever the shift
+        counted_batch = self.skip
+        remaining = max(0, epoch_length - counted_batch)  # what the program expects, whatever the shift
         batches_since_run_start = max(0, self._counted_batches(epoch_length) + self.shift)
         self.epoch += 1
         self.skip = 0
@@ -113,19 +114,19 @@ class Count:
         """Return the counted position as a number of batches since the start of the run."""
         return self.epoch * epoch_length + min(self.skip, epoch_length)
 
-    def _restore_position(self, saved: dict[str, Any], position: Position, reader: Reader) -> int:
+    def _restore_position(self, loaded_record: dict[str, Any], position: Position, reader: Reader) -> int:
         """Move the Loader to the counted position if that is valid, or else to the saved one. Return the shift."""
-        state = saved["state"]
+        state = loaded_record["state"]
         epoch_length = reader.table["batches"]
         counted = self._counted_batches(epoch_length)
 
-        if self._is_count_valid(saved, position, reader):
+        if self._is_count_valid(loaded_record, position, reader):
             epoch, batch = self.epoch, self.skip
-            if saved["shift"]:  # the shift from an earlier resume still applies
-                epoch, batch = divmod(max(0, counted + saved["shift"]), epoch_length)
+            if loaded_record["shift"]:  # the shift from an earlier resume still applies
+                epoch, batch = divmod(max(0, counted + loaded_record["shift"]), epoch_length)
             self._warn_if_behind(state, epoch, batch, epoch_length)
             self._try_load({**state, "epoch": epoch, "batch": batch}, position, reader)
-            return int(saved["shift"])
+            return int(loaded_record["shift"])
 
         # The counted position is unreliable, so resume at the saved one.
         if not self._try_load(state, position, reader):
@@ -133,9 +134,9 @@ class Count:
         epoch, batch, _ = position.start(reader)  # the saved position, converted to the current batch size
         return int(epoch * epoch_length + batch - counted)
 
-    def _is_count_valid(self, saved: dict[str, Any], position: Position, reader: Reader) -> bool:
+    def _is_count_valid(self, loaded_record: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Report whether the counted position can be trusted: its epoch is known, and no sizes have changed."""
-        state = saved["state"]
+        state = loaded_record["state"]
         # Without set_epoch, the counted epoch is only a guess. Skipping batches in the saved epoch confirms it.
         skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
         if _needs_saved_epoch(position, reader) and not skips_within_saved_epoch:
@@ -145,7 +146,7 @@ class Count:
             return False
         # The program converts optimizer steps to batches with a separate setting, the accumulation of Trainer or
         # Accelerate. That must be unchanged too, as must the epoch length and the global batch size.
-        saved_sizes = saved["batches"], state["global_batch"], saved["accumulation"]
+        saved_sizes = loaded_record["batches"], state["global_batch"], loaded_record["accumulation"]
         current_sizes = reader.table["batches"], reader.global_batch(), self._accumulation
         return bool(saved_sizes == current_sizes)
 
@@ -154,7 +155,8 @@ class Count:
         repeated = (state["epoch"] - epoch) * epoch_length + state["batch"] - batch
         if repeated > _READ_AHEAD:
             # If the program has skipped nothing, defer the warning: its training loop may yet discard those batches.
-            give_warning = warn if self.skip else resumes.warn_unless_loop_skips
+            program_has_skipped = self.skip != 0
+            give_warning = warn if program_has_skipped else resumes.warn_unless_loop_skips
             give_warning(
                 f"Some rows will be repeated, because training resumes after {batch} batches of epoch {epoch}, but the "
                 f"Loader's state was saved after {state['batch']} batches of epoch {state['epoch']}. Pass the number "

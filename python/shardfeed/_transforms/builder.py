@@ -242,7 +242,8 @@ class BatchBuilder:
             return self._reader.read_for_native(self._native, step, rows, torch_seeder(*seed_key))
         if self._decodes_images():
             return self._reader.read_with_images(step, rows)
-        is_from_reader_process = self._source.data is None or self._reader.holds_rows
+        has_dataset = self._source.data is not None
+        is_from_reader_process = not has_dataset or self._reader.holds_rows
         if self._reader.uses_getitems or is_from_reader_process:
             return self._read_all(step, rows)
         return None
@@ -267,7 +268,8 @@ class BatchBuilder:
             if not self._reader.uses_getitems or not is_bad_row(batch_error):
                 raise
             self._remove_bad_rows(step, rows, seed)
-            if not self._bad_rows.skipped:  # no single row is to blame
+            bad_rows_found = self._bad_rows.skipped  # has both the replaced and the dropped rows
+            if not bad_rows_found:  # no single row is to blame
                 raise
         # The first call failed, and its bad rows are now replaced or dropped. Try again.
         seed()

@@ -313,11 +313,11 @@ class _CallInputs:
             if kind in _TIMES and self._equals_input_time(name, value):
                 return Copy(str(name), self._rows[0].number, value)
         is_interned = kind is bool or (kind is int and value in _INTERNED_INTS)
-        if is_interned:  # its identity alone proves nothing
+        if is_interned:  # its identity alone proves nothing, so it stays a plain value unless its key was renamed
             return self._find_renamed(name, value, output_keys, input_row) or value
         # Look for the same object in any source column, and then for an equal object.
         for column, row_by_id in self._unchanged.items():
-            if id(value) in row_by_id and not _may_be_interned(value):
+            if id(value) in row_by_id and not _is_tiny_sequence(value):  # unrelated rows may share a tiny one
                 return Copy(column, row_by_id[id(value)], value)
         if self.watched and can_change(kind):
             return self._find_equal(name, value) or copy_row(value)
@@ -330,8 +330,11 @@ class _CallInputs:
         return repr(value) == repr(self._rows[0][name])
 
     def _find_renamed(self, name: object, value: int, output_keys: Collection[object], input_row: Any) -> Copy | None:
-        """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value."""
-        input_keys = self._rows[0]  # a whole row, of which only the keys are used
+        """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value.
+
+        input_row is the row that produced this output row, or None if that is unknown.
+        """
+        input_keys = self._rows[0]  # used only for its keys, since input_row may be None
         if name in input_keys:  # the key is not new
             return None
         # If the input row is unknown, a boolean may still be copied from any row, but an integer counts as new.
@@ -388,7 +391,7 @@ def _index_by_snapshot(watched: list[_Watched]) -> dict[Hashable, list[Copy]]:
     return index
 
 
-def _may_be_interned(value: Sample) -> bool:
+def _is_tiny_sequence(value: Sample) -> bool:
     """Report whether a value is bytes or a tuple so short that CPython may share it between unrelated rows."""
     return type(value) in (bytes, tuple) and len(value) < 2
 

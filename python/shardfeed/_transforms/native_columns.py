@@ -76,14 +76,14 @@ class NativeColumns:
     def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
         """Return the job for each row's image in a column, or None for an image that Python must transform."""
         images = undecoded(payload, name)  # one entry per row, which is None if the row has no encoded image
-        # The plans in self._plans convert to RGB. An image without convert_to_rgb must keep its color mode, so its
-        # plan rejects any file that would need converting, and Python transforms that file.
-        keep_mode_plan = None
+        # The usual plan converts every image to RGB. For images that must keep their color mode, make a second plan,
+        # which accepts only files that are RGB already. Python transforms the other files.
+        already_rgb_plan = None
         if any(image and not image.convert_to_rgb for image in images):
-            keep_mode_plan = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
+            already_rgb_plan = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
         jobs: list[SampleJob | None] = []
         for image, seed in zip(images, seeds):
-            plan = self._plans[name] if image and image.convert_to_rgb else keep_mode_plan
+            plan = self._plans[name] if image and image.convert_to_rgb else already_rgb_plan
             if image is None or plan is None:
                 jobs.append(None)
                 continue
@@ -98,7 +98,7 @@ class NativeColumns:
 
         read_again returns the row with decoded images, for the fallback to Python.
         """
-        # With several transforms, record torch's state, to detect whether an earlier one uses the generator.
+        # With several columns, record torch's state, to detect whether an earlier column uses the generator.
         seeded_state = _torch_state() if self._plans and len(self._transforms) > 1 else None
         result = dict(row)
         decoded = None
