@@ -75,13 +75,14 @@ func (s *streamPlan) markChanges(id int, start bookmark.Start) bookmark.Start {
 
 // checkBookmarks fails if bookmarks that the stream with the given ID requires are missing.
 func (s *streamPlan) checkBookmarks(id int, start bookmark.Start) error {
-	resumesFromOwnCursor := start.OwnOnly // as when Python starts a new reader process for this rank
-	if resumesFromOwnCursor || start.AllowChanges {
+	// OwnOnly means that the rank needs no bookmarks of other ranks' lanes: see needsOnlyOwnBookmarks.
+	if start.OwnOnly || start.AllowChanges {
 		return nil // missing bookmarks are acceptable
 	}
 	changedEarlier := s.changedEarlier(id)
 	changesNow := start.Changed && !changedEarlier
-	mayHaveChangedEarlier := slices.Contains(s.loaded.Allowed, id)
+	possiblyChanged := s.loaded.Allowed // the streams that may have changed unnoticed, in other ranks' lanes
+	mayHaveChangedEarlier := slices.Contains(possiblyChanged, id)
 
 	const hasChanged = "the stream has changed during this run"
 	var reason string // why the bookmarks are required

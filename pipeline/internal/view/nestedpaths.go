@@ -15,12 +15,12 @@ import (
 // fieldsOf returns the flat columns of top, each with its path below top. A column that was not flattened is its own
 // only field. The result is nil if top cannot be rebuilt from its fields, as when a path is unknown.
 func (t *table) fieldsOf(top string) (fields []flatField) {
-	hasFieldName := func(name string) bool { return strings.HasPrefix(name, top+".") }
-	if slices.ContainsFunc(t.opts.Columns, hasFieldName) { // the user asked for a field as a column of its own
+	isBelowTop := func(name string) bool { return strings.HasPrefix(name, top+".") }
+	if slices.ContainsFunc(t.opts.Columns, isBelowTop) { // the user asked for a field as a column of its own
 		return nil
 	}
 	schemaPaths := t.Paths()
-	var dataPaths map[string][]string // read only if necessary
+	var dataPaths map[string][]string // the paths found in the first rows, which are read only if necessary
 	for i, c := range t.Columns() {
 		schemaPath := schemaPaths[c.Name]
 		switch {
@@ -28,16 +28,16 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 			fields = append(fields, flatField{column: i})
 		case schemaPath != nil && schemaPath[0] == top:
 			fields = append(fields, flatField{column: i, path: schemaPath[1:]})
-		case hasFieldName(c.Name):
+		case isBelowTop(c.Name):
 			// The schema has no path. Splitting the name would not work, because a JSON key may contain dots.
 			if dataPaths == nil {
 				dataPaths = t.readKeyPaths(top)
 			}
-			path := lookUpPath(dataPaths, c.Name)
-			if path == nil {
+			dataPath := lookUpPath(dataPaths, c.Name)
+			if dataPath == nil { // one unknown path is enough to prevent rebuilding top
 				return nil
 			}
-			fields = append(fields, flatField{column: i, path: path[1:]})
+			fields = append(fields, flatField{column: i, path: dataPath[1:]})
 		}
 	}
 	return fields
@@ -80,14 +80,18 @@ func (t *table) readKeyPaths(top string) map[string][]string {
 func (t *table) rawValueOptions(column string) shards.Options {
 	opts := t.opts
 	opts.Columns = []string{column}
-	opts.Whole = true
-	opts.Nulls = true
+	opts.Whole = true // don't flatten nested values
+	opts.Nulls = true // allow nulls
+
+	// Turn off the options that convert, allocate or verify the values.
 	opts.Matrices = nil
 	opts.Fill, opts.FillText = nil, nil
 	opts.Types, opts.Categories = nil, nil
 	opts.Pad, opts.Alloc = nil, nil
 	opts.MaxLength = 0
 	opts.Checksums = false
+
+	// Turn off the callbacks.
 	opts.Unread, opts.Skipped = nil, nil
 	opts.Warn = func(string) {}
 	return opts

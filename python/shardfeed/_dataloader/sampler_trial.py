@@ -47,8 +47,9 @@ UNCHECKED = (
 
 def load_latest(samplers: SamplerStack, saved: Record) -> None:
     """Restore the epoch and the states that the samplers had when the record was saved."""
-    assert saved.now is not None
-    samplers.set_epoch(saved.now.epoch)
+    latest_snapshot = saved.now
+    assert latest_snapshot is not None
+    samplers.set_epoch(latest_snapshot.epoch)
     if problem := sampler_states.load(samplers, saved.latest_states, always=True):
         raise ValueError(
             f"Failed to restore the sampler: {problem}. Its load_state_dict must accept the value returned by its "
@@ -84,13 +85,13 @@ class SamplerTrial:
         lockstep.enter(Stage.TRIAL)
         with samplers.undoing_draws():
             # Finish the epoch with the replayed iterator, and measure the epoch that follows it.
-            self._restore_checkpoint()
+            self._load_latest_with_generators()
             loads_immediately = sampler_states.take(samplers) == saved.latest_states
             replayed_batches = self._remaining_batches(replayed)
             final_states = sampler_states.take(samplers)
             next_epoch_length = len(self._remaining_batches(lockstep.new_iterator()))
             # Finish the epoch again, with a new iterator.
-            self._restore_checkpoint()
+            self._load_latest_with_generators()
             new_batches = self._remaining_batches(lockstep.new_iterator())
             same_final_states = final_states == sampler_states.take(samplers)
         same_batches = list(map(fingerprint, new_batches)) == list(map(fingerprint, replayed_batches))
@@ -118,9 +119,10 @@ class SamplerTrial:
                 warn(UNCHECKED)
             return replayed
 
-        # Case 2: trust the state if both iterators agree, or if the replayed one could not see the loaded state.
+        # Case 2: trust the state, unless an iterator that has seen it disagrees with the new one.
         iterators_agree = self.findings.same_batches and self.findings.same_final_states
-        if iterators_agree or not self.findings.loads_immediately:
+        only_new_iterator_sees_state = not self.findings.loads_immediately
+        if iterators_agree or only_new_iterator_sees_state:
             return self._start_new_iterator(skips_rest)
 
         # Either the batches or the final states differ, so the state is incomplete. Prefer the replay, if it was exact.
@@ -155,11 +157,12 @@ class SamplerTrial:
                     next(new, None)
         return new
 
-    def _restore_checkpoint(self) -> None:
-        """Restore the samplers' states and all random number generators to the time of the checkpoint."""
-        assert self._saved.now is not None
+    def _load_latest_with_generators(self) -> None:
+        """Call load_latest, and also restore all random number generators to the time of the checkpoint."""
+        latest_snapshot = self._saved.now
+        assert latest_snapshot is not None
         load_latest(self._samplers, self._saved)
-        self._samplers.restore(self._saved.now)
+        self._samplers.restore(latest_snapshot)
 
     def _remaining_batches(self, batches: Iterator[Index]) -> list[Index]:
         """Return copies of an iterator's remaining batches, up to the limit."""

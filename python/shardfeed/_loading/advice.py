@@ -33,13 +33,13 @@ def check_order(order: str, shuffle: bool) -> None:
         )
 
 
-def check_epoch(loaded: int | None, epoch: int) -> None:
-    """Warn if set_epoch(epoch) has discarded a loaded state. loaded is that state's epoch, or None if there is none."""
-    if loaded is not None:
+def check_epoch(discarded_epoch: int | None, epoch: int) -> None:
+    """Warn if set_epoch(epoch) has discarded a loaded state. discarded_epoch is that state's epoch, or else None."""
+    if discarded_epoch is not None:
         warn(
-            f"The Loader will not resume from the saved position: the loaded state was saved in epoch {loaded}, but "
-            f'set_epoch({epoch}) was called. Start the training loop at state["epoch"] instead of computing the epoch '
-            "from the step count."
+            "The Loader will not resume from the saved position: the loaded state was saved in epoch "
+            f'{discarded_epoch}, but set_epoch({epoch}) was called. Start the training loop at state["epoch"] instead '
+            "of computing the epoch from the step count."
         )
 
 

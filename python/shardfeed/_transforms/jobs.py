@@ -27,9 +27,10 @@ from .._feed import jobs
 from .._imaging.report import Settings, is_enabled
 from .._imaging.runner import NativeRunner
 from .._pace.usage import Stopwatch
-from .._workers import generators
 from .._workers.context import NO_ROW, Status
 from .._workers.errors import Failure
+from .._workers.generators import WARNING as UNSEEDED_WARNING
+from .._workers.generators import GeneratorWatch
 from .._workers.shared_memory import OwnMemory
 from . import passing
 from .attempt import ALL_ROWS, Attempt, BadRow, Output
@@ -73,7 +74,7 @@ class Transformer:
         self._trials = StreamTrials(transforms)
         self._ran_trial_here = False  # whether a trial had to run in this process
         # Looks for random number generators that cannot be seeded.
-        self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
+        self.generators = GeneratorWatch([transform.function for transform in transforms], in_loop)
         # Only the training process can raise a transform's original exception, so workers keep no failures.
         self.failures = FailureLog(capacity=_KEPT_FAILURES if in_loop else 0)
         # Streams that use the same function, as the sources of a mixture often do, share one StateWatch.
@@ -109,12 +110,12 @@ class Transformer:
 
         description = self._describe_rows(job, attempt, keys)
         description["Seconds"] = cost.seconds
-        busy_fraction = min(1, cost.computing)  # cost.computing is the average number of cores needed
-        description["Computing"] = cost.seconds * busy_fraction  # the seconds in which the job needed a core
+        average_cores = cost.computing
+        description["Computing"] = cost.seconds * min(1, average_cores)  # the seconds in which the job needed a core
         runner.input_rows += len(job.seeds)
         description["Defer"] = runner.should_defer_decoding()
         if self.generators.unseeded:
-            description["Warning"] = generators.WARNING % self.generators.unseeded
+            description["Warning"] = UNSEEDED_WARNING % self.generators.unseeded
         if runner.is_stateful() and not was_stateful:  # "Remembers" is the warning about a stateful transform
             description["Remembers"] = runner.stateful_warning() + (_TRIAL_ADVICE if self._ran_trial_here else "")
         return description, columns
@@ -154,19 +155,19 @@ class _TransformRunner:
         draw_watch = self._draw_watch
         if self.is_stateful():  # a rerun would corrupt the output, so always seed
             draw_watch.needs_seeds = True
-        is_seeded = self._transform.batched or not draw_watch.can_skip_seeding()
+        skips_seeding = not self._transform.batched and draw_watch.can_skip_seeding()
 
         attempt = self._new_attempt(job)
         self._state_watch.begin_batch(len(job.seeds))
         if self._transform.batched:
             attempt.run_batched()
-        elif is_seeded:
-            attempt.run_per_row(draw_watch)
+        elif skips_seeding:
+            attempt.run_unseeded(draw_watch)  # sets draw_watch.needs_seeds if the transform uses random numbers
         else:
-            attempt.run_unseeded(draw_watch)
+            attempt.run_per_row(draw_watch)
         self._state_watch.end_batch()
 
-        if draw_watch.needs_seeds and not is_seeded:  # the transform has just used random numbers for the first time
+        if draw_watch.needs_seeds and skips_seeding:  # skipping was a mistake, so rerun the job with seeds
             return self.run(job)
         return attempt
 

@@ -26,7 +26,7 @@ class OmittedArrays:
     """Finds the omitted keys that contain arrays, for Go's warning. Each key is judged by its first nonempty value."""
 
     def __init__(self, collected: Sequence[str]) -> None:
-        self.keys: list[str] = []  # the result
+        self.keys: list[str] = []  # omitted keys that are known to contain arrays
         self.undecided: list[str] = []  # omitted keys that have had only empty values so far
         self._collected = collected  # the keys that are not omitted
 
@@ -76,7 +76,7 @@ class Tokens:
 
     def add(self, row: Sample) -> None:
         """Append a row's values to the columns. Until a row reveals the columns, empty documents are skipped."""
-        whole_row = row
+        row_with_kept = row  # the checks below must not see the per-document columns, so remove those from `row`
         if self._kept and isinstance(row, Mapping):
             row = {name: value for name, value in row.items() if name not in self._kept}
 
@@ -89,6 +89,8 @@ class Tokens:
                 self._columns = choose_columns(row, self._options)  # an empty document may reveal none
         if self.omitted.undecided:
             self.omitted.decide_from(row)
+        if not self._columns:  # the columns are still unknown, so skip this empty document
+            return
 
         for column in self._columns:
             value = row.get(column.name)
@@ -97,9 +99,9 @@ class Tokens:
                 column.current_run.append(value.tobytes())
             else:
                 column.add([] if value is None and column.name in self._options.optional else value)
-        if self._kept and self._columns:
+        if self._kept:
             for kept in self._kept.values():
-                kept.add(whole_row)
+                kept.add(row_with_kept)
 
     def _check_keys(self, row: Sample) -> None:
         """Raise an error unless the row is a dict with the same keys as the transform's first row."""

@@ -108,14 +108,14 @@ class Variables:
                 if type(value) in _PLAIN or id(value) in seen:
                     continue
                 seen[id(value)] = value
-                for variable, held in self._variables_of(value, name):
-                    fingerprints[variable, id(value), "value"] = _fingerprint(held)
-                    waiting.append((variable, held))
+                for inner_name, inner_value in self._variables_of(value, name):
+                    fingerprints[inner_name, id(value), "value"] = _fingerprint(inner_value)
+                    waiting.append((inner_name, inner_value))
 
                 # If the value is a container, fingerprint its items too.
                 if (contents := _contents(value, _FEW_ITEMS)) is None:
                     continue
-                name = name or type(value).__name__
+                name = name or type(value).__name__  # an owner has no variable name
                 fingerprints[name, id(value), "start"] = contents.length, contents.checksum
                 # Descend into all items of a short container, but only a few of a long one. For a dict, `objects` has
                 # the keys and then the values, so sample from the end to get values.
@@ -266,6 +266,6 @@ def _fingerprint(value: Any) -> object:
     if type(value) in _PLAIN or issubclass(type(value), numpy.number):
         return hash(value)
     is_random_generator = type(value) not in _CONTAINERS and is_non_global_generator(value)
-    if is_random_generator:  # a separate warning covers these, so give them a constant fingerprint
+    if is_random_generator:  # a separate warning covers these, so give them all the same fingerprint as None
         return None
     return id(value)

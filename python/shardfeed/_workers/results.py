@@ -172,7 +172,8 @@ class WriteTransform(NamedTuple):
     def of_row(self, row: Sample) -> Sample:
         """Transform one row into a row, a list of rows, or None if there is no output.
 
-        With has_one_column, the function may also return the column's value as a list, such as token IDs.
+        With has_one_column, the function may also return the column's value as a list, such as token IDs. An empty
+        list could then be an empty value or no rows, so it stays [] for _writing/transforms.py to decide.
         """
         try:
             result = self.function(row)
@@ -184,7 +185,7 @@ class WriteTransform(NamedTuple):
         if not isinstance(result, (list, Iterator)):  # another kind of single row, or None
             return result
         if self.has_one_column and isinstance(result, list):
-            if not result:  # an empty value, or no rows? _writing/transforms.py decides from the other results
+            if not result:
                 return []
             first_item = next((item for item in result if item is not None), None)
             if _is_tensor_item(first_item):
@@ -193,13 +194,13 @@ class WriteTransform(NamedTuple):
         output_rows = rows_of(drained(result))
         return output_rows or None
 
-    def of_rows(self, rows: list[Sample]) -> list[Sample]:
-        """Transform several rows, and return copies of the output rows."""
-        if not self.batched:  # rows_of finds no rows in None or [], and one row in a dict or tuple
-            return [copy_row(output) for row in rows for output in rows_of(self.of_row(row))]
-        return list(map(copy_row, self.of_batch(rows)))
+    def copied_outputs(self, rows: list[Sample]) -> list[Sample]:
+        """Apply the transform, batched or not, to several rows. Return copies of the output rows."""
+        if self.batched:
+            return list(map(copy_row, self.call_batched(rows)))
+        return [copy_row(output) for row in rows for output in rows_of(self.of_row(row))]
 
-    def of_batch(self, rows: list[Sample]) -> list[Sample]:
+    def call_batched(self, rows: list[Sample]) -> list[Sample]:
         """Call a batched transform, and return its output rows without their __input__ keys."""
         if not rows:
             return []
@@ -238,11 +239,11 @@ class WriteTransforms:
 
     def __call__(self, row_or_rows: Sample) -> Sample:
         """If batched, map a list of rows to a list of rows. Otherwise, behave like WriteTransform.of_row."""
-        if self._only is not None:  # skip the copies that of_rows makes: our caller copies the final rows anyway
-            return self._only.of_batch(row_or_rows) if self.batched else self._only.of_row(row_or_rows)
+        if self._only is not None:  # skip the copies that copied_outputs makes: our caller copies the final rows anyway
+            return self._only.call_batched(row_or_rows) if self.batched else self._only.of_row(row_or_rows)
         rows = row_or_rows if self.batched else [row_or_rows]
         for transform in self._transforms:
-            rows = transform.of_rows(rows)
+            rows = transform.copied_outputs(rows)
         if self.batched:
             return rows
         return rows or None

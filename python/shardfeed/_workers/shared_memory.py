@@ -61,7 +61,7 @@ class Outbox(Allocator):
             large.append(memoryview(data))
             data = b""
         loans = [self.lend(numpy.frombuffer(memory, numpy.uint8)) for memory in large]
-        self._finish_batch()
+        self._finish_batch()  # lets the Allocator release the pages of segments that have long been free
         return data, loans
 
     def lend(self, array: Array) -> Loan:
@@ -116,8 +116,8 @@ class Inbox(MappedFiles):
         if len(buffers) > 1:
             # Copy the arrays that are much smaller than the largest, such as class labels. Programs often keep those,
             # and a shared array would keep its worker's file open long after the worker has exited.
-            largest = max(map(len, buffers))
-            buffers = [bytearray(buffer) if is_minor(len(buffer), largest) else buffer for buffer in buffers]
+            largest_in_batch = max(map(len, buffers))
+            buffers = [bytearray(buffer) if is_minor(len(buffer), largest_in_batch) else buffer for buffer in buffers]
         return pickle.loads(pickled, buffers=buffers)
 
     def returned(self) -> list[int]:
@@ -127,9 +127,14 @@ class Inbox(MappedFiles):
     def close(self) -> None:
         """Release the unused segments after the worker has exited, so that one live array doesn't pin a whole file."""
         self._closed = True
-        self._leases.ended()  # forgets the collected buffers, so that labels() lists only those in use
-        used_segments = [segment for _, segment in self._leases.labels()]
+        used_segments = [segment for _, segment in _labels_in_use(self._leases)]
         free_unused(self._maps, used_segments)
+
+
+def _labels_in_use(leases: Leases) -> list[Any]:
+    """Forget the buffers that have been garbage collected, and return the labels of the others."""
+    leases.ended()
+    return leases.labels()
 
 
 def size_of(data: bytes, loans: list[Loan]) -> int:
@@ -157,6 +162,5 @@ def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: 
     for descriptor in descriptors:
         os.close(descriptor)
     if owner == os.getpid():
-        leases.ended()  # forgets the collected buffers, so that labels() lists only those in use
-        used_segments = leases.labels()  # unlike an Inbox, an Allocator labels each buffer with just its segment
+        used_segments = _labels_in_use(leases)  # unlike an Inbox, an Allocator labels a buffer with just its segment
         free_unused(maps, used_segments)

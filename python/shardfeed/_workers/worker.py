@@ -45,7 +45,7 @@ class Worker:
         self.process: Any = None
         # A copy of the lifeline's read end, so that the lifeline can kill the children even after the worker has died.
         self.child_lifeline: Connection | None = None
-        self.status: Status | None = None  # shared with the worker; None until its first message arrives
+        self.status: Status | None = None  # shared with the worker; None before its first message and after the stop
         self._tasks = tasks
 
     def post(self, ticket: int, task: Task | None) -> None:
@@ -54,7 +54,7 @@ class Worker:
 
     def activity(self) -> str:
         """Describe the worker's current activity for an error message."""
-        if self.status is None:
+        if self.status is None:  # it has sent no message yet
             return "during startup"
         if self.status[CURRENT_ROW] != NO_ROW:
             return f"while loading row {self.status[CURRENT_ROW]}"
@@ -77,7 +77,7 @@ class Worker:
     def died(self) -> RuntimeError:
         """Return the error to raise when this worker has exited unexpectedly."""
         self.process.join(_EXIT_SECONDS)
-        code = self.process.exitcode  # None if the process is still exiting
+        code = self.process.exitcode  # None if it has not exited within that time
         number, pid, activity = self.number, self.process.pid, self.activity()
         if code is None:
             problem = f"Worker {number} (pid {pid}) stopped responding {activity}."
@@ -91,7 +91,8 @@ class Worker:
         if exit_code == -signal.SIGKILL:
             return "The machine may be out of memory. Try reducing num_workers or prefetch_factor."
         may_have_raised = exit_code is None or exit_code > 0
-        was_importing = self.status is None and self.method != "fork"
+        has_sent_nothing = self.status is None
+        was_importing = has_sent_nothing and self.method != "fork"
         if may_have_raised and was_importing:
             return REIMPORT_ADVICE % self.method
         return "See the worker's output above, or set num_workers=0 to debug the problem."
