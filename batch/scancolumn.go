@@ -33,8 +33,8 @@ type columnScanner struct {
 // leafScanner returns a scanner that reads field m from the named column.
 func (f *finder) leafScanner(m member, column string) (*scanner, error) {
 	b := f.batch
-	// Shards store a column's file format as an extra entry of its encodings. Remove that entry, by setting it to Unknown.
-	encodings := b.Traits.Encodings[column].WithFormat(traits.Unknown)
+	// Shards record a column's file format among its encodings. The scanner keeps the format in a field of its own.
+	encodings := b.Traits.Encodings[column].WithFormat(traits.Unknown) // without the format
 	s := &scanner{member: m, finder: f, format: f.formatOf(column)}
 	s.columnScanner = columnScanner{
 		position:   b.Layout.index(column),
@@ -114,8 +114,8 @@ func (s *scanner) wouldLoseText(t *traits.Traits) bool {
 	if field.Kind() != reflect.String || isSQLScanner(field) {
 		return false
 	}
-	isCSV := t.HasText != nil
-	return isCSV && t.HasText(s.values.Name) // looks for text in the column's first rows
+	// HasText looks for text in the column's first rows. Only CSV files provide that function.
+	return t.HasText != nil && t.HasText(s.values.Name)
 }
 
 // bind points the scanner at its column in b. A column of an incompatible type is an error only if it
@@ -205,6 +205,6 @@ func (s *scanner) hasFill(row int) bool {
 	if s.set == nil || len(data) == 0 {
 		return false
 	}
-	// A batch built by user code has no fill options, so any non-zero data also counts as a fill value.
+	// A batch built by user code has no fill options, so any non-zero byte also counts as a fill value.
 	return s.hasFillOption || slices.Max(data) > 0
 }

@@ -40,8 +40,8 @@ func (p *parser) decodeScalar(dst reflect.Value) error {
 		dst.Set(reflect.ValueOf(json.Number(p.Raw())))
 		return nil
 	case p.Peek() == '"': // the next value is a string
-		wasConverted := encoding != "" // for a string, that means from binary data, in at least one source
-		if wasConverted && acceptsBinary(t) {
+		wasBinary := encoding != "" // in at least one source
+		if wasBinary && needsSetBase64(t) {
 			return setBase64(dst, p.Unquote(), encoding)
 		}
 		isTime := t == timeType || t == durationType
@@ -98,8 +98,9 @@ func setBase64IgnoringMethods(dst reflect.Value, text string) error {
 	return decodeErr
 }
 
-// acceptsBinary reports whether setBase64 handles type t. A []byte is left to encoding/json.
-func acceptsBinary(t reflect.Type) bool {
+// needsSetBase64 reports whether binary data for type t must go through setBase64. A []byte doesn't need that,
+// because encoding/json decodes base64 into it.
+func needsSetBase64(t reflect.Type) bool {
 	return t.Kind() == reflect.String || t.Kind() == reflect.Array || isSQLScanner(t)
 }
 
@@ -125,8 +126,8 @@ func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 // unscaled value of a decimal: 12.34 becomes 1234 if the tag has two decimal places.
 func (p *parser) setNumber(dst reflect.Value, text string, encoding traits.Encoding) error {
 	isTaggedDecimal := p.scale != 0 // scale is the number of decimal places in the tag
-	wasConverted := encoding != ""  // for a number, that means from a decimal, in at least one source
-	if isTaggedDecimal && wasConverted && !dst.CanFloat() {
+	wasDecimal := encoding != ""    // in at least one source
+	if isTaggedDecimal && wasDecimal && !dst.CanFloat() {
 		// Text that was converted from a decimal always parses, and setDecimal rejects any other encoding.
 		x, _ := strconv.ParseFloat(text, 64)
 		return setDecimal(dst, x, p.scale, encoding)

@@ -28,16 +28,16 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, at sampler.Cur
 	nextCounter := c.counterFor(next)
 	resumeAt := nextCounter.history.Position(at.Epoch, at.Step)
 	r := resumedCounts{counter: nextCounter, plan: next, asOf: resumeAt}
-	if saved == (sampler.Cursor{}) { // a new run has consumed nothing
-		r.counts = tally.Counts{}
+	if isNewRun := saved == (sampler.Cursor{}); isNewRun {
+		r.counts = tally.Counts{} // not nil: the counts are known to be zero
 		return r, nil
 	}
 	run, err := parseStreamRun(saved)
 	if err != nil {
 		return resumedCounts{}, err
 	}
-	if len(run.counts) == 0 { // an earlier release saved the cursor, so the counts are unknown
-		return r, nil
+	if len(run.counts) == 0 { // an earlier release saved the cursor
+		return r, nil // r.counts stays nil, which means unknown
 	}
 	rank, world := c.data.cfg.Rank, max(1, c.data.cfg.World)
 	staleSince := run.counts[0].Since // nil unless the counts are stale
@@ -46,8 +46,8 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, at sampler.Cur
 		r.asOf = nextCounter.history.Position(staleSince.Epoch, staleSince.Step)
 		r.backlog = &stepRange{start: r.asOf, end: resumeAt}
 	} else {
-		// CatchUp changes only stale counts. The saved position tells it how many rows all ranks read in the backlog,
-		// but not how many each rank read. So it updates the totals, and marks the per-rank counts as lost.
+		// Either the counts are up to date, and CatchUp does nothing, or the backlog can't be counted step by step.
+		// In the second case, it adds the backlog's rows to the run's totals, and marks the per-rank counts as lost.
 		run.counts.CatchUp(run.at, run.taken)
 	}
 	r.counts = run.counts.ShareOf(rank, world)

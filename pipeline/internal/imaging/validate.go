@@ -81,10 +81,10 @@ func (o Options) checkColumnType(c shards.Column) error {
 		return fmt.Errorf("pipeline: the segmentation masks in column %v are flat lists with no height or width; "+
 			"store them as nested lists or PNG files instead of as a fixed_shape_tensor", c.Field)
 	}
-	hasFiles := mayHaveImages(c) || c.Kind == "binary"
+	mayHaveFiles := mayHaveImages(c) || c.Kind == "binary"
 	hasArrays := len(c.Shape) > 1 || c.Kind == "json"
 	isArrayMask := isMask && hasArrays
-	if !hasFiles && !isArrayMask {
+	if !mayHaveFiles && !isArrayMask {
 		return fault.Optionf("pipeline: Config.Images refers to column %q, which does not contain image files; "+
 			"remove the column from that option, or set its mode to \"labels\" to load 2-D arrays as segmentation masks", c.Name)
 	}
@@ -105,7 +105,8 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 			return fault.Optionf("pipeline: column %q: Images.Augment cannot be combined with Images.Encoded, "+
 				"which disables decoding; remove one of the two options", c.Name)
 		}
-		// A mask accompanies another image column, and has a name that suggests a prediction target.
+		// A column may contain masks although the user hasn't set mode "labels". Suspect that if there are several
+		// image columns, and this one's name suggests a prediction target.
 		looksLikeMask := len(decoders) > 1 && isTargetImage(c.Name)
 		if looksLikeMask && !hasOwnOptions {
 			return fault.Optionf("pipeline: column %q appears to contain segmentation masks, "+

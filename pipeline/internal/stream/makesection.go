@@ -106,14 +106,15 @@ func (s *Stream) addAllDocuments(sec *section, r *result) {
 // transforming that input again.
 func (s *Stream) addPendingDocuments(sec *section, r *result, input bookmark.PartialInput) {
 	r.wasPartlyDelivered = true
-	r.isUntraced = true // a later saved state must again treat the input's rows as one group
+	// Don't trace each document to its input row: a later saved state must again treat the input's rows as one group.
+	r.isUntraced = true
 	pieces, numMissing := s.findPending(r, input)
 	sec.pieces = append(sec.pieces, pieces...)
-	sec.leftOut += numMissing
-	// A missing document is normally only counted. Warn if a batch of rows had several left, and none was found.
+	sec.leftOut += numMissing // undelivered documents that can't be found in r are skipped
+	// Warn only if a batch of rows had several undelivered documents, and all of them are skipped.
 	isBatch := input.Positions.Size() > 1
-	lostRestOfBatch := numMissing > 1 && len(pieces) == 0
-	if isBatch && lostRestOfBatch {
+	foundNone := len(pieces) == 0
+	if isBatch && numMissing > 1 && foundNone {
 		s.inputsWarning.Do(func() {
 			s.Options.Warn(fmt.Sprintf("%s: the output of batched transform %s has changed since the state was saved, "+
 				"so the rest of a partly read batch of documents is skipped to avoid duplicates; to prevent this in the future, %s",
@@ -130,7 +131,7 @@ func (s *Stream) findPending(r *result, input bookmark.PartialInput) (pieces []p
 		fingerprints[row] = s.fingerprintOf(r, row)
 	}
 	rowOf := input.Identify(fingerprints) // the row in r of each saved document, or -1
-	var missing bookmark.PartialInput
+	var missing bookmark.PartialInput     // the undelivered output that is not in r
 	for document := range input.WholeDocuments.All() {
 		if rowOf[document] < 0 {
 			missing.WholeDocuments = bookmark.AppendRange(missing.WholeDocuments, document, document+1)
@@ -146,5 +147,5 @@ func (s *Stream) findPending(r *result, input bookmark.PartialInput) (pieces []p
 		}
 		pieces = append(pieces, p)
 	}
-	return pieces, missing.Documents()
+	return pieces, missing.Documents() // counts a document once, even if several of its pieces are missing
 }

@@ -15,8 +15,8 @@ import (
 // Saved states contain hashes that depend on the stored order. So that order is restored in two places: before a Go
 // transform or packing, whose output may depend on it, and before hashing untransformed rows.
 
-// inStoredOrder returns the columns of the files in their stored order.
-func (s *Stream) inStoredOrder(columns []batch.Column) []batch.Column {
+// sortColumns returns the columns of the files in their stored order. It does not change their values.
+func (s *Stream) sortColumns(columns []batch.Column) []batch.Column {
 	places := s.Traits().Moves.Places // the stored index of each column, by name
 	return slices.SortedStableFunc(slices.Values(columns), func(a, b batch.Column) int { return places[a.Name] - places[b.Name] })
 }
@@ -31,7 +31,7 @@ func (s *Stream) asInput(b *batch.Batch) (*batch.Batch, error) {
 		return b, nil
 	}
 	defer b.Release()
-	input, err := batch.From(b.Step, s.inStoredOrder(columnsOf(b))...)
+	input, err := batch.From(b.Step, s.sortColumns(columnsOf(b))...)
 	if err == nil {
 		input.Nulls, input.Kinds, input.Traits = b.Nulls, b.Kinds, b.Traits
 	}
@@ -43,13 +43,13 @@ func (s *Stream) asInput(b *batch.Batch) (*batch.Batch, error) {
 // the matrix.
 func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
 	moves := s.Traits().Moves
-	// The values of a matrix row are its last bytes, except that Options.Whole appends an encoded shape to them.
+	// A matrix row ends with its values or, with Options.Whole, with its values and an encoded shape.
 	// shapeSuffix is built only to measure the size of that shape.
 	var shapeSuffix value.Buffer
 	if s.Options.Whole {
 		shapeSuffix.Int(0)
 	}
-	columns = s.inStoredOrder(columns)
+	columns = s.sortColumns(columns)
 	for i, c := range columns {
 		if c.Name != moves.Matrix || isFloat(c) { // floats aren't hashed
 			continue
@@ -57,9 +57,10 @@ func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
 		columns[i].Data = alignedCopy(c.Data)
 		for row := range c.Rows {
 			delivered, stored := c.Row(row).Data, columns[i].Row(row).Data
-			begin := len(delivered) - len(shapeSuffix) - len(moves.Bytes) // the offset of the row's values
-			// A bad row may be too short to contain the values.
-			if begin < 0 {
+			// The values are delivered[begin:end]. moves.Bytes has an entry for each of their bytes.
+			end := len(delivered) - len(shapeSuffix)
+			begin := end - len(moves.Bytes)
+			if begin < 0 { // a bad row may be too short to contain the values
 				continue
 			}
 			// moves.Bytes is a permutation: byte k in the stored order is byte moves.Bytes[k] as delivered.

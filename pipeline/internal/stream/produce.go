@@ -90,8 +90,8 @@ func (l *lane) addSection(session *readSession, sec *section, t *task) error {
 		session.sections = append(session.sections, sec)
 	}
 	session.end = sec.end()
-	// inFlight counts the sections being produced. A flushed section was already subtracted when it was held back.
-	if !t.flush {
+	// inFlight counts the sections being produced. The assembler stops counting a section when it holds it back.
+	if wasHeldBack := t.flush; !wasHeldBack {
 		session.inFlight--
 	}
 	session.totalSections++
@@ -105,10 +105,8 @@ func (l *lane) addSection(session *readSession, sec *section, t *task) error {
 // existingBookmark returns the bookmark that the lane already has for a section, if any.
 func (l *lane) existingBookmark(sec *section) (bookmark.Bookmark, bool) {
 	mark, ok := l.marks.At(sec.firstRow) // the last bookmark that begins at or before that row
-	if !ok || !mark.HasRows() {
-		return mark, false
-	}
-	if mark.FirstRow != sec.firstRow {
+	isForSection := ok && mark.HasRows() // a bookmark without rows only records a position
+	if !isForSection || mark.FirstRow != sec.firstRow {
 		return mark, false
 	}
 	if sec.rows() > 0 {

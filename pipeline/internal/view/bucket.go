@@ -28,13 +28,13 @@ func (s *Set) Bucket(b Bucketing) (*Set, error) {
 	if err := s.checkBucketing(b); err != nil {
 		return nil, err
 	}
-	if s.children != nil && s.isWeightedOrMixed() { // bucket each source of a mixture separately
+	if isMixture := s.children != nil && s.isWeightedOrMixed(); isMixture { // bucket each source separately
 		return s.mapChildren(func(child *Set) (*Set, error) { return child.Bucket(b) })
 	}
 	if err := s.discoverCustomColumns(); err != nil {
 		return nil, err
 	}
-	buckets, err := s.planBuckets(b)
+	bucketed, err := s.planBuckets(b)
 	if err != nil {
 		return nil, err
 	}
@@ -45,10 +45,10 @@ func (s *Set) Bucket(b Bucketing) (*Set, error) {
 			t.customSource().bucketedBy = cmp.Or(b.Column, t.tokenColumn)
 		}
 	}
-	buckets.buckets = true                 // each sample is a bucket
-	buckets.sorted = true                  // neighboring buckets have similar lengths
-	buckets.scatteredBy = "calling bucket" // the rows of a bucket may come from any shard
-	return buckets, nil
+	bucketed.buckets = true                 // each sample is a bucket
+	bucketed.sorted = true                  // neighboring buckets have similar lengths
+	bucketed.scatteredBy = "calling bucket" // the rows of a bucket may come from any shard
+	return bucketed, nil
 }
 
 // checkBucketing validates the arguments of Bucket.
@@ -112,7 +112,7 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 }
 
 // Sorted reports whether the samples are buckets, and whether neighboring buckets have similar lengths.
-func (s *Set) Sorted() (buckets, sorted bool) { return s.buckets, s.sorted }
+func (s *Set) Sorted() (hasBuckets, sortedByLength bool) { return s.buckets, s.sorted }
 
 // expandBuckets replaces the buckets of a step by their rows. The result's Groups marks the boundaries: buckets of 2
 // and 3 rows give [0, 2, 5].

@@ -28,7 +28,7 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 	if slices.Max(weights) == 0 {
 		return nil, s.errorf("invalid mixture weights %v: at least one must be greater than 0", weights)
 	}
-	if length < 0 {
+	if length < 0 { // 0 is not a length, but selects the default
 		return nil, s.errorf("invalid mixture length %d: must be at least 1", length)
 	}
 	s.names = names
@@ -39,9 +39,11 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 		shares = rowShares(children, shares)
 	}
 	if s.streams {
-		return s, s.mixStreams(shares, length)
+		err = s.mixStreams(shares, length)
+	} else {
+		err = s.makeMixture(shares, length)
 	}
-	return s, s.makeMixture(shares, length)
+	return s, err
 }
 
 // checkMixSources validates the name and the weight of each source.

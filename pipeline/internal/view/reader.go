@@ -89,7 +89,7 @@ func (s *Set) bucketedRows() *Set {
 	return rows
 }
 
-// describe sets the columns of the batches.
+// describe sets the columns of the batches. If the set has streams, Describe must have found their columns first.
 func (r *Reader) describe(ctx context.Context) error {
 	switch firstTable := r.tables[0]; {
 	case firstTable.passthrough != nil || len(r.typedTables()) == 0:
@@ -125,7 +125,8 @@ func (r *Reader) Resolve(ctx context.Context, step batch.Step) (batch.Step, erro
 
 // Read returns the batch of a step. If the set has buckets, the step must come from Resolve.
 func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	if t := r.set.table; t != nil && t.use == Direct { // the set is a plain table, which builds the final batch
+	// A Direct table builds the final batch itself. If the set is that table, the samples are its row numbers.
+	if t := r.set.table; t != nil && t.use == Direct {
 		return t.read(ctx, step)
 	}
 	if err := r.rows.checkRange(step.Samples); err != nil {
@@ -136,13 +137,14 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	}
 	g := r.newGather(len(step.Samples)) // g reads one batch from each table that has requested rows
 	for _, sample := range step.Samples {
-		g.add(r.rows, sample, sample) // an unpacked sample needs only the row with its own number
+		row := sample // without packing, each sample is one row
+		g.add(r.rows, row, sample)
 	}
 	defer g.release()
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
 	}
-	if r.tables[0].use == Direct { // a selection from a single table, which has built the final batch
+	if r.tables[0].use == Direct { // the set selects rows of a Direct table, so the batch only needs renumbering
 		return takeOnlyBatch(g, step)
 	}
 	if r.set.buckets {

@@ -70,7 +70,7 @@ class BaseIterator(_BaseDataLoaderIter):
         torchdata_state = position.pending if isinstance(position.pending, TorchdataState) else None
         if torchdata_state is not None:
             position.pending = self._convert_torchdata_state(torchdata_state, loader, samplers)
-        self._began_from = position.loaded  # the pending state, which is now a Record or None
+        self._began_from = position.loaded  # a property that returns position.pending, now a Record or None
         self._setup = LoaderSetup(loader, samplers)
         self._samplers = samplers
         is_iterable = isinstance(loader.dataset, IterableDataset)
@@ -105,11 +105,13 @@ class BaseIterator(_BaseDataLoaderIter):
         record.sampler_states = states
         fetcher = self._start_fetcher(loader, record)
         if record.iterable:
-            self._iteration = iterable = IterableIteration(loader, samplers, record, self._patched_indices())
-            iterable.begin(fetcher, position.current, self._began_from)
+            iterable_iteration = IterableIteration(loader, samplers, record, self._patched_indices())
+            self._iteration = iterable_iteration
+            iterable_iteration.begin(fetcher, position.current, self._began_from)
         else:
-            self._iteration = iteration = MapIteration(loader, samplers, position, record, unrestored_generators)
-            iteration.begin(fetcher, self, is_resumed=False)
+            map_iteration = MapIteration(loader, samplers, position, record, unrestored_generators)
+            self._iteration = map_iteration
+            map_iteration.begin(fetcher, self, is_resumed=False)
 
     def _patched_indices(self) -> abc.Iterator[object] | None:
         """Return the indices from PyTorch's _next_index if another library has patched that method, or else None.
@@ -159,7 +161,8 @@ class BaseIterator(_BaseDataLoaderIter):
         record = self._new_record(loader, samplers, saved.passes, saved.start)
         # Two libraries expect the rest of the saved epoch even if it is empty: torchdata, and Accelerate with its
         # skip_first_batches, which sets samplers.skip.
-        skips_delivered_batches = samplers.skip > 0 and samplers.skip >= saved.given
+        is_skipping = samplers.skip > 0
+        skips_delivered_batches = is_skipping and samplers.skip >= saved.given
         may_be_empty = was_in_torchdata_loop or skips_delivered_batches
         if may_be_empty or self._position.history.needs_replay(saved, record, samplers):
             has_resumed = self._resume(loader, samplers, saved, record, may_be_empty)
@@ -215,8 +218,8 @@ class BaseIterator(_BaseDataLoaderIter):
         samplers.set_epoch(saved.epoch)
         fetcher = self._start_fetcher(loader, record)
         self._sampler_iter = iter(self._index_sampler)
-        self._iteration = iterable = IterableIteration(loader, samplers, record, self._patched_indices())
-        iterable.resume(fetcher, saved)
+        self._iteration = iteration = IterableIteration(loader, samplers, record, self._patched_indices())
+        iteration.resume(fetcher, saved)
         return True
 
     def _new_record(self, loader: TorchLoader, samplers: SamplerStack, passes: int, start: Snapshot) -> Record:
