@@ -70,8 +70,9 @@ func (marks List) Cover(delivered, tolerance int) bool {
 // exist yet depends on timing.
 //
 // Training may use rows out of order: passed is the first row that it has not used, and reached-1 is the highest row
-// that it has used. The result covers the rows from passed-1 to reached-1. For example, if sections begin at rows 0,
-// 10, 20 and 30, passed is 15 and reached is 22, the result has the bookmarks at 10 and 20.
+// that it has used. The result runs from the section of passed-1, the last row before any gap, to the section of
+// reached-1. For example, if sections begin at rows 0, 10, 20 and 30, and training has used rows 0 to 14 and row 21,
+// then passed is 15, reached is 22, and the result has the bookmarks at 10 and 20.
 func (marks List) Current(passed, reached int, streamHasChanged bool) List {
 	first, _ := marks.Search(passed) // in the example, the bookmark at 20
 	end, _ := marks.Search(reached)  // the one at 30
@@ -80,7 +81,7 @@ func (marks List) Current(passed, reached int, streamHasChanged bool) List {
 	} else if streamHasChanged && marks.beginsAt(passed) {
 		// No bookmark precedes row passed, because a change restarted the lane there. Include the first new
 		// bookmark, even if none of its rows was used.
-		end = max(end, 1)
+		end = max(end, first+1)
 	}
 	return slices.Clone(marks[first:end])
 }

@@ -37,17 +37,17 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 	}
 	load := func() error { return p.store.loadCounts(&p.Counts) }
 	triedCounting := false
-	build := func(error) error {
+	build := func(_ error) error { // the argument says why load failed
 		triedCounting = true
 		return p.countAndSave(ctx)
 	}
 	lock := p.store.lock(func(why string) { p.report(shards.Progress{Waiting: why}) })
 	err := cachedir.Ensure(ctx, lock, load, build) // if load fails, this calls build under the lock
-	lockFailed := err != nil && !triedCounting
-	if lockFailed && ctx.Err() == nil { // the cache may be read-only, so count without the lock
-		return p.countAndSave(ctx)
+	if err == nil || triedCounting || ctx.Err() != nil {
+		return err
 	}
-	return err
+	// Ensure failed before it called build, so it could not take the lock. The cache may be read-only: count anyway.
+	return p.countAndSave(ctx)
 }
 
 func (p *Plan) countAndSave(ctx context.Context) error {
@@ -67,8 +67,8 @@ type histogramFunc func(shard int) (map[int]int, error)
 // count sets p.Counts, and reports its progress.
 func (p *Plan) count(ctx context.Context) (err error) {
 	var histogramOf histogramFunc // nil if the dataset stores no histograms
-	if p.cfg.Stored != nil {
-		if histogramOf, err = p.cfg.Stored(); err != nil {
+	if openHistograms := p.cfg.Stored; openHistograms != nil {
+		if histogramOf, err = openHistograms(); err != nil {
 			return err
 		}
 	}

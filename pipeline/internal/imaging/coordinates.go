@@ -53,12 +53,13 @@ func isTargetImage(name string) bool {
 	return isCoordinates(name, imageDimensions) || targetName().MatchString(name)
 }
 
-// isSpatial reports whether the name and the type of a column show that it refers to pixels.
+// isSpatial reports whether the name and the type of a column show that it refers to pixels. It extends
+// isCoordinates, which judges only numbers by their name, to whole columns.
 func isSpatial(c shards.Column) bool {
 	switch c.Kind {
 	case "number", "bool":
 		return isCoordinates(c.Name, len(c.Shape)) || isIntegerGrid(c)
-	case "json", "value":
+	case "json", "value": // the type says nothing about the contents, so only the name counts
 		return spatialName().MatchString(neutralName().ReplaceAllString(c.Name, ""))
 	}
 	return false
@@ -90,10 +91,10 @@ func hasImageSize(shape []int, size image.Point) bool {
 // or "". values is a sequence in the binary encoding of package value, and only its first value is searched.
 //
 // outerLists counts the lists between the value and its field, which are the field's dimensions: it is 2 for the
-// numbers in {"bbox": [[1, 2]]}. depth only limits the recursion.
-func findCoordinates(name string, values []byte, outerLists, depth int) string {
-	const maxDepth = 16
-	if depth > maxDepth {
+// numbers in {"bbox": [[1, 2]]}.
+func findCoordinates(name string, values []byte, outerLists, recursion int) string {
+	const maxRecursion = 16
+	if recursion > maxRecursion {
 		return ""
 	}
 	// value.Next returns the first value's type tag and body, the remaining values, and an error. This file ignores
@@ -108,13 +109,13 @@ func findCoordinates(name string, values []byte, outerLists, depth int) string {
 		dimensions := countValues(body) - 2 // a tensor is encoded as its type, its bytes, and then each dimension
 		return nameIf(name, isCoordinates(name, outerLists+dimensions))
 	case value.JSON, value.Text, value.Bytes:
-		return findInText(name, body, depth+1)
+		return findInText(name, body, recursion+1)
 	case value.Fixed: // only marks the list in body as having a fixed length, so it adds no dimension
-		return findCoordinates(name, body, outerLists, depth+1)
+		return findCoordinates(name, body, outerLists, recursion+1)
 	case value.List:
 		const searchedItems = 4 // the other items are probably like these
 		for range searchedItems {
-			if found := findCoordinates(name, body, outerLists+1, depth+1); found != "" {
+			if found := findCoordinates(name, body, outerLists+1, recursion+1); found != "" {
 				return found
 			}
 			_, _, body, _ = value.Next(body) // advance to the next item
@@ -122,7 +123,7 @@ func findCoordinates(name string, values []byte, outerLists, depth int) string {
 	case value.Struct, value.Pair:
 		for len(body) > 0 { // keys and values alternate
 			_, key, afterKey, _ := value.Next(body) // afterKey begins with the key's value
-			if found := findCoordinates(name+"."+string(key), afterKey, 0, depth+1); found != "" {
+			if found := findCoordinates(name+"."+string(key), afterKey, 0, recursion+1); found != "" {
 				return found
 			}
 			_, _, body, _ = value.Next(afterKey) // skip that value
@@ -135,7 +136,7 @@ func findCoordinates(name string, values []byte, outerLists, depth int) string {
 var numberList = lazy.Regexp(`^[\s(\[]*-?[0-9.]+([\s,;()\[\]]+-?[0-9.]+)+[\s)\]]*$`)
 
 // findInText is findCoordinates for JSON, a list of numbers as text, or the XML of Pascal VOC.
-func findInText(name string, text []byte, depth int) string {
+func findInText(name string, text []byte, recursion int) string {
 	text = bytes.TrimSpace(text)
 	if bytes.HasPrefix(text, []byte("<")) {
 		return nameIf(name, bytes.Contains(text, []byte("<bndbox>")))
@@ -143,7 +144,7 @@ func findInText(name string, text []byte, depth int) string {
 	var parsed value.Buffer
 	nested := bytes.HasPrefix(text, []byte("{")) || bytes.HasPrefix(text, []byte("["))
 	if nested && parsed.Parse(text) == nil {
-		return findCoordinates(name, parsed, 0, depth)
+		return findCoordinates(name, parsed, 0, recursion)
 	}
 	return nameIf(name, numberList().Match(text) && isCoordinates(name, 1))
 }

@@ -55,10 +55,11 @@ func (s *Stream) workOfOldLanes(ctx context.Context, set *laneSet, start bookmar
 			work[lane] = set.restartFromRecords(numOldLanes, marks[lane])
 			continue
 		}
-		if start.Coverage.Exact { // no bookmark is missing, so the lane has delivered nothing
+		// This lane has no bookmarks. If the state is known to be complete, that means it has delivered nothing.
+		if start.Coverage.Exact {
 			continue
 		}
-		// The lane's bookmarks may be missing, so estimate its position from the other lanes.
+		// Otherwise its bookmarks may be missing, so estimate its position from the other lanes.
 		isApproximate = true
 		const firstRow = 0 // irrelevant here, since the new lanes number their own rows
 		estimated, err := estimateRestart(lane, firstRow)
@@ -76,10 +77,10 @@ func (s *Stream) workOfOldLanes(ctx context.Context, set *laneSet, start bookmar
 func (set *laneSet) workOfNewLane(oldLanes []restart, lane int) restart {
 	freshPass := firstUnstartedPass(oldLanes)
 	work := restart{backlog: bookmark.Backlog{Next: bookmark.Position{Pass: freshPass}}}
-	// To keep the arithmetic in integers, divide the work into (old lanes) * (new lanes) units. An old lane's width is
-	// then the number of new lanes, and vice versa. From 2 lanes to 3, the old lanes cover [0, 3) and [3, 6), and the
-	// new lanes cover [0, 2), [2, 4) and [4, 6).
-	oldWidth, newWidth := set.Lanes, len(oldLanes)
+	// To keep the arithmetic in integers, divide the work into (old lanes) * (new lanes) units. From 2 lanes to 3, there
+	// are 6 units. The old lanes cover [0, 3) and [3, 6), and the new lanes cover [0, 2), [2, 4) and [4, 6).
+	oldWidth := set.Lanes     // all units, divided by the number of old lanes
+	newWidth := len(oldLanes) // all units, divided by the number of new lanes
 	first, end := lane*newWidth, (lane+1)*newWidth
 	for oldLane := first / oldWidth; oldLane*oldWidth < end; oldLane++ {
 		old := oldLanes[oldLane]
@@ -87,11 +88,11 @@ func (set *laneSet) workOfNewLane(oldLanes []restart, lane int) restart {
 		for _, r := range set.unreadRanges(oldLanes, oldLane, freshPass) {
 			work.backlog.Ranges = append(work.backlog.Ranges, set.partOfRange(r, part)...)
 		}
-		work.skippedSteps = work.skippedSteps || old.skippedSteps
+		work.skippedSteps = work.skippedSteps || old.skippedSteps // only for the warning about skipped training steps
 		// The old lane's dropped documents must be counted once, so they go to the new lane that takes its first part.
 		if part.first == 0 {
 			work.losses = work.losses.Plus(old.losses)
-			work.omitted = work.omitted.Plus(old.omitted)
+			work.omitted = work.omitted.Plus(old.omitted) // the part of the losses that this resume causes
 		}
 	}
 	slices.SortStableFunc(work.backlog.Ranges, func(a, b bookmark.FileRange) int { return cmp.Compare(a.Pass, b.Pass) })

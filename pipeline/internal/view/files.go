@@ -68,12 +68,12 @@ func (t *table) openForUse() (Table, error) {
 	// Packing uses this table only to choose its columns, and then reopens it with just those. So be lenient for now.
 	opts.Whole = false
 	opts.LooseFill = true // Fill may name columns that these files lack; the Reader checks the names later
-	return t.openAcceptingNulls(opts)
+	return t.openFillingNulls(opts)
 }
 
-// openAcceptingNulls is like t.open, but accepts nulls in any column. It first tries to fill them with 0, because
-// Options.Nulls also counts them, which downloads all of a small dataset.
-func (t *table) openAcceptingNulls(opts shards.Options) (Table, error) {
+// openFillingNulls is like t.open, but fills the nulls of every column, by default with 0. Only if that fails does it
+// allow them with Options.Nulls, because that option also counts them, which downloads all of a small dataset.
+func (t *table) openFillingNulls(opts shards.Options) (Table, error) {
 	filling := opts
 	filling.Nulls = false
 	filling.Fill = map[string]float64{"*": 0}
@@ -119,8 +119,8 @@ func (t *table) openLists(columns ...string) (Table, error) {
 		opts.Nulls = true
 		return t.open(opts)
 	}
-	if opts.Nulls { // the table was opened to accept nulls
-		return t.openAcceptingNulls(opts)
+	if t.opts.Nulls { // nulls must not be an error, but these columns can have them filled
+		return t.openFillingNulls(opts)
 	}
 	return t.open(opts)
 }

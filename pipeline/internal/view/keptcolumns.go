@@ -27,7 +27,7 @@ type keptState struct {
 	widenToInt64   map[string]bool // the kept columns whose integers are converted to int64
 }
 
-// keptColumns returns the names in Packing.Keep of all sources.
+// keptColumns returns the names in Packing.Keep of all sources. Unlike r.kept, they may include position_ids.
 func (r *Reader) keptColumns() (names []string) {
 	for _, t := range r.tables {
 		for _, name := range t.keep {
@@ -92,10 +92,10 @@ func (r *Reader) describeKept() error {
 			return fault.Optionf("pipeline: column %q is listed in Packing.Keep for some sources but not for others; "+
 				"list it for all sources or for none", name)
 		}
-		if err := r.matchKeptColumn(name); err != nil {
+		field, err := r.unifyKeptField(name)
+		if err != nil {
 			return err
 		}
-		field, _ := r.keptFields.Of(name) // a list of bytes, if no document has revealed the type yet
 		if name == positionIDs {
 			r.useKeptPositions(field)
 			continue
@@ -117,9 +117,9 @@ func (r *Reader) useKeptPositions(stored batch.Field) {
 	}
 }
 
-// matchKeptColumn records the type and shape that a kept column has in each source, and fails if they conflict.
-// Integers of different types do not conflict, because they are converted to int64.
-func (r *Reader) matchKeptColumn(name string) error {
+// unifyKeptField returns the type and shape of a kept column across all sources, and records them in r.keptFields. It
+// fails if the sources conflict. Integers of different types do not conflict, because they are converted to int64.
+func (r *Reader) unifyKeptField(name string) (batch.Field, error) {
 	fieldByTable := map[int]batch.Field{}
 	types := map[batch.Type]bool{}
 	for _, t := range r.tables {
@@ -131,10 +131,11 @@ func (r *Reader) matchKeptColumn(name string) error {
 	r.widenToInt64[name] = name == positionIDs || len(types) > 1
 	for _, number := range slices.Sorted(maps.Keys(fieldByTable)) {
 		if err := r.recordKeptField(fieldByTable[number]); err != nil {
-			return fault.Optionf("pipeline: source %d (%s): %w", number, r.tables[number].name, err)
+			return batch.Field{}, fault.Optionf("pipeline: source %d (%s): %w", number, r.tables[number].name, err)
 		}
 	}
-	return nil
+	common, _ := r.keptFields.Of(name) // a list of bytes, if no document has revealed the type yet
+	return common, nil
 }
 
 // keptFieldIn returns the type and shape of a kept column in t. known is false if t does not keep or does not have
@@ -150,7 +151,8 @@ func (r *Reader) keptFieldIn(t *table, name string) (field batch.Field, known bo
 	field = t.Columns()[i].Field
 	// A column with only empty lists reports int64 as a placeholder, which should not conflict with other sources.
 	mayBePlaceholder := field.Type == batch.Int64 && len(field.Shape) == 1
-	if mayBePlaceholder && len(r.tables) > 1 && t.firstRowsAreEmpty(name) {
+	hasOtherSources := len(r.tables) > 1
+	if mayBePlaceholder && hasOtherSources && t.firstRowsAreEmpty(name) {
 		return field, false
 	}
 	return field, true

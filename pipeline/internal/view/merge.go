@@ -10,10 +10,11 @@ import (
 //
 // A gather holds the rows that were read for one step, and each of its rowRefs locates one row by table and index. A
 // cells value is one table's data for one column. Each row of a column is a list of items, such as tokens. In a ragged
-// column, those lists vary in length. With r.whole (Options.Whole), every column is ragged, and holds encoded bytes.
+// column, those lists vary in length.
 
 // merge copies the rows that g has read into one batch, in the order in which they were requested.
 func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
+	// Convert the rows of each table to the columns that all tables have in common.
 	if err := g.adaptBatches(r.whole); err != nil {
 		return nil, err
 	}
@@ -40,7 +41,8 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 // as untyped empty lists, or as lists instead of tensors.
 func (r *Reader) inputColumn(g *gather, i int) ([]cells, error) {
 	byTable := g.column(i)
-	if r.whole || r.Columns[i].Ragged() {
+	isRagged := r.whole || r.Columns[i].Ragged() // Options.Whole makes every column a ragged list of encoded bytes
+	if isRagged {
 		if err := r.retypeEmptyLists(g, i, byTable); err != nil {
 			return nil, err
 		}
@@ -63,7 +65,7 @@ func (r *Reader) newMergedBatch(step batch.Step, inputs [][]cells, refs []rowRef
 			continue
 		}
 		total, longest := countItems(inputs[i], refs)
-		if r.pads[i] == nil {
+		if staysRagged := r.pads[i] == nil; staysRagged { // the column has no padding value
 			raggedItems = append(raggedItems, total)
 		} else {
 			fields[i].Shape = withLength(c.Shape, r.paddedLength(longest))
@@ -105,7 +107,7 @@ func newBatch(step batch.Step, fields []batch.Field, raggedItems []int, alloc ba
 var int64One = batch.Values("", []int64{1}).Data
 
 // copyRows copies the referenced rows into a column, and fills the rest of each row with pad. If writeOnes is true,
-// it writes a 1 in place of each item, which yields an attention mask.
+// it writes a 1 in place of each item, which yields an attention mask. pad is nil for a column without padding.
 func copyRows(to cells, byTable []cells, refs []rowRef, pad []byte, writeOnes bool) {
 	isRagged := to.Offsets != nil
 	if isRagged {

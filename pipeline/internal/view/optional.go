@@ -22,7 +22,7 @@ import (
 // A table has two lists of columns. t.storedColumns lists all columns of its data, and t.effectiveColumns() lists
 // those that it provides for packing.
 
-// optionalFills returns the fill value of each optional column, given Options.Fill and Packing.Keep.
+// optionalFills computes table.fills, the fill value of each optional column, from Options.Fill and Packing.Keep.
 func optionalFills(requested map[string]float64, kept []string) map[string]float64 {
 	fills := map[string]float64{}
 	for _, name := range keep.TokenTypes {
@@ -49,7 +49,7 @@ func (t *table) isOptional(column string) bool {
 func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
-		if t.fillOnlyReplacesNulls(name) { // there is no optional column to find
+		if t.isExemptFromFillCheck(name) {
 			continue
 		}
 		if r.anySourcePacks(name) { // already found
@@ -73,17 +73,17 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	return nil
 }
 
-// fillOnlyReplacesNulls reports whether the fill value for name only replaces nulls, as for a scalar column. Otherwise
-// name is taken to be an optional column.
-func (t *table) fillOnlyReplacesNulls(name string) bool {
+// isExemptFromFillCheck reports whether a name with a fill value is accepted without finding an optional column for it.
+// For example, the fill value of a stored scalar column only replaces its nulls.
+func (t *table) isExemptFromFillCheck(name string) bool {
 	if i := columnIndex(t.storedColumns, name); i >= 0 && isList(t.storedColumns[i]) {
 		return false // a list may be a per-token column
 	}
 	if name == "*" { // the wildcard
 		return true
 	}
-	// An unknown name need not be a missing column if Options.LooseFill allows such names, if the table is a user's
-	// pipeline.Data, or if Options.Matrices may have combined the column with others under a new name.
+	// Even an unknown name is accepted if Options.LooseFill is set, if the table is a user's pipeline.Data, or if
+	// Options.Matrices may have combined the column with others under a new name.
 	if t.opts.LooseFill || t.isCustom() || len(t.opts.Matrices) > 0 {
 		return true
 	}
@@ -181,5 +181,6 @@ func (t *table) addOptional(c shards.Column) {
 		return
 	}
 	c.Field = keep.Ragged(c.Field)
-	t.adapted = append(slices.Clip(t.effectiveColumns()), c) // effectiveColumns returns t.adapted from now on
+	// Add c to the result of effectiveColumns, which is t.adapted once that is set.
+	t.adapted = append(slices.Clip(t.effectiveColumns()), c)
 }

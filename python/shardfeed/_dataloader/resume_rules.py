@@ -58,9 +58,11 @@ class Facts(NamedTuple):
     matched_at_load: bool = False  # matches_checkpoint was true when load_state_dict was called
     is_fresh: bool = False  # its current state equals the initial state
     changed_since_load: bool = False  # the program has changed the state since load_state_dict
-    finished_at_load: bool = False  # load_state_dict has already brought the sampler to the end of the saved iteration
-    untouched_since_load: bool = False  # since it did so, neither the state nor any attribute has changed
     may_hide_new_epoch: bool = False  # the sampler has set_epoch, which the program may have called before the load
+
+    # About a replay that load_state_dict has already done.
+    finished_at_load: bool = False  # it has brought the sampler to the end of the saved iteration
+    untouched_since_load: bool = False  # since that replay, neither the state nor any attribute has changed
 
 
 class Action(Enum):

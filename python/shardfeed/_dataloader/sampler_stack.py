@@ -98,10 +98,10 @@ class SamplerStack:
 
     def attribute_values(self) -> list[Any]:
         """Return the values of all members' instance attributes."""
-        return [value for member in self.members for value in _attributes(member).values()]
+        return [value for member in self.members for value in _instance_dict(member).values()]
 
     def generators(self) -> list[RandomGenerator]:
-        """Return the generators of the loader and of the members, each once."""
+        """Return the own generators, each once: the loader's self.generator, and those that the members have."""
         held = [self.generator, *self.attribute_values()]
         by_id = {id(value): value for value in held if is_non_global_generator(value)}
         return list(by_id.values())
@@ -148,7 +148,7 @@ def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
 
 def _find_epoch_sampler(members: list[Any]) -> Any:
     """Return the first member that has set_epoch, or None. Prefer one that also has an `epoch` attribute."""
-    candidates = [member for member in members if callable(_attribute(member, "set_epoch"))]
+    candidates = [member for member in members if callable(_getattr_or_none(member, "set_epoch"))]
     for member in candidates:
         if _integer(member, "epoch") is not None:
             return member
@@ -157,20 +157,20 @@ def _find_epoch_sampler(members: list[Any]) -> Any:
 
 def _wrapped_samplers(member: object) -> list[object]:
     """Return an object's attributes that are samplers, judging by name or class. The list may include None."""
-    attributes = _attributes(member)
+    attributes = _instance_dict(member)
     inner = [
         value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)
     ]
     # To shard a custom sampler, Lightning wraps it in a Dataset.
-    inner.append(_attributes(attributes.get("dataset")).get("_sampler"))
+    inner.append(_instance_dict(attributes.get("dataset")).get("_sampler"))
     return inner
 
 
-def _attributes(value: object) -> dict[str, Any]:
+def _instance_dict(value: object) -> dict[str, Any]:
     return getattr(value, "__dict__", {})
 
 
-def _attribute(member: object, name: str) -> object:
+def _getattr_or_none(member: object, name: str) -> object:
     with suppress(Exception):  # a custom __getattr__ may raise anything
         return getattr(member, name)
     return None
@@ -178,7 +178,7 @@ def _attribute(member: object, name: str) -> object:
 
 def _integer(member: object, name: str) -> int | None:
     """Return an attribute's value if it is an integer, or else None."""
-    value = _attribute(member, name)
+    value = _getattr_or_none(member, name)
     return int(value) if isinstance(value, Integral) else None
 
 
