@@ -49,9 +49,11 @@ func (p *Pipeline) openDataset(ctx context.Context, d Dataset) (*view.Set, error
 	opts := p.cfg.Options
 	opts.Context = timing.With(ctx, &p.batches.times.tables) // the tables report their times for Stats
 	opts.Alloc = p.tableAlloc
-	// view.Direct lets a table's batches go straight to the training loop, unless an operation of d has to copy them.
-	selected := d.then(view.Direct, p.cfg.restrict)
-	return selected.open(opts, view.Direct)
+	// Each stage declares how it reads the tables. Neither of the two below needs a copy of the rows, so a table's
+	// batches go straight to the training loop, unless an operation of d has to copy them.
+	const selectionUse, trainingLoopUse = view.Direct, view.Direct
+	selected := d.then(selectionUse, p.cfg.restrict)
+	return selected.open(opts, trainingLoopUse)
 }
 
 // prepareReading completes Open once the dataset is open. It determines the columns, plans the steps, and tells the
@@ -157,7 +159,7 @@ func (p *Pipeline) assemble() (err error) {
 	}
 	if p.set.HasStreams() {
 		p.arrangeStreams(p.fresh)
-		p.batches.counter.Store(newCounter(&p.openData, p.fresh))
+		p.batches.counter.Store(newCounter(&p.openData, p.fresh)) // counts the rows delivered from each source
 	}
 	p.skipper = newSkipper(&p.batches)
 	p.loader = loader.New(&p.current, p.fetch, p.newLoaderConfig(userPrefetch))

@@ -47,10 +47,11 @@ const keptEpochs = 4
 //  2. Config.Sampler, whose samples may differ in each epoch.
 //  3. The dataset itself, which allows all selected rows except those with a weight of 0.
 func (a *allowedRows) forStep(ctx context.Context, step batch.Step) (*view.Allowed, error) {
-	external, externalSamples, err := externalSampler(ctx, step)
+	external, externalSamples, err := externalSamplerWithBitset(ctx, step)
 	if err != nil {
 		return nil, err
 	}
+	hasBitset := external != nil
 	// A Config.Sampler without samples does not count: it is only a placeholder for an external sampler.
 	hasConfigSampler := a.cfg.Sampler != nil && a.plan.Load().sampler.Order.Len() > 0
 	key := allowedKey{external: external}
@@ -60,7 +61,7 @@ func (a *allowedRows) forStep(ctx context.Context, step batch.Step) (*view.Allow
 	// A sample is a row, or a bucket of rows of similar length. reader.Allowed converts allowed samples to rows.
 	return a.cached(key, func() (*view.Allowed, error) {
 		switch {
-		case external != nil:
+		case hasBitset:
 			return a.reader.Allowed(ctx, a.ofBitset(externalSamples))
 		case hasConfigSampler:
 			return a.reader.Allowed(ctx, a.ofConfigSampler(step.Epoch))
@@ -69,9 +70,9 @@ func (a *allowedRows) forStep(ctx context.Context, step batch.Step) (*view.Allow
 	})
 }
 
-// externalSampler returns the sampler in ctx with the bitset of its samples. It returns nil if there is no such
-// sampler, or it provides no bitset.
-func externalSampler(ctx context.Context, step batch.Step) (*skipping.Sampler, skipping.Bits, error) {
+// externalSamplerWithBitset returns the sampler in ctx, and the bitset of its samples. Unless both exist,
+// it returns nil for both.
+func externalSamplerWithBitset(ctx context.Context, step batch.Step) (*skipping.Sampler, skipping.Bits, error) {
 	external := skipping.SamplerOf(ctx)
 	if external == nil {
 		return nil, nil, nil
@@ -105,9 +106,9 @@ func (a *allowedRows) cached(key allowedKey, compute func() (*view.Allowed, erro
 
 // ofBitset returns the samples that are in a bitset.
 func (a *allowedRows) ofBitset(samples skipping.Bits) *view.Allowed {
-	// After yields the samples of the bitset that follow a given one, and then wraps around.
-	replacementsOf := skipping.From(samples.From).After
-	return a.fromSampler(samples.Has, replacementsOf)
+	var firstAllowedFrom skipping.From = samples.From // finds the first sample of the bitset at or after a given one
+	replacementsOf := firstAllowedFrom.After          // yields the samples after a given one, and then wraps around
+	return a.newAllowed(samples.Has, replacementsOf)
 }
 
 // ofConfigSampler returns the samples that Config.Sampler allows in an epoch.
@@ -115,7 +116,7 @@ func (a *allowedRows) ofConfigSampler(epoch int) *view.Allowed {
 	allEpochs := a.plan.Load().sampler.Allowed()
 	has := func(sample int) bool { return allEpochs.Has(epoch, sample) }
 	replacementsOf := func(sample int) iter.Seq[int] { return allEpochs.After(epoch, sample) }
-	sampled := a.fromSampler(has, replacementsOf)
+	sampled := a.newAllowed(has, replacementsOf)
 	if order, ok := a.plan.Load().sampler.Order.(limitedOrder); ok {
 		sampled.Limit = order.Limit()
 	}
@@ -137,11 +138,11 @@ func (a *allowedRows) fittingFirst(allowed *view.Allowed, row int) iter.Seq[int]
 	return allowed.Limit.FittingFirst(allowed.After(row), row, allowed.BucketRows(row), warnOfOversize)
 }
 
-// fromSampler builds a view.Allowed from two functions: has tests a sample, and others yields its replacements.
+// newAllowed builds a view.Allowed from two functions: has tests a sample, and replacementsOf yields its replacements.
 // Replacements beyond the end of the dataset are left out.
-func (a *allowedRows) fromSampler(has func(int) bool, others func(int) iter.Seq[int]) *view.Allowed {
+func (a *allowedRows) newAllowed(has func(int) bool, replacementsOf func(int) iter.Seq[int]) *view.Allowed {
 	exists := func(sample int) bool { return sample < a.set.Len() }
-	return &view.Allowed{Has: has, After: func(sample int) iter.Seq[int] { return filterSamples(others(sample), exists) }}
+	return &view.Allowed{Has: has, After: func(sample int) iter.Seq[int] { return filterSamples(replacementsOf(sample), exists) }}
 }
 
 // filterSamples yields the samples that satisfy keep.

@@ -25,16 +25,16 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	optimizerSteps, _ := current.splitter.Steps(skip)
 	passed := lanePlan.rank.Passed(epoch, optimizerSteps) // the rows already consumed, by source and lane
 	var total replay
-	for s, component := range lanePlan.streams() {
-		s.Retry()
+	for source, component := range lanePlan.streams() {
+		source.Retry()
 		if component.Weight == 0 { // the mixture does not read this stream
 			continue
 		}
 		passedByLane := passed[component.ID]
-		d.warnOfFewFiles(s, component, len(passedByLane))
-		d.warnOfSorting(current, s, component)
-		s.CompareBookmarks() // warns if the saved positions show that some files repeat faster than others
-		total.add(lanePlan.replayOf(s, component.ID, passedByLane))
+		d.warnOfFewFiles(source, component, len(passedByLane))
+		d.warnOfSorting(current, source, component)
+		source.CompareBookmarks() // warns if the saved positions show that some files repeat faster than others
+		total.add(lanePlan.replayOf(source, component.ID, passedByLane))
 	}
 	d.warnOfSharedLanes(lanePlan)
 	if total.mayDiffer || total.rows > longReplay*current.batches.Size {
@@ -49,8 +49,8 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 // replay describes the rows that this rank must read and transform again before it reaches its first step.
 type replay struct {
 	rows int
-	// mayDiffer means that the replay might not reproduce the original rows. That is the case when the saved state of
-	// some rank is missing, because it could have been the only one to show that the stream has changed.
+	// mayDiffer means that the replay might not reproduce the original rows. That is the case when this rank
+	// needs another rank's saved state but lacks it: that rank may have detected a change to the stream.
 	mayDiffer bool
 }
 
@@ -61,7 +61,7 @@ func (r *replay) add(other replay) {
 
 // replayOf returns the replay that this rank's lanes of a stream need in order to pass the given numbers of rows.
 func (s *streamPlan) replayOf(source *stream.Stream, id int, passedByLane []int) (total replay) {
-	start := s.starts[id]
+	start := s.starts[id]                    // what the saved state says about this stream
 	if start.Changed && start.AllowChanges { // a changed stream chooses its own resume position and warns separately
 		return replay{}
 	}
@@ -82,10 +82,11 @@ const leastEvenness = 80
 
 // warnOfFewFiles warns if a stream has fewer files than the requested lanes, or if its files cannot be divided
 // evenly among the lanes that it actually uses.
-func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Component, actualLanes int) {
+func (d *openData) warnOfFewFiles(source *stream.Stream, component streamstate.Component, actualLanes int) {
 	files := plural(len(component.Files), "file")
-	requestedLanes := s.Lanes
-	if requestedLanes > actualLanes && actualLanes == len(component.Files) {
+	requestedLanes := source.Lanes
+	hasOneLanePerFile := actualLanes == len(component.Files)
+	if actualLanes < requestedLanes && hasOneLanePerFile {
 		d.cfg.Warn(fmt.Sprintf("too few files for parallel reading: %s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
 			component.Label(), files, plural(actualLanes, "lane"), requestedLanes))
 	}
@@ -97,29 +98,29 @@ func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Compon
 }
 
 // warnOfSorting warns if the files of a stream are sorted, and it reads too few of them at a time.
-func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component streamstate.Component) {
+func (d *openData) warnOfSorting(current *plan, source *stream.Stream, component streamstate.Component) {
 	if d.cfg.Order == "sequential" {
 		return
 	}
-	if s.ByClass() {
+	if source.ByClass() {
 		d.cfg.Warn(fmt.Sprintf("%s has one directory per class, but a stream shuffles only neighboring files, "+
 			"so a batch may contain few classes; for training, use a Dataset (in Go, pipeline.Files), which shuffles all rows",
 			component.Label()))
 		return
 	}
 	lanePlan := current.stream
-	sourceLanes := lanePlan.Sources[component.ID].Lanes
+	actualLanes := lanePlan.Sources[component.ID].Lanes
 	globalBatch := current.sampler.Global
 	// Scale the lanes up to a whole batch: 4 lanes for a quarter of the batch shuffle as well as 16 for all of it.
-	scaledLanes := sourceLanes * lanePlan.totalWeight() / component.Weight
+	scaledLanes := actualLanes * lanePlan.totalWeight() / component.Weight
 	if !lanes.TooFew(scaledLanes, globalBatch) {
 		return
 	}
 	// The stream calls this function if the rows that it reads turn out to be sorted.
-	s.WatchSorting(func(column string) {
+	source.WatchSorting(func(column string) {
 		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by column %q, so batches will be poorly shuffled "+
 			"(only %s for a global batch size of %d). Create smaller, shuffled shards with shardfeed convert --shuffle, "+
 			"or use a Dataset (in Go, pipeline.Files), which shuffles all rows",
-			component.Label(), column, plural(sourceLanes, "lane"), globalBatch))
+			component.Label(), column, plural(actualLanes, "lane"), globalBatch))
 	})
 }

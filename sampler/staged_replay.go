@@ -25,10 +25,11 @@ type sourceQueues map[uint64]sourceQueue
 // replay removes the samples that the past stages read from each source's queue, and sets up the last stage
 // to continue with what is left.
 func (o *staged) replay(seed uint64) *replayResult {
-	slots := max(1, o.global)
+	slots := max(1, o.global) // o.global is the global batch size of the streaming orders, or 0 without any
 	queues := sourceQueues{}
 	for i, past := range o.stages[:len(o.stages)-1] {
-		queues.update(past.sources, slots, seed) // past.sources omits the sources that are gone from the last stage
+		// past.sources omits the sources that the last stage no longer has, so those never get a queue.
+		queues.update(past.sources, slots, seed)
 		o.removeReadSamples(queues, i, seed)
 	}
 
@@ -71,11 +72,11 @@ func (o *staged) removeReadSamples(queues sourceQueues, stageIndex int, seed uin
 	schedule := newSchedule(s.mixture, o.global, o.evenly, seed)
 	drawsAtStart, drawsAtEnd := schedule.drawsBefore(s.startTime), schedule.drawsBefore(s.endTime)
 	// The first stage normally ran as a plain mixture, in which each slot reads its own samples without an assigner.
-	// With StreamingEvenly, it used assigners like the later stages.
+	// With a StreamingEvenly order (o.evenly), it used assigners like the later stages.
 	wasPlainMixture := stageIndex == 0 && !o.evenly
 	for i, c := range s.components {
-		queue, isInLastStage := queues[c.sourceID]
-		if !isInLastStage { // the source will not be read again, so it has no queue
+		queue, hasQueue := queues[c.sourceID]
+		if !hasQueue { // the source was removed, and will not be read again
 			continue
 		}
 		switch {

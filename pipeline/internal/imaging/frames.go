@@ -41,12 +41,12 @@ func (f Frames) Of(column string, file []byte) image.Point {
 	return best.size
 }
 
-// sizeOf returns the size of the image in file. A nil file stands for the column's first image or, if the column
-// has masks, for the first image of the column that they belong to.
+// sizeOf returns the size of the image in file. A nil file stands for the first image that determines the column's size.
 func (f Frames) sizeOf(column string, file []byte) image.Point {
+	// That is normally its own. A segmentation mask has the size of the image that it labels, whose column Photo names.
 	imageColumn := column
-	if primary := f.aligner.decoders[column].Photo; primary != "" { // set only for masks
-		imageColumn = primary
+	if labeledColumn := f.aligner.decoders[column].Photo; labeledColumn != "" {
+		imageColumn = labeledColumn
 	}
 	first := f.first(imageColumn)
 	if file == nil {

@@ -22,8 +22,8 @@ const reportInputsAdvice = "make the transform report the input row of each outp
 // warnOfChange tells the user how a changed stream continues, and whether its restarts lose or repeat
 // documents.
 func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome resumeOutcome) {
-	// The second %s explains how reading continues.
-	const rowsDifferFormat = "stream %s produces different rows than when the state was saved, because its transform, " +
+	// The last two cases share this text. Its second %s explains how reading continues.
+	const changedStreamFormat = "stream %s produces different rows than when the state was saved, because its transform, " +
 		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
 	switch {
 	case outcome.isApproximate:
@@ -31,11 +31,11 @@ func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome
 			"transform or settings, so documents may be repeated or skipped. "+
 			"To resume exactly, load the saved states of all ranks", s.name))
 	case outcome.lacksRecords:
-		s.Options.Warn(fmt.Sprintf(rowsDifferFormat, s.name, "The state was saved by an older version of shardfeed, "+
+		s.Options.Warn(fmt.Sprintf(changedStreamFormat, s.name, "The state was saved by an older version of shardfeed, "+
 			"so each affected lane (parallel reader) skips the rest of its current shuffle window (in a mixture, "+
 			"also some rows after it). A lane that reaches the end of its files starts its next pass"))
 	case outcome.rowsDiffer:
-		s.Options.Warn(fmt.Sprintf(rowsDifferFormat, s.name, "Reading resumes with the input rows that have not been delivered "+
+		s.Options.Warn(fmt.Sprintf(changedStreamFormat, s.name, "Reading resumes with the input rows that have not been delivered "+
 			"yet. The rest of a partially delivered row may be skipped; "+
 			"the consumption statistics report how many documents are affected"))
 	}
@@ -46,16 +46,13 @@ func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome
 // restarts has one entry per lane, which is nil if the lane does not restart.
 func (s *Stream) warnOfLosses(start bookmark.Start, restarts []*restart, outcome resumeOutcome) {
 	var omitted bookmark.Losses
-	skipsSteps := start.SkippedSteps
+	lanesShowSkippedSteps := false
 	for _, r := range restarts {
 		if r == nil {
 			continue
 		}
 		omitted = omitted.Plus(r.omitted)
-		// r.skippedSteps is inferred from gaps in the saved positions, so it is reliable only if none are missing.
-		if r.skippedSteps && !outcome.isApproximate {
-			skipsSteps = true
-		}
+		lanesShowSkippedSteps = lanesShowSkippedSteps || r.skippedSteps
 	}
 	omitsUnknownNumber := omitted.UncountedSkips > 0
 	if omitsUnknownNumber && !outcome.isApproximate { // an approximate resume has its own warning
@@ -66,7 +63,8 @@ func (s *Stream) warnOfLosses(start bookmark.Start, restarts []*restart, outcome
 		s.Options.Warn(fmt.Sprintf("%s: this rank skips %d documents because the saved state reached its size limit and "+
 			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}
-	if skipsSteps {
+	// The lanes infer skipped steps from gaps in the saved positions, which is reliable only if none are missing.
+	if start.SkippedSteps || (lanesShowSkippedSteps && !outcome.isApproximate) {
 		s.Options.Warn(fmt.Sprintf("stream %s has changed since the state was saved, so the skipped steps may not contain the documents you meant to skip; "+
 			"to exclude specific documents, filter them out in the transform instead of skipping steps", s.name))
 	}

@@ -27,9 +27,10 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	marks := l.marks.Current(progress.Passed, progress.Reached(), streamHasChanged)
 	// A lane at its start may have no current section. Once the stream has begun or changed, a resume must be able to
 	// tell such a lane from one whose bookmarks are missing. So it gets a bookmark that points to its start.
-	isAtStart := progress.Passed == 0   // no finished training step has used the lane's first row
-	isUnread := progress.Reached() == 0 // no row of the lane was delivered, even to the step in progress
-	needsBookmark := (streamHasChanged && isAtStart) || (streamHasBegun && isUnread)
+	// The next two differ if, for example, the training step in progress has received the lane's first rows.
+	noFinishedStepUsedFirstRow := progress.Passed == 0
+	noRowDelivered := progress.Reached() == 0
+	needsBookmark := (streamHasChanged && noFinishedStepUsedFirstRow) || (streamHasBegun && noRowDelivered)
 	if len(marks) == 0 && needsBookmark {
 		return []bookmark.Forms{bookmark.Only(l.newBookmark())}
 	}
@@ -93,8 +94,11 @@ func withEachRecord(mark bookmark.Bookmark, records []*bookmark.Record) bookmark
 
 // newBookmark returns a bookmark in the current format that has no rows, and points to the start of the lane.
 func (l *lane) newBookmark() bookmark.Bookmark {
-	laneCountChanges := len(l.set.EarlierLanes)
-	return bookmark.Bookmark{Lane: l.number, IsRecent: true, Deal: laneCountChanges}
+	return bookmark.Bookmark{
+		Lane:     l.number,
+		IsRecent: true,                    // the current format
+		Deal:     len(l.set.EarlierLanes), // how often the number of lanes has changed
+	}
 }
 
 // markOf returns the bookmark of a finished section.

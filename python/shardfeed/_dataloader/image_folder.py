@@ -109,8 +109,10 @@ class ImageFolderReader:
                 continue
             location, target = entry
             path = os.fspath(location)
-            if not plan.admits(path):  # Go cannot tell which of this file's metadata the image should have
-                self._planner.refuse(
+            # Some random transforms keep or drop a Pillow image's metadata (Image.info), depending on their draws.
+            can_reproduce_image_info = plan.admits(path)
+            if not can_reproduce_image_info:
+                self._planner.refuse(  # records the reason for stats(), together with the path
                     path,
                     "your code may read Image.info, and shardfeed cannot tell whether the preceding random "
                     "transforms would preserve that metadata",

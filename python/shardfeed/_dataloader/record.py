@@ -91,20 +91,20 @@ class SamplerStates(NamedTuple):
     """
 
     start: list[str | None]  # the states before iter(sampler)
-    origin: int  # the checksum of the states before the run's first iteration, used to recognize fresh samplers
+    origin: int  # read it as fresh_checksum
     first: list[str | None] | None = None  # the states before the first next(), or None if they equal `start`
-    now: int | None = None  # the checksum of the states when the record was saved
+    now: int | None = None  # read it as checkpoint_checksum
     is_loaded: bool = False  # whether `start` is a mid-epoch state from torchdata, which every replay must load
     latest: list[str | None] | None = None  # the states when the record was saved; v0.5.0 did not store them
 
     @property
     def fresh_checksum(self) -> int:
-        """A clearer name for the stored field `origin`."""
+        """The checksum of the states before the run's first iteration, used to recognize fresh samplers."""
         return self.origin
 
     @property
     def checkpoint_checksum(self) -> int | None:
-        """A clearer name for the stored field `now`."""
+        """The checksum of the states when the record was saved."""
         return self.now
 
 
@@ -202,7 +202,7 @@ class Record:
 
     @property
     def over(self) -> bool:
-        """Like `ended`, but also true once len(loader) batches were delivered, before StopIteration is raised."""
+        """Whether the iteration has `ended`, or has delivered len(loader) batches and only StopIteration remains."""
         return self.ended or self.given == self.length
 
 

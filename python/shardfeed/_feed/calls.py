@@ -25,7 +25,7 @@ import numpy
 
 from .._base.frames import MOST_BYTES, has_hung_up, receive_exactly
 from .._base.hints import Array
-from .._base.warning import warn
+from .._base.warning import warn as show_warning
 
 _HEADER = struct.Struct("=2q")  # The kind and size of a response.
 
@@ -148,7 +148,7 @@ class Calls(Caller):
         self._pid = os.getpid()
         self._lock = threading.Lock()
         self._timeout = 0.0
-        self._all_calls_wait = False
+        self._limits_all_calls = False
         self._timeout_error: Callable[[str], Exception] = TimeoutError
         # An optional callback that does other work until the socket is readable: see Feed.meanwhile. If it returns
         # True, the timeout restarts.
@@ -168,16 +168,16 @@ class Calls(Caller):
         the exception to raise. It receives the cause that the reader process reported, or "".
         """
         self._timeout, self._timeout_error = timeout, timed_out
-        self._all_calls_wait = all_calls
+        self._limits_all_calls = all_calls
 
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
-        waits_for_data = self._all_calls_wait or not request.keys().isdisjoint(_DATA_FIELDS)
-        return self._exchange(_EncodedRequest(request), warn, waits_for_data)
+        use_timeout = self._limits_all_calls or not request.keys().isdisjoint(_DATA_FIELDS)
+        return self._exchange(_EncodedRequest(request), warn, use_timeout)
 
-    def _exchange(self, message: _EncodedRequest, warn: Warn | None, waits_for_data: bool) -> bytearray:
-        """Make one call. waits_for_data enables the timeout and self.meanwhile."""
+    def _exchange(self, message: _EncodedRequest, warn: Warn | None, use_timeout: bool) -> bytearray:
+        """Make one call. use_timeout applies the timeout set by limit(), and also enables self.meanwhile."""
         with self._lock, self._closing_on_error():
-            kind, data = self._round_trip(message, warn or partial(warn_once, warned=self.warned), waits_for_data)
+            kind, data = self._round_trip(message, warn or partial(warn_once, warned=self.warned), use_timeout)
         if kind == _FAILURE:
             raise error_of(json.loads(data))
         return data
@@ -189,7 +189,7 @@ class Calls(Caller):
         """
         message = _EncodedRequest({"Put": len(block)})
         message.text += block.data  # the raw bytes follow the JSON
-        return int(self._exchange(message, warnings.append, waits_for_data=False))
+        return int(self._exchange(message, warnings.append, use_timeout=False))
 
     def send(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Send several buffers in order, without joining them first. jobs.py sends its results this way."""
@@ -219,15 +219,15 @@ class Calls(Caller):
                 raise Ended("The reader process exited unexpectedly. The machine may be out of memory.") from None
             raise
 
-    def _round_trip(self, message: _EncodedRequest, warn: Warn, waits_for_data: bool) -> tuple[int, bytearray]:
+    def _round_trip(self, message: _EncodedRequest, warn: Warn, use_timeout: bool) -> tuple[int, bytearray]:
         """Send a request, handle any intermediate responses, and return the kind and body of the final one."""
-        timeout = self._timeout if waits_for_data else 0
+        timeout = self._timeout if use_timeout else 0
         deadline = time.monotonic() + timeout
         try:
             self._set_socket_timeout(timeout or None)
             self.socket.sendall(message.text)
             while True:
-                work_while_waiting = self.meanwhile if waits_for_data else None
+                work_while_waiting = self.meanwhile if use_timeout else None
                 if work_while_waiting is not None and work_while_waiting(self.socket):
                     deadline = time.monotonic() + timeout
                 kind, size = _HEADER.unpack(receive_exactly(self.socket, _HEADER.size))
@@ -240,7 +240,7 @@ class Calls(Caller):
                     warn(data.decode(errors="replace"))
                 elif kind == _STUCK:
                     raise self._timeout_error(data.decode(errors="replace"))
-                if timeout:
+                if timeout:  # the next response gets only the time that remains
                     self._set_socket_timeout(max(deadline - time.monotonic(), 0.001))
         except socket.timeout:
             if not timeout:  # No timeout was set, so this came from one of the user's signal handlers.
@@ -333,5 +333,5 @@ def is_of_reader(error: BaseException) -> bool:
 def warn_once(message: str, warned: set[str]) -> None:
     """Show a warning unless it is already in warned, and add it to that set."""
     if message not in warned:
-        warn(message)
+        show_warning(message)
         warned.add(message)
