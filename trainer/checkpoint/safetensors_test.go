@@ -207,7 +207,7 @@ var malformed = []struct {
 	{"bytes of no tensor", "describes 0 bytes of tensor data, but the file contains 4", file(`{}`, four)},
 	{"tensor of another type", `tensor "a": malformed`, file(`{"a":1}`, "")},
 	{"tensor with more fields", `unknown field "strides"`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4],"strides":[1]}}`, four)},
-	{"tensor without a shape", "expected a list", file(`{"a":{"dtype":"F32","shape":null,"data_offsets":[0,4]}}`, four)},
+	{"tensor without a shape", "must have a shape", file(`{"a":{"dtype":"F32","shape":null,"data_offsets":[0,4]}}`, four)},
 	{"tensor without offsets", "offsets []", file(`{"a":{"dtype":"F32","shape":[1]}}`, "")},
 	{"tensor with three offsets", "offsets [0 4 8]", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4,8]}}`, four)},
 	{"another type", `unsupported type "F8_E4M3"; save it as one of BF16, F16, F32, F64, I16, I32, I64, I8, U16, U32, U64, U8`, file(`{"a":{"dtype":"F8_E4M3","shape":[4],"data_offsets":[0,4]}}`, four)},
