@@ -51,7 +51,7 @@ func (t *tree) finderFor(b *Batch, format traits.Format) (f *finder, err error) 
 	switch {
 	case decodingOf(t.typ, format) == byUnmarshalJSON: // rebuild each row as JSON for the type's own method
 		f.root, err = f.objectScanner(t.member, "")
-	case t.fieldsErr != nil: // the struct cannot be read field by field
+	case t.fieldsErr != nil: // only UnmarshalJSON can decode this type, but the case above did not apply
 		err = fmt.Errorf("%w; type %v has an UnmarshalJSON method, "+
 			"but Scan calls it only for data that is known to come from JSON files", t.fieldsErr, t.typ)
 	default:
@@ -165,7 +165,9 @@ func (f *finder) matches(m member, prefix string, candidate candidateName) (colu
 			return true
 		}
 		isOwnName := name == defaultName || name == formatName
-		return !isOwnName && f.tree.columns[name] // tree.columns has the default names of all fields
+		allDefaultNames := f.tree.columns
+		belongsToOtherField := !isOwnName && allDefaultNames[name]
+		return belongsToOtherField
 	}
 	columns = slices.DeleteFunc(f.lookUp(wanted), isRejected)
 	groups = slices.DeleteFunc(f.lookUp(wanted+"."), isRejected)

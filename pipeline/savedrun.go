@@ -81,7 +81,8 @@ func (r savedStreamRun) checkRanks() error {
 // consumption returns the consumption of each source, by ID. marks has the bookmarks of the cursor.
 func (r savedStreamRun) consumption(marks streamstate.Bookmarks) []Consumption {
 	counts := r.totalCounts()
-	rowsByLane := r.order.Passed(r.optimizer.cursor.Epoch, r.optimizer.cursor.Step)
+	completedOptimizerSteps := r.optimizer.cursor.Step // r.order counts optimizer steps, not batches
+	rowsByLane := r.order.Passed(r.optimizer.cursor.Epoch, completedOptimizerSteps)
 	all := make([]Consumption, len(counts))
 	for id, source := range r.Sources {
 		c := r.rowsAndTokens(counts[id])
@@ -117,11 +118,12 @@ func (r savedStreamRun) totalCounts() tally.Counts {
 
 // rowsAndTokens returns a Consumption with only the Rows, Tokens and Padding of a source.
 func (r savedStreamRun) rowsAndTokens(count tally.Count) Consumption {
-	if !count.Lost { // the usual case: every batch was counted
+	if isComplete := !count.Lost; isComplete { // the usual case: every batch was counted
 		return Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
 	}
 	// Fall back to count.All, the row count that follows from the position. It is exact only between optimizer steps.
-	if isMidStep := r.optimizer.extraBatches > 0; isMidStep {
+	batchesSinceOptimizerStep := r.optimizer.extraBatches
+	if batchesSinceOptimizerStep > 0 {
 		return Consumption{Rows: unknown, Tokens: unknown, Padding: unknown}
 	}
 	return Consumption{Rows: count.All, Tokens: unknown, Padding: unknown}

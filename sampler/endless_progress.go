@@ -58,7 +58,7 @@ func (r *EndlessRank) rowsRead(epoch, step int) [][]int {
 	for slot := range rowsInStage {
 		rowsInStage[slot] = stage.rowsSupplied(o.Slots, slot, start)
 	}
-	return r.state.rowsRead(rowsInStage)
+	return r.state.rowsRead(rowsInStage) // converts the totals per slot to counts per source and slot
 }
 
 // lowWaterMarks implements Passed for one source, given the number of rows that each slot has read from it.
@@ -74,7 +74,9 @@ func (r *EndlessRank) lowWaterMarks(source int, bySlot []int) []int {
 // visitRowsAhead calls visit for each row of a source that was read although it is not below its lane's low-water mark.
 func (r *EndlessRank) visitRowsAhead(source int, bySlot []int, visit func(lane, row int)) {
 	if isStream := r.order.Sources[source].Lanes > 0; isStream {
-		// commonPrefix calls back for each sample that was read beyond the slowest slot. A sample is lane*LaneRows + row.
-		r.state.sources[source].commonPrefix(bySlot, func(sample int) { visit(sample/LaneRows, sample%LaneRows) })
+		// A sample is lane*LaneRows + row.
+		visitSampleAhead := func(sample int) { visit(sample/LaneRows, sample%LaneRows) }
+		// While commonPrefix counts the complete turns, it visits the samples of later turns. The count is not needed.
+		_ = r.state.sources[source].commonPrefix(bySlot, visitSampleAhead)
 	}
 }

@@ -68,9 +68,9 @@ func (m *columnMatcher) matchTable(t *table) error {
 		i, ok := unmatched[want.Name]
 		if !ok {
 			got := fmt.Sprintf("no column %q (available columns: %q)", want.Name, columnNames(t.effectiveColumns()))
-			return m.mismatchError(want.Name, t, got, "that column")
+			return m.mismatchWithReference(want.Name, t, got, "that column")
 		}
-		if err := m.matchColumn(t, i, want); err != nil {
+		if err := m.mergeColumn(t, i, want); err != nil {
 			return err
 		}
 		if err := m.checkPath(t, want.Name, paths[want.Name]); err != nil {
@@ -80,28 +80,28 @@ func (m *columnMatcher) matchTable(t *table) error {
 	}
 	if len(unmatched) > 0 {
 		extra := slices.Sorted(maps.Keys(unmatched))
-		return m.mismatchError(extra[0], t, fmt.Sprintf("the columns %q", extra), "none of them")
+		return m.mismatchWithReference(extra[0], t, fmt.Sprintf("the columns %q", extra), "none of them")
 	}
 	return nil
 }
 
-// matchColumn merges column i of t into the corresponding entry of r.Columns, and widens the type of that entry if
+// mergeColumn merges column i of t into the corresponding entry of r.Columns, and widens the type of that entry if
 // necessary. want is the same column in the reference.
-func (m *columnMatcher) matchColumn(t *table, i int, want shards.Column) error {
+func (m *columnMatcher) mergeColumn(t *table, i int, want shards.Column) error {
 	r := m.reader
 	c := t.effectiveColumns()[i]
 	if r.set.packing != nil {
 		c = asNumbers(c) // packing treats bytes as lists of uint8
 	}
-	// t.columnMap is parallel to r.Columns, so its length is the index of the next entry.
-	commonIndex := len(t.columnMap)
+	// t.columnMap[k] is the index in t of r.Columns[k]. The columns are merged in the order of r.Columns.
 	t.columnMap = append(t.columnMap, i)
+	commonIndex := len(t.columnMap) - 1
 	if t == m.reference { // the reference comes first, and creates the entries
 		r.Columns = append(r.Columns, c)
 	}
 	common, ok := r.reconcileColumn(t, c, commonIndex)
 	if !ok {
-		return m.mismatchError(c.Name, t, describeColumn(c), describeColumn(want))
+		return m.mismatchWithReference(c.Name, t, describeColumn(c), describeColumn(want))
 	}
 	r.Columns[commonIndex] = common
 	return m.checkClasses(t, c, commonIndex)
@@ -122,7 +122,7 @@ func (m *columnMatcher) checkClasses(t *table, c shards.Column, commonIndex int)
 	if bothSetAndDifferent(c.Classes, firstClasses) {
 		shortened := func(classes []string) []string { return classes[:min(20, len(classes))] }
 		got := fmt.Sprintf("the classes %q in column %q", shortened(c.Classes), c.Name)
-		return m.differenceError(t, got, first, fmt.Sprintf("%q", shortened(firstClasses)))
+		return m.errorComparing(t, got, first, fmt.Sprintf("%q", shortened(firstClasses)))
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (m *columnMatcher) checkPath(t *table, column string, path []string) error 
 	wantPath := m.referencePaths[column]
 	if rebuildsStructs && bothSetAndDifferent(path, wantPath) {
 		got := fmt.Sprintf("column %q at field path %q", column, path)
-		return m.mismatchError(column, t, got, fmt.Sprintf("that column at field path %q", wantPath))
+		return m.mismatchWithReference(column, t, got, fmt.Sprintf("that column at field path %q", wantPath))
 	}
 	return nil
 }
@@ -151,13 +151,13 @@ func (m *columnMatcher) checkCategories(t *table) error {
 		"pass the same category list for both in Options.Types", t.number, t.name, m.reference.name)
 }
 
-// mismatchError returns a columnMismatch that says "t has got, but the reference has want".
-func (m *columnMatcher) mismatchError(column string, t *table, got, want string) error {
-	return columnMismatch{error: m.differenceError(t, got, m.reference, want), column: column}
+// mismatchWithReference returns a columnMismatch that says "t has got, but the reference has want".
+func (m *columnMatcher) mismatchWithReference(column string, t *table, got, want string) error {
+	return columnMismatch{error: m.errorComparing(t, got, m.reference, want), column: column}
 }
 
-// differenceError returns an error that says "a has aHas, but b has bHas".
-func (m *columnMatcher) differenceError(a *table, aHas string, b *table, bHas string) error {
+// errorComparing returns an error that says "a has aHas, but b has bHas".
+func (m *columnMatcher) errorComparing(a *table, aHas string, b *table, bHas string) error {
 	advice := "select matching columns with Options.Columns, or convert one of the sources"
 	if m.reader.set.packing != nil {
 		advice += "; " + keep.FillAdvice

@@ -17,11 +17,12 @@ import (
 const maxInspectedRows = 1 << 16
 
 // hasValuePerToken reports whether a column has as many values as tokens in most of the first rows. A majority is
-// enough, because packing checks each row again when it reads the row.
+// enough, because packing checks each row again when it reads the row. A tie also counts as true, except for an
+// optional column that needs evidence.
 func (t *table) hasValuePerToken(column string) (bool, error) {
 	shardRows := t.Rows()
 	firstShard := slices.IndexFunc(shardRows, func(n int) bool { return n > 0 })
-	if firstShard < 0 { // the table is empty
+	if firstShard < 0 { // the table is empty, so no row has a different length
 		return true, nil
 	}
 	if t.Remote() && t.storedLengthsMatchTokens(column, firstShard) { // avoids a download
@@ -39,18 +40,19 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if votes == 0 && needsEvidence { // a tie, so try the next chunk
-			next += rowsRead
-			continue
+		if votes != 0 {
+			return votes > 0, nil
 		}
-		return votes >= 0, nil
+		if !needsEvidence { // a tie is good enough
+			return true, nil
+		}
+		next += rowsRead
 	}
-	if searchedOnlySelection := inspected.Len() < min(t.Len(), maxInspectedRows); searchedOnlySelection {
-		// A small selection of custom data may miss the column by chance. Accept the column, so that all selections
-		// of the data get the same columns.
-		return true, nil
-	}
-	return false, nil // there is no evidence of one value per token
+	// No chunk gave evidence either way. Reject the column, unless a small selection of custom data cut the search
+	// short. Such a selection may miss the column by chance, and all selections of the data must get the same columns.
+	rowsWithoutSelection := min(t.Len(), maxInspectedRows)
+	wasCutShort := inspected.Len() < rowsWithoutSelection
+	return wasCutShort, nil
 }
 
 // storedLengthsMatchTokens reports whether a shard stores the same histogram of lengths for a column as for the tokens.

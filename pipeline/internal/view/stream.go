@@ -53,7 +53,6 @@ func streamFileOptions(cfg stream.Config, use Use) shards.Options {
 	opts := cfg.Options
 	opts.Pad, opts.Alloc = nil, nil // the Reader pads and allocates the batches
 	if use.packs() {
-		opts.Whole = false    // packing works on plain lists of tokens, not on encoded values
 		opts.LooseFill = true // Fill may name columns that these files lack; the Reader checks the names later
 	}
 	// Without a transform, the user's column names refer to the stored columns.
@@ -71,6 +70,8 @@ func streamFileOptions(cfg stream.Config, use Use) shards.Options {
 	// A foreign transform runs in another process, and always receives encoded values with their nulls.
 	if cfg.Foreign {
 		opts.Whole, opts.Nulls = true, true
+	} else if use.packs() {
+		opts.Whole = false // packing works on plain lists of tokens, not on encoded values
 	}
 	return opts
 }
@@ -120,7 +121,7 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 	}
 	totalLength := 0
 	for i, child := range s.children {
-		if child.streams && child.children != nil {
+		if isMixtureWithStreams := child.streams && child.children != nil; isMixtureWithStreams {
 			return s.errorf("source %d is itself a mixture, but mixtures that contain streams cannot be nested; "+
 				"pass all sources to a single mixture", i)
 		}
@@ -134,7 +135,7 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 // TokenCounts returns the source that a sample comes from, and how many of the sample's values are tokens and padding.
 // The two counts are known only for rows of packed streams, and are 0 otherwise. The set must contain streams.
 func (s *Set) TokenCounts(ctx context.Context, sample int) (source, tokens, padding int, err error) {
-	if s.children != nil {
+	if isMixture := s.children != nil; isMixture {
 		source = intervalIndex(s.childStarts, sample)
 		s, sample = s.children[source], sample-s.childStarts[source]
 	}

@@ -87,6 +87,10 @@ class Position:
         self.thread_warning = ThreadWarning()  # warns if other threads use the global generators
         self.comparer = SeedComparer()  # warns if our seeding changes the meaning of the program
 
+    def has_loaded(self) -> bool:
+        """Report whether a state is pending, as either a Record or a TorchdataState."""
+        return self.pending is not None
+
     @property
     def loaded(self) -> Record | None:
         """The pending state as a Record. This is None if no state is pending, or if it is still a TorchdataState."""
@@ -259,10 +263,6 @@ class Position:
         self.repeated_epochs.load(saved, rank)
         self.seeds.restore_root(saved, samplers, rank)
 
-    def has_loaded(self) -> bool:
-        """Report whether a state is pending. Unlike `loaded`, this includes a TorchdataState."""
-        return self.pending is not None
-
     def drop_loaded(self) -> None:
         """Forget the pending state."""
         self.pending = None
@@ -270,7 +270,7 @@ class Position:
     def end_loaded(self) -> None:
         """Skip the rest of the loaded epoch, because the saved run had broken out of it after at least one batch."""
         if self.pending is not None and self.pending.given:
-            self.pending.left = True
+            self.pending.left = True  # "left" as in "the training loop left the iteration early"
 
     def _reuses_advanced_dataset(self, samplers: SamplerStack) -> bool:
         """Report whether the next iteration will reuse a stateful IterableDataset that has already been advanced."""

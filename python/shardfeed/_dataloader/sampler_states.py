@@ -92,9 +92,11 @@ def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
 
 def differ(samplers: SamplerStack, saved: Record) -> bool:
     """Report whether the samplers' current states differ from their states when the record was saved."""
-    if saved.sampler_states is None or not saved.has_sampler_states:
+    if saved.sampler_states is None:
         return False
-    saved_checksum = saved.sampler_states.checkpoint_checksum
+    if not saved.has_sampler_states:  # the field is set, but it contains no serialized state
+        return False
+    saved_checksum = saved.sampler_states.checkpoint_checksum  # another name for sampler_states.now
     current_checksum = checksum_in(samplers, saved)
     return saved_checksum is not None and saved_checksum != current_checksum
 
@@ -107,7 +109,8 @@ def may_agree_by_chance(saved: Record, replayed: Record, states_differed: bool) 
     expected, actual = saved.sampler_states, replayed.sampler_states
     if expected is None or actual is None:
         return False
-    if not saved.latest_states:  # an old checkpoint, or states that could not be saved
+    has_latest_states = bool(saved.latest_states)
+    if not has_latest_states:  # an old checkpoint, or states that could not be saved
         return False
     if expected.start == actual.start:
         return False

@@ -171,19 +171,19 @@ class Runner:
     def _in_workers(self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
         """Run the steps in workers, starting them if necessary. Fall back to this process if they cannot start."""
         dealer = self._persistent_dealer(feed, spec.source)
-        needs_new_workers = dealer is None or not dealer.pool.workers
-        if not needs_new_workers:
+        reuses_workers = dealer is not None and bool(dealer.pool.workers)
+        if reuses_workers:
             self._warn_of_stale_epochs()
         keep_workers = False  # after an error, even persistent workers are stopped
         try:
-            if needs_new_workers:
+            if not reuses_workers:
                 dealer = self._start_workers(spec, feed, reader, pacer)
-            if dealer is None:  # the workers could not start
-                self._workers = 0  # later iterations do not try again
-                yield from _in_process(spec, feed, steps, reader, pacer)
-                return
-            if needs_new_workers:
+                if dealer is None:  # the workers could not start
+                    self._workers = 0  # later iterations do not try again
+                    yield from _in_process(spec, feed, steps, reader, pacer)
+                    return
                 self._register_workers(dealer, feed, spec.source, reader)
+            assert dealer is not None  # either reused or just started
             self._latest = weakref.ref(dealer.pool)
             # GeneratorExit is suppressed so that persistent workers survive a break in the training loop.
             with suppress(GeneratorExit), closing(self._deal(dealer, spec, steps, reader, pacer)) as results:

@@ -61,9 +61,12 @@ class OwnSampler:
             "is unchanged, and that each rank loads its own state."
         )
 
-    def _steps(self, epoch: int, rows: int) -> Iterator[Step]:
+    def _steps(self, epoch: int, rows_if_skip_bad: int) -> Iterator[Step]:
         """Yield the steps of an epoch, each with the digest of all indices so far."""
-        batches, allowed = self._batches_and_allowed_rows(rows)
+        if rows_if_skip_bad:
+            batches, allowed = self._batches_and_allowed_rows(row_count=rows_if_skip_bad)
+        else:  # no row is ever replaced
+            batches, allowed = self._run_sampler(), None
         batches = self._apply_drop_last(batches)
         digest = blake2b(digest_size=8)
         position = 0
@@ -83,14 +86,12 @@ class OwnSampler:
             position += len(samples)
             samples = following
 
-    def _batches_and_allowed_rows(self, rows: int) -> tuple[Iterator[list[Any]], Allowed | None]:
+    def _batches_and_allowed_rows(self, row_count: int) -> tuple[Iterator[list[Any]], Allowed | None]:
         """Return the batches of an epoch, and the rows that may replace a bad one, or None for no restriction."""
-        if not rows:  # skip_bad is off, so no row is ever replaced
-            return self._run_sampler(), None
         # The rows that a list or a built-in PyTorch sampler can yield are known in advance.
-        known = known_rows(self._sampler, rows)
+        known = known_rows(self._sampler, row_count)
         if known is None:  # for any other sampler, find them out from the batches that it yields
-            sampled = SampledRows(self._run_sampler(), rows)
+            sampled = SampledRows(self._run_sampler(), row_count)
             return sampled, Allowed(sampled.rows)
         if known == ALL:  # every row is allowed
             return self._run_sampler(), None
@@ -130,7 +131,7 @@ class OwnSampler:
         return whole + 1 if has_partial_batch else whole
 
     def length(self) -> int | None:
-        """Return the number of steps in an epoch, or None if the sampler has no len."""
+        """Like batches(), but return None if the sampler has no len."""
         try:
             return self.batches()
         except (TypeError, NotImplementedError):
@@ -156,12 +157,6 @@ class OwnSampler:
 
     # The sampler's attributes. It may wrap other samplers, which are searched too.
 
-    def epoch(self) -> int | None:
-        """Return the sampler's epoch, or None if no nested sampler has set_epoch. An unknown epoch counts as 0."""
-        if not any(hasattr(sampler, "set_epoch") for sampler in self._nested()):
-            return None
-        return self.shown_epoch() or 0
-
     def shown_epoch(self) -> int | None:
         """Return the `epoch` attribute of the outermost sampler that also has set_epoch, or None if there is none."""
         for sampler in self._nested():
@@ -172,6 +167,12 @@ class OwnSampler:
             if is_plausible_epoch:
                 return int(epoch)
         return None
+
+    def epoch(self) -> int | None:
+        """Like shown_epoch(), but return 0 for a sampler that has set_epoch and no usable `epoch` attribute."""
+        if not any(hasattr(sampler, "set_epoch") for sampler in self._nested()):
+            return None
+        return self.shown_epoch() or 0
 
     def set_epoch(self, epoch: int, at_any_depth: bool) -> None:
         """Call set_epoch on the outermost sampler that has it. Without at_any_depth, look only one level down."""

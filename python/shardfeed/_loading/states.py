@@ -91,9 +91,10 @@ def note_of(state: Mapping[str, Any]) -> SamplerNote:
 
 
 def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
-    """Return the state for this rank. caller is the function to name in error messages.
+    """Return the state that this rank should load. caller is the function to name in error messages.
 
-    `states` is a single state, a list with one state per rank, or a state that of_all_ranks has merged.
+    `states` is a single state, a list with one state per rank, or a state that of_all_ranks has merged. Given a list
+    of a Stream's states, the result has the bookmarks of all ranks.
     """
     if not is_sequence(states):
         return _extract_rank(_check_type(states), rank)
@@ -170,11 +171,13 @@ def _all_notes(states: Mapping[int, Mapping[str, Any]]) -> str:
     """Return an "order" string that contains the SamplerNote of every rank."""
     notes: dict[int, str] = {}  # by the Loader's rank, which several processes share under model parallelism
     for process, state in states.items():
+        loader_rank = state["rank"]
         note = parse_note(state["order"]) or SamplerNote()
         if "indices" in state:
-            note = note._replace(rank=state["rank"], batch=state["batch"], indices=state["indices"])
-        first_note_of_rank = notes.setdefault(state["rank"], note.text())
-        if first_note_of_rank != note.text():
+            note = note._replace(rank=loader_rank, batch=state["batch"], indices=state["indices"])
+        if loader_rank not in notes:
+            notes[loader_rank] = note.text()
+        elif notes[loader_rank] != note.text():
             raise ValueError(
                 f"Process {process} shares rank={state['rank']} with another process, but their samplers yielded "
                 "different indices. Processes with the same rank must read the same rows. Use the same seed for both "
