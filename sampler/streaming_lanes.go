@@ -80,8 +80,9 @@ func (ln *lane) rowsBefore(layout slotLayout, slot, step int) int {
 		return inEarlierSteps + slot - ln.firstSlot
 	}
 	// In the epoch's short last step, only some slots have a row.
-	short := layout.shortStep()
-	return inEarlierSteps + short.itemsBefore(slot) - short.itemsBefore(ln.firstSlot)
+	rowsBySlot := layout.shortStep() // itemsBefore(s) counts that step's rows in slots 0 to s-1
+	inLowerSlots := rowsBySlot.itemsBefore(slot) - rowsBySlot.itemsBefore(ln.firstSlot)
+	return inEarlierSteps + inLowerSlots
 }
 
 // laneForSlot returns the lane that supplies a slot in an epoch. The slot must have at least one sample.
@@ -130,6 +131,7 @@ func (sh *shuffledShards) buildLane(epoch int, layout slotLayout, laneIndex int)
 // tweak hashes an epoch and the ID of a shard or lane, to give each its own shuffle in every epoch.
 // Shards use their index as the ID. Lanes use -1, -2, ..., so that the two never collide.
 func (sh *shuffledShards) tweak(epoch, id int) uint64 {
+	// rowKeys.tweak hashes a single integer, so this is hash(hash(epoch) + id).
 	epochHash := sh.rowKeys.tweak(epoch)
 	return sh.rowKeys.tweak(int(epochHash) + id)
 }

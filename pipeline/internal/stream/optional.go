@@ -40,11 +40,11 @@ func (s *Stream) lacksOptional(r *result, name string) bool {
 	if s.Transform != nil { // the transform did not return the column
 		return true
 	}
-	// Without a transform, a column can also be missing from r because the file reader has omitted it for its
-	// inconsistent type. Fill values must not replace such a column's real values. So a column counts as absent
-	// only if it was not in the stream's first rows either.
-	wasInFirstRows := slices.ContainsFunc(s.Head().Columns(), func(c shards.Column) bool { return c.Name == name })
-	return !wasInFirstRows
+	// Without a transform, r comes straight from the file reader, which omits a column whose type is inconsistent.
+	// Fill values must not replace such a column's real values. So check whether the files are known to have
+	// the column, from their first rows (Head).
+	isInFiles := slices.ContainsFunc(s.Head().Columns(), func(c shards.Column) bool { return c.Name == name })
+	return !isInFiles
 }
 
 // AddOptional adds a late column. Call it after Describe, and before any rows are read.

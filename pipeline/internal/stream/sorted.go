@@ -148,19 +148,20 @@ func (s *Stream) WatchSorting(report func(column string)) {
 // sortCheck compares the windows of one pass over the files with the first of them.
 type sortCheck struct {
 	watch *sortWatch
-	first histograms // nil until a window has been probed
+	first histograms // nil until a window has been probed; empty if that window has no class column
 }
 
 // add probes the next window, and notifies the watch if it is very different from the first.
 func (c *sortCheck) add(ctx context.Context, w *shards.Window) {
-	hasNoClassColumn := c.first != nil && len(c.first) == 0
+	hasFirstWindow := c.first != nil
+	hasNoClassColumn := hasFirstWindow && len(c.first) == 0
 	isWatching := c.watch.report.Load() != nil
 	if !isWatching || hasNoClassColumn {
 		return
 	}
 	now := probe(ctx, w.Table, 0, w.Len())
-	if c.first == nil {
-		c.first = now
+	if !hasFirstWindow {
+		c.first = now // if probe returned nil, the next window is tried
 		return
 	}
 	c.watch.notify(c.first.sortedColumn(now))

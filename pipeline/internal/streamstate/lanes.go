@@ -13,9 +13,10 @@ import (
 // shuffle windows (groups of rows that are shuffled together) in memory, and the first batch waits for one window
 // from each lane. The limits must not depend on the number of ranks, because the lanes determine the row order.
 const (
-	usualLanes   = 64  // the usual limit for one stream
-	mixtureLanes = 256 // the usual limit for a mixture, which its streams share by their weights
-	fewLanes     = 8   // no limit is lower than this
+	usualLanes = 64 // the usual limit for one stream
+	fewLanes   = 8  // no limit is lower than this
+
+	mixtureFactor = 4 // a mixture's limit is this multiple of the limit for one stream
 )
 
 // laneLimit returns the maximum number of lanes for one stream, which is normally usualLanes.
@@ -45,8 +46,8 @@ func (d Data) chooseLanes(source view.Source, slots int) int {
 	for _, other := range d.Sources() {
 		totalWeight += other.Weight
 	}
-	mixtureLimit := d.laneLimit() * mixtureLanes / usualLanes // mixtureLanes, scaled in proportion to laneLimit
-	// With the usual limits, a stream with an eighth of the weight gets at most 256/8 = 32 lanes.
+	mixtureLimit := mixtureFactor * d.laneLimit()
+	// The streams share that limit by weight. If it is 4*64, an eighth of the weight gets at most 32 lanes.
 	share := max(fewLanes, mixtureLimit*source.Weight/totalWeight)
 	return stream.ChooseLanes(s.Files(), slots, min(d.laneLimit(), share))
 }
@@ -64,13 +65,14 @@ func chooseSlots(d Data) int {
 	for d.Global%slots != 0 {
 		slots--
 	}
+	oneSlotPerRow := d.Global
 	for _, source := range d.Sources() {
 		if source.Stream() == nil {
 			continue
 		}
-		preferredLanes := d.chooseLanes(source, d.Global) // the choice with one slot per row
+		preferredLanes := d.chooseLanes(source, oneSlotPerRow)
 		if slots%preferredLanes != 0 {
-			return d.Global
+			return oneSlotPerRow
 		}
 	}
 	return slots

@@ -33,11 +33,13 @@ func (s *Set) Pick(rows []int) *Set { return pickRows(s, rows) }
 func pickRows[T int | int32](s *Set, rows []T) *Set {
 	s = s.Fixed()
 	subset := &Set{child: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), properties: s.properties}
-	if !slices.IsSorted(rows) {
+	keepsOrder := slices.IsSorted(rows)
+	if !keepsOrder {
 		// Neighboring samples may now lie in different shards, so the shard boundaries are lost.
 		subset.sizes = oneShard(len(rows))
-		subset.sorted = false // if the samples are buckets, neighbors no longer have similar lengths
-		subset.scatteredBy = "selecting rows in non-ascending order"
+		subset.scatteredBy = "selecting rows in non-ascending order" // messages quote this as the cause
+		// If the samples are buckets, they are no longer sorted by length.
+		subset.sorted = false
 		return subset
 	}
 	// Derive the new shard sizes from the number of selected rows before each shard boundary.

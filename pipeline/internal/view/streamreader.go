@@ -23,7 +23,7 @@ func (r *Reader) Describe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Clear the partial results of any earlier call that failed.
+	// Now find the columns of the batches. r.describe fills in these fields, so clear what a failed call may have left.
 	r.Columns = nil
 	for _, t := range r.tables {
 		t.columnMap, t.emptyColumns, t.masks = nil, nil, nil

@@ -31,7 +31,8 @@ from . import typed_json
 from .huggingface_states import SHUFFLE_BUFFER, LoadedDatasets, has_shuffle_buffer, is_huggingface
 from .identity import ByIdentity
 
-# The state that each Dataset had when a loader first used it, or "" if it had none.
+_NO_STATE = ""
+# The state that each Dataset had when a loader first used it, or _NO_STATE if it had none.
 _initial_states: ByIdentity[str] = ByIdentity()
 _was_read: ByIdentity[bool] = ByIdentity()  # the Datasets from which the training loop has taken batches
 
@@ -95,8 +96,7 @@ class DatasetState:
 
         Return None if the Dataset has no usable state, or is a Hugging Face dataset, which rewinds itself.
         """
-        has_usable_state = self._is_stateful and not self.problem
-        if not has_usable_state or is_huggingface(self._dataset):
+        if not self._is_stateful or self.problem or is_huggingface(self._dataset):
             return None
         return self.take_before_iter()
 
@@ -161,8 +161,9 @@ class DatasetState:
     def initial_state(self) -> str | None:
         """Return the opening state that the Dataset had when any loader first called this method, or None."""
         if self.is_usable and _initial_states.get(self._dataset) is None:  # this is the first call
-            _initial_states.set(self._dataset, self.take_for_rewind() or "")
-        return _initial_states.get(self._dataset) or None
+            _initial_states.set(self._dataset, self.take_for_rewind() or _NO_STATE)
+        state = _initial_states.get(self._dataset)
+        return None if state == _NO_STATE else state
 
     def note_read(self) -> None:
         """Note that the training loop takes a batch from this copy of the Dataset."""

@@ -94,7 +94,7 @@ class ReaderSpec:
 
         # The user's code may have its own generators. Watch for those that we don't seed, in order to warn about them.
         generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
-        # Those that worker_init_fn seeds may have to be reseeded later. If not, to_reseed is None.
+        # to_reseed tracks the generators that worker_init_fn seeds. It is None if this run does not reseed them.
         to_reseed = self.reseeding.generators_of(self.init, [self.dataset, self.collate_fn])
         # Finish setting up the process, which includes calling _initialize.
         prepare_worker(
@@ -107,7 +107,7 @@ class ReaderSpec:
             stack=stack,
             to_reseed=to_reseed,
         )
-        reader = self.reader(self, context, generator_watch)
+        reader = self._create_reader(context, generator_watch)
         return reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
 
     def start_in_loop(self) -> Reader:
@@ -116,7 +116,11 @@ class ReaderSpec:
             graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
         context = WorkerContext.without_pool()
         generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None
-        return self.reader(self, context, generator_watch)
+        return self._create_reader(context, generator_watch)
+
+    def _create_reader(self, context: WorkerContext, generator_watch: GeneratorWatch | None) -> Reader:
+        reader_class = self.reader  # MapReader or IterableReader
+        return reader_class(self, context, generator_watch)
 
     def may_use_random_numbers(self) -> bool:
         """Report whether reading a batch may use random numbers, which is the case if it runs any user code."""

@@ -42,7 +42,7 @@ class BadRows:
         self.dropped: dict[int, str] = {}  # the error messages of the rows that drop_bad omits, by k
 
     def skip(self, row: Index, error: BaseException) -> Failure:
-        """Record a bad row that gets no replacement."""
+        """Record a bad row that gets no replacement. Checking the limit is left to the training process."""
         failure = self._failure_or_raise(row, error)
         self.skipped[int(row)] = failure
         return failure
@@ -62,22 +62,22 @@ class BadRows:
             self.skip(row, error)
             return int(row), None
         first_failure = self._failure_or_raise(row, error)
-        # Each try skips one bad row: the first skips `row`, and each later one the candidate that has just failed.
-        row_to_skip, failure = int(row), first_failure
+        # A bad row is recorded once it has a candidate to replace it. A candidate that fails is the next bad row.
+        bad_row, failure = int(row), first_failure
         for candidate in self._reader.replacements(step, int(row)):
-            self._count_against_limit(row_to_skip, failure)
+            self._record_within_limit(bad_row, failure)
             self._status[CURRENT_ROW] = candidate
             seed()
             try:
                 return self._load_replacement(step, candidate)
             except BaseException as candidate_error:
-                row_to_skip, failure = candidate, self._failure_or_raise(candidate, candidate_error)
+                bad_row, failure = candidate, self._failure_or_raise(candidate, candidate_error)
         raise Failure(
             first_failure.error,
             f"row {row} (skip_bad cannot skip this row, because no readable row was found to replace it)",
         )
 
-    def _count_against_limit(self, row: int, failure: Failure) -> None:
+    def _record_within_limit(self, row: int, failure: Failure) -> None:
         """Record a bad row, or raise a Failure if that would exceed skip_bad. This bounds the search in replace."""
         stream_origin = self._reader.stream_origin(row)  # "" unless the data is a Stream
         key = stream_origin or row
