@@ -76,7 +76,7 @@ func (s *scanner) setterIgnoringMethods(t reflect.Type) setter {
 	// Strip lists only as far as the first type with methods. For t = []net.IP, that is net.IP.
 	methodOwner, _ := innermostItem(t)
 	if decodingOf(methodOwner, s.format) != byIgnoringMethods {
-		return nil
+		return nil // there are no methods to bypass
 	}
 	if s.isByteStringColumn() {
 		return s.bytesSetterIgnoringMethods(t)
@@ -84,11 +84,12 @@ func (s *scanner) setterIgnoringMethods(t reflect.Type) setter {
 	// This format ignores the methods, so now look inside that type too. A net.IP is a []byte, so the items of
 	// []net.IP are bytes, at depth 2.
 	item, depth := innermostStoredItem(t, s.format)
-	isNumber := numberTypes[item.Kind()] != 0 && item != durationType
+	hasNumberKind := numberTypes[item.Kind()] != 0 // includes bool
+	isNumber := hasNumberKind && item != durationType
 	if isNumber && s.matchesDepth(depth) { // the column has enough dimensions for the lists
 		return s.setFromNumbers
 	}
-	return nil
+	return nil // the column's numbers cannot be copied directly into t
 }
 
 // bytesSetterIgnoringMethods implements setterIgnoringMethods for a column of text, JSON or binary data.
@@ -111,7 +112,7 @@ func (s *scanner) bytesSetterIgnoringMethods(t reflect.Type) setter {
 	case isByteList(t) && s.columnKind != "string":
 		return s.setFromNumbers // copies binary data as a list of uint8
 	}
-	return nil
+	return nil // the column's bytes cannot be copied directly into t
 }
 
 // innermostStoredItem returns the innermost element type of t, and the number of lists around it. Unlike

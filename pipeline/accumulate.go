@@ -37,14 +37,16 @@ func (p *plan) splitSteps(c Config) {
 	batchSize := intmath.CeilDiv(p.batches.Size, c.Accumulation)
 	s := stepSplitter{fullSteps: fullSteps, batchSize: batchSize, sampler: p.sampler}
 
-	// The short step is normally kept. DropLast keeps it only if padding has filled it, which optimizerSteps reflects.
-	keepsShortStep := !c.DropLast || optimizerSteps > fullSteps
+	// The short step is normally kept. With DropLast, the plan includes it only if padding has filled it.
+	planHasShortStep := optimizerSteps > fullSteps
+	keepsShortStep := !c.DropLast || planHasShortStep
 	if keepsShortStep {
 		s.shortStepBatches = p.batchesInShortStep(c.Accumulation)
 	}
 	// Tail says what happens to samples that don't divide evenly among the ranks. With Uneven, this rank may get no
 	// row of the short step. It then pads instead, so that it has as many batches as the other ranks.
-	if p.sampler.Tail == sampler.Uneven && optimizerSteps == fullSteps {
+	rankHasOnlyFullSteps := optimizerSteps == fullSteps
+	if p.sampler.Tail == sampler.Uneven && rankHasOnlyFullSteps {
 		s.sampler.Tail = sampler.Pad
 	}
 	batchesPerEpoch := fullSteps*c.Accumulation + s.shortStepBatches

@@ -23,12 +23,16 @@ import (
 
 // mismatchError reports a section that differs from its bookmark.
 type mismatchError struct {
-	produced bookmark.Bookmark // describes the new section; zero if the difference showed without producing one
+	produced bookmark.Bookmark // describes the new section; zero in a mismatchWithoutDetails
 	err      error
 }
 
 func (e *mismatchError) Error() string { return e.err.Error() }
 func (e *mismatchError) Unwrap() error { return e.err }
+
+// mismatchWithoutDetails returns a mismatch that only marks a lane as different. It has no bookmark and no message,
+// so it must not be returned as an error.
+func mismatchWithoutDetails() *mismatchError { return &mismatchError{} }
 
 // newMismatchError returns the error for a section that differs from its bookmark.
 func (s *Stream) newMismatchError(sec *section, produced bookmark.Bookmark) error {
@@ -75,9 +79,10 @@ func compareLanes(ctx context.Context, set *laneSet, start bookmark.Start) (comp
 			continue
 		}
 		group.Go(func() (err error) {
-			// Find the sections that training was reading when the state was saved. A state may omit some of their
-			// bookmarks to save space, so compare only the essential ones, which it always keeps.
-			current := marks.Current(start.Passed[number], start.Reached[number], start.Changed)
+			// Find the sections that training was reading when the state was saved.
+			firstUnusedRow, endOfUsedRows := start.Passed[number], start.Reached[number]
+			current := marks.Current(firstUnusedRow, endOfUsedRows, start.Changed)
+			// A state may omit bookmarks to save space, so compare only the essential ones, which it always keeps.
 			c.mismatches[number], err = l.findMismatch(groupCtx, current.Essential())
 			if !start.Owns(number) {
 				l.pause() // this rank needs no more rows from the lane
@@ -103,10 +108,10 @@ func canBeCommonLane(start bookmark.Start, lane int, marks bookmark.List) bool {
 // findMismatch produces the sections of some bookmarks again. It returns the first mismatch, or nil.
 func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatchError, error) {
 	if !slices.ContainsFunc(marks, bookmark.Bookmark.HasRows) {
-		return nil, nil
+		return nil, nil // there is no section to compare
 	}
 	if slices.ContainsFunc(marks, l.stream.hasDifferentLength) {
-		return &mismatchError{}, nil
+		return mismatchWithoutDetails(), nil
 	}
 	for row := marks[0].FirstRow; row <= marks[len(marks)-1].FirstRow; {
 		sec, err := l.awaitSection(ctx, row)
@@ -114,7 +119,7 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 			return mismatch, nil
 		}
 		if errors.Is(err, fault.ErrShortened) { // the file now ends before the bookmark
-			return &mismatchError{}, nil
+			return mismatchWithoutDetails(), nil
 		}
 		if err != nil {
 			return nil, err
@@ -122,11 +127,11 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 		// If a bookmark begins in the middle of the new section, the boundaries of the sections have moved.
 		markOfLastRow, _ := marks.At(sec.end() - 1) // always found, since the loop starts at the first bookmark
 		if markOfLastRow.FirstRow > sec.firstRow {
-			return &mismatchError{}, nil
+			return mismatchWithoutDetails(), nil
 		}
 		row = sec.end()
 	}
-	return nil, nil
+	return nil, nil // all sections match
 }
 
 // hasDifferentLength reports whether a bookmark was saved with a different packed length.
@@ -137,7 +142,7 @@ func (s *Stream) hasDifferentLength(b bookmark.Bookmark) bool {
 // checkDeterministic distinguishes a changed transform from a nondeterministic one. It produces the section of a
 // mismatch a second time, and fails if the result is different again.
 func (l *lane) checkDeterministic(ctx context.Context, first *mismatchError) error {
-	if first.produced == (bookmark.Bookmark{}) { // no section was produced, so there is nothing to repeat
+	if first.produced == (bookmark.Bookmark{}) { // a mismatchWithoutDetails names no section to repeat
 		return nil
 	}
 	l.forgetFailure()

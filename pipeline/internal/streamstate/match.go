@@ -34,7 +34,7 @@ func (n *Next) matchSources(d Data) error {
 			hasMovedUnnamedSource = true
 		}
 	}
-	// A source's name or index normally identifies it. If neither does, the state must list the current IDs.
+	// A source's name or index normally identifies it. If neither does, n.Mixed must list the IDs in mixture order.
 	n.Mixed = nil
 	if hasMovedUnnamedSource {
 		n.Mixed = ids
@@ -121,7 +121,9 @@ func (n *Next) updateFacts(source view.Source, saved *Source, facts string) erro
 	if savedFacts.PackedLength() != currentFacts.PackedLength() {
 		n.Changes = append(n.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d",
 			source.Label(), savedFacts.PackedLength(), currentFacts.PackedLength()))
-		saved.FirstLength = saved.firstLength() // preserve the original length before Facts is replaced
+		if saved.FirstLength == 0 { // this is the first change, so the saved length is the original one
+			saved.FirstLength = savedFacts.PackedLength()
+		}
 	}
 	if savedFacts.DropsLong() != currentFacts.DropsLong() {
 		n.Changes = append(n.Changes, fmt.Sprintf("the Packing.TooLong setting of %s has changed", source.Label()))

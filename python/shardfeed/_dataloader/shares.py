@@ -41,14 +41,15 @@ from .sampler_stack import SamplerStack
 # Known implementations of __iter__, each named by its top-level package and its class.
 BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler", "shardfeed.EagerBatchSampler"}
 # Accelerate's BatchSamplerShard. Its base class is listed too, because iterates_as checks the whole class hierarchy.
-_SHARDING_BATCHES = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
+_BATCH_SAMPLER_SHARD = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
+# Samplers whose indices are always integers. A wrapper, in contrast, yields whatever the sampler inside it does.
 _YIELDING_INTEGERS = {
     "torch.DistributedSampler",
     "torchdata.StatefulDistributedSampler",
     "torch.RandomSampler",
     "accelerate.SeedableRandomSampler",
 }
-_SHARDING_ROWS = {
+_DISTRIBUTED_SAMPLERS = {
     "torch.DistributedSampler",
     "torchdata.StatefulDistributedSampler",
     "lightning.DistributedSamplerWrapper",
@@ -69,11 +70,11 @@ def _share_and_row_sampler(samplers: SamplerStack, world_size: int) -> tuple[Sha
         if iterates_as(outer, BATCHING):
             sampler = outer.sampler
             size = int(outer.batch_size)
-            if iterates_as(sampler, _SHARDING_ROWS):
+            if iterates_as(sampler, _DISTRIBUTED_SAMPLERS):
                 return _distributed_share(sampler, size, bool(outer.drop_last)), sampler
             if world_size == 1 and samplers.rank() is None:  # no sampler has a rank, so none shards
                 return Share(kind="all", rank=0, ranks=1, global_batch=size, drop_last=bool(outer.drop_last)), sampler
-        elif iterates_as(outer, _SHARDING_BATCHES) and iterates_as(outer.batch_sampler, BATCHING):
+        elif iterates_as(outer, _BATCH_SAMPLER_SHARD) and iterates_as(outer.batch_sampler, BATCHING):
             return _accelerate_share(outer), outer.batch_sampler.sampler
     return Share("unknown"), None
 
@@ -132,7 +133,9 @@ def saved_share(saved: Record, record: Record) -> Share | None:
     if old is None and saved.world_size != record.world_size:
         # v0.4.0 and earlier did not save the share. Assume the same kind of sharding; the checksum will verify it.
         old = new._replace(rank=saved.rank, ranks=saved.world_size)
-    if old is None or "unknown" in (old.kind, new.kind):
+    if old is None:  # an old checkpoint, with the same world size
+        return None
+    if "unknown" in (old.kind, new.kind):
         return None
     if old.kind == "all" and new.kind == "all":  # neither run is sharded
         return None

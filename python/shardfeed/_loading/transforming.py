@@ -57,16 +57,18 @@ class InWorkers:
         """Start workers, which replace any that registered earlier. Return None if workers cannot be started."""
         connect = partial(_register_worker, feed)
         new_pool = partial(Pool, timeout=0)  # 0 means no timeout
-        pool = workers.start(spec, feed.table["workers"], connect, new_pool)
+        worker_count = feed.table["workers"]
+        pool = workers.start(spec, worker_count, connect, new_pool)
         return None if pool is None else InWorkers(pool, [transform.name for transform in spec.transforms])
 
     def are_running(self) -> bool:
         """Report whether the workers haven't been closed. Some may have died."""
         return bool(self._pool.workers)
 
-    def why_ended(self, doing: str) -> BaseException:
-        """Stop all workers after one has disconnected, and return the error. doing describes its job, if it had one."""
-        self._task.doing = doing or self._task.doing
+    def why_ended(self, last_job: str) -> BaseException:
+        """Stop all workers after one has disconnected, and return the error. last_job describes its job, if any."""
+        if last_job:  # name that job in error messages, rather than all transforms
+            self._task.doing = last_job
         try:
             # Collect the workers' results until one explains the error. All will arrive, since Go has told the
             # remaining workers to stop.
@@ -162,5 +164,5 @@ def _register_worker(feed: Feed, number: int) -> Calls:
     """Register a worker with Go, and return its connection. Go notices when the connection is closed."""
     calls = feed.connect()
     widen(calls.socket, 1 << 20)  # a larger socket buffer lets the worker send a result without blocking
-    calls.call({"Enlist": number})
+    calls.call({"Enlist": number})  # from now on, this connection carries jobs and their results
     return calls

@@ -37,8 +37,8 @@ _RANDOM_FUNCTIONS = frozenset(
 )
 
 
-class _Thread(threading.local):
-    """Per-thread state. Python calls __init__ once in each thread."""
+class _GeneratorAccess(threading.local):
+    """Which generators a thread may use. Python calls __init__ once in each thread."""
 
     def __init__(self) -> None:
         self.owns = threading.get_ident() == threading.main_thread().ident
@@ -46,7 +46,7 @@ class _Thread(threading.local):
         self.generator: torch.Generator | None = None  # see private_torch_generator
 
 
-_thread = _Thread()
+_thread = _GeneratorAccess()
 
 
 @after_fork
@@ -83,7 +83,7 @@ def claim_warning() -> str:
 
 
 def private_generator() -> torch.Generator | None:
-    """Return the generator of the current private_torch_generator, or None."""
+    """Return the generator that an enclosing `with private_torch_generator()` has installed, or None outside one."""
     return _thread.generator
 
 
@@ -140,7 +140,7 @@ def _is_on_cpu(args: Iterable[object], kwargs: dict[str, Any]) -> bool:
     return bool(device.type == "cpu")
 
 
-class _Value(threading.local):
+class _ThreadLocalValue(threading.local):
     value: Any = None
 
 
@@ -152,7 +152,7 @@ class BySample(Generic[_T]):
 
     def __init__(self) -> None:
         self._of_owner: _T | None = None
-        self._of_thread = _Value()
+        self._of_thread = _ThreadLocalValue()
 
     def get(self) -> _T | None:
         """Return the value, or None if no sample is being read."""

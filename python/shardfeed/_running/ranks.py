@@ -63,7 +63,8 @@ class Ranks:
             place = self._last  # the process group that supplied the omitted value may have been destroyed
         else:
             # Nothing was detected, so assume a single process. That is only a guess unless world_size was passed.
-            place = self._complete_arguments(default_rank=0, default_size=1, known=self._world_size is not None)
+            has_world_size = self._world_size is not None
+            place = self._complete_arguments(default_rank=0, default_size=1, known=has_world_size)
         rank, size = place.rank, place.world_size
         if rank >= size:
             raise ValueError(f"Invalid rank {rank}: must be from 0 to {size - 1} when world_size={size}.")
@@ -72,11 +73,12 @@ class Ranks:
 
     def _check_mesh_owner(self) -> None:
         """Raise ValueError if the Loader was created with a mesh, and the global rank or world size has changed."""
-        if self._process is None:
+        owner = self._process
+        if owner is None:  # there is no mesh
             return
         current = detection.of_torch()
-        if current is not None and current != self._process:
-            owner_rank, owner_size = self._process
+        if current is not None and current != owner:
+            owner_rank, owner_size = owner
             raise ValueError(
                 f"This Loader was created with a device mesh on rank {owner_rank} (world size {owner_size}), and "
                 "cannot be used with a different rank or world size. Create a separate Loader on each rank. To keep "
@@ -99,14 +101,14 @@ class Ranks:
 
     def _detect(self) -> tuple[int, int] | None:
         """Return the rank and world size from a framework or torchrun, or None if none of them provides these."""
-        group = detection.of_torch()
-        if group is None:
+        global_place = detection.of_torch()
+        if global_place is None:
             return detection.of_jax() or detection.of_torchrun()
         if self._has_argument():
-            return group
+            return global_place
         # With no arguments, prefer a framework's data-parallel rank to the global one.
         data_parallel = self.of_strategy or detection.of_accelerate() or detection.of_fabric()
-        return data_parallel or group
+        return data_parallel or global_place
 
     def warn_of_mesh(self) -> None:
         """Warn once if every process reads different rows, although the program may be using model parallelism."""
@@ -139,8 +141,11 @@ def in_group() -> bool:
 
 def group_size() -> int | None:
     """Return the number of all processes in torch's group, or None if there is none."""
-    group = detection.of_torch()
-    return None if group is None else group[1]
+    global_place = detection.of_torch()
+    if global_place is None:
+        return None
+    _, world_size = global_place
+    return world_size
 
 
 def warn_if_launched() -> None:

@@ -22,16 +22,17 @@ class EpochWatch:
     def __init__(self, source: Source) -> None:
         # code_of returns the Dataset, transform and collator, and reachable adds everything that they refer to.
         user_objects = reachable(code_of(source))
-        self._copied = [(each, _attributes(each)) for each in user_objects if _has_set_epoch(each)]
+        self._snapshots = [(each, _attributes(each)) for each in user_objects if _has_set_epoch(each)]
 
     def changed(self) -> str:
         """Return the class name of an object whose attributes have changed since the workers started, or ""."""
-        for each, before in self._copied:
+        for each, before in self._snapshots:
             for name, value in _attributes(each).items():
                 # Ignore an attribute that was None or missing: it was probably initialized lazily, like an open file.
                 # But never ignore one with "epoch" in its name, since set_epoch may have created it.
-                is_ignored = before.get(name) is None and "epoch" not in str(name).lower()
-                if value != before.get(name) and not is_ignored:
+                old_value = before.get(name)
+                looks_lazily_initialized = old_value is None and "epoch" not in str(name).lower()
+                if value != old_value and not looks_lazily_initialized:
                     return type(each).__name__
         return ""
 

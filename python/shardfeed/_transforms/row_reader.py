@@ -52,12 +52,12 @@ class RowReader:
         # write() seeds each row separately, so it never uses __getitems__.
         self.uses_getitems = _reads_batches(spec.source.data) and not spec.for_write
         self.has_streams = bool(spec.source.files and spec.source.files.streams())  # whether the data is a Stream
-        self._held = HeldRowDecoder(process) if can_hold_rows and process is not None else None
-        self.holds_rows = self._held is not None
+        self._held_decoder = HeldRowDecoder(process) if can_hold_rows and process is not None else None
+        self.holds_rows = self._held_decoder is not None
         self._source = spec.source
         self._length = spec.length
         self._decoder = decoder
-        self._allowed: Allowed | None = None  # the most recently received set of rows that the user's sampler allows
+        self._cached_allowed: Allowed | None = None  # the latest set of allowed rows that a step has included
         self.begin_batch()
 
     def begin_batch(self) -> None:
@@ -69,16 +69,16 @@ class RowReader:
 
     def close(self) -> None:
         """Fetch the files of held images that are still in use, before the reader process discards them."""
-        if self._held is not None:
-            self._held.fetch_files_in_use()
+        if self._held_decoder is not None:
+            self._held_decoder.fetch_files_in_use()
 
     def read(self, step: Step, rows: list[Index]) -> Any:
         """Return the untransformed samples with the given row numbers."""
         if self.process is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self.uses_getitems else [data[row] for row in rows]
-        if self._held is not None:
-            return self._read_held(self._held, step, rows)
+        if self._held_decoder is not None:
+            return self._read_held(self._held_decoder, step, rows)
         payload = self._request_rows(step, rows)
         return self._decoder.stream_rows(payload) if self.has_streams else decode(payload)
 
@@ -162,11 +162,13 @@ class RowReader:
             return ALL
         # The set is expensive to compute, so a step normally has only a key that identifies it. AllowedRowsMissing asks
         # for the step to be sent again with the rows, which are then cached for later steps.
-        if step.allowed.rows is not None:
-            self._allowed = step.allowed
-        if self._allowed is None or self._allowed.key != step.allowed.key:
+        step_includes_rows = step.allowed.rows is not None
+        if step_includes_rows:
+            self._cached_allowed = step.allowed
+        cached = self._cached_allowed
+        if cached is None or cached.key != step.allowed.key:
             raise AllowedRowsMissing
-        return self._allowed.rows or ALL
+        return cached.rows or ALL
 
     def origins(self, rows: list[Index]) -> Origins:
         """Return where each row came from."""

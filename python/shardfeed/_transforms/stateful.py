@@ -133,7 +133,7 @@ class StateWatch:
         changes = changes_between(self._baseline, current)
         self.finding = self._judge(changes)
         self._changed_earlier.update(change.key for change in changes)
-        if self.finding.is_certain:  # no more scans are needed
+        if self.finding.is_certain:  # turn off the scans in after_call and end_batch
             self._schedule.per_call_budget = 0
             self._batch_scan = _Scan.NONE
 
@@ -155,7 +155,8 @@ class StateWatch:
         for change in changes:
             if not change.was_none_or_bool:
                 return Finding(variable=change.variable)
-        if self.finding.variable:  # an earlier scan has found a suspect after the same call
+        # Both after_call and end_batch may scan after that one call. The second scan must keep the first one's suspect.
+        if self.finding.variable:
             return self.finding
         return Finding(is_cleared=True)
 
