@@ -28,7 +28,7 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	}
 
 	// Any other field must be a struct, or a list of structs, that can be filled in field by field.
-	item, _ := innermostStoredItem(t, format) // the innermost element type if t is a list, otherwise t
+	item, _ := innermostStoredItem(t, format) // for example, T for both T and []T
 	isStruct := item.Kind() == reflect.Struct
 	if isStruct && methodsOf(item).json && format == traits.Unknown {
 		return nil, fmt.Errorf("batch: field %s: cannot scan into type %v: its UnmarshalJSON method applies only to JSON data, "+
@@ -71,7 +71,7 @@ type entry struct {
 // the columns "users.ann.age" and "users.ann.city" become the single entry "ann", if the values are structs.
 func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, error) {
 	s := &scanner{member: m, finder: f, mapType: t}
-	item, _ := innermostItem(t.Elem())
+	item, _ := innermostItem(t.Elem()) // the map's value type without pointers and lists: T for map[string][]*T
 	// One entry may span a group of columns if the map's values can have fields or keys themselves. That includes
 	// maps and interfaces, which canBeNil matches.
 	mayNest := isPlainStruct(item) || canBeNil(item) || decodingOf(item, f.format) == byUnmarshalJSON
@@ -156,7 +156,7 @@ func (f *finder) objectScanner(m member, prefix string) (*scanner, error) {
 		if err != nil {
 			return nil, err
 		}
-		child.key = string(appendQuoted(nil, e.key))
+		child.key = string(appendQuoted(nil, e.key)) // quoted, as it appears in the JSON text
 		s.fields = append(s.fields, child)
 	}
 	return s, nil

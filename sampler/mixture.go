@@ -85,7 +85,7 @@ func newMixture(length int, sources []Source) (*mixture, error) {
 		}
 		if d.Weight > 0 {
 			o.components = append(o.components, &component{Dataset: d, offset: offset, sourceID: uint64(s.ID)})
-			o.length += d.Order.Len()
+			o.length += d.Order.Len() // the default length
 			names = append(names, fmt.Sprintf("%d×%v at %d", d.Weight, d.Order, offset))
 		}
 		offset += d.Rows
@@ -94,7 +94,7 @@ func newMixture(length int, sources []Source) (*mixture, error) {
 		}
 	}
 	checkLength(length) // panics if it is negative
-	if length > 0 {
+	if length > 0 {     // an explicit length replaces the default
 		o.length = length
 		names = append(names, fmt.Sprintf("%d samples", length))
 	}
@@ -120,15 +120,15 @@ func (d Dataset) validate(i int) error {
 func (o *mixture) Len() int       { return o.length }
 func (o *mixture) String() string { return o.name }
 
-func (o *mixture) Epoch(seed uint64, epoch int) func(pos int) int {
-	picks := o.picks(seed, epoch)
+func (o *mixture) Epoch(mixtureSeed uint64, epoch int) func(pos int) int {
+	picks := o.picks(mixtureSeed, epoch)
 	// Each dataset is read as one infinite sequence, and continues where the mixture's earlier epochs left it.
 	datasets := make([]struct {
 		epochChain
 		readEarlier uint64
 	}, len(o.components))
 	for i, c := range o.components {
-		datasets[i].epochChain = epochChain{order: c.Order, seed: c.seed(seed)}
+		datasets[i].epochChain = epochChain{order: c.Order, seed: c.seed(mixtureSeed)}
 		datasets[i].readEarlier = uint64(epoch) * uint64(o.samplesPerEpoch(c))
 	}
 	return func(pos int) int {

@@ -65,8 +65,9 @@ func (a *aligner) sharedCropKeys(all Options, columns []shards.Column) map[strin
 		}
 		key := fmt.Sprint(options.Scale, options.Ratio)
 		keys[c.Name] = key
-		imagesPerKey[key]++
 		if c.Kind == "value" { // a nested value may contain several images, so even one such column shares its crop
+			imagesPerKey[key] += 2
+		} else {
 			imagesPerKey[key]++
 		}
 	}
@@ -103,8 +104,9 @@ func (a *aligner) frames(files *batch.Batch, row int) Frames {
 // "labels"), which always have the size and the crop of the primary image.
 func (a *aligner) rowImages(files *batch.Batch, row int) (all []rowImage) {
 	for _, c := range a.columns {
-		mayHaveFiles := mayHaveImages(c) || c.Kind == "binary"
-		if !mayHaveFiles || a.decoders[c.Name].Mode == images.Labels {
+		mayHaveUndeclaredImages := c.Kind == "binary"
+		isCandidate := mayHaveImages(c) || mayHaveUndeclaredImages
+		if !isCandidate || a.decoders[c.Name].Mode == images.Labels {
 			continue
 		}
 		data := files.Column(c.Name).Row(row).Data

@@ -40,11 +40,11 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	newStage := n.currentStage(d)
 	mixChanged := n.noteMixChanges(newStage, d.epochLength())
 	newStage = n.applyLaneChanges(d, s.Sources, newStage)
-	if isUnlimited := d.epochLength() == 0; isUnlimited && at.epoch() > 0 {
+	if isEndless := d.epochLength() == 0; isEndless && at.epoch() > 0 {
 		return n, errors.New("the state was saved after the first epoch had ended, but the current stream is endless " +
 			"and has no later epochs; set an epoch length for the stream, as in the saved run")
 	}
-	n.Length = d.epochLength()
+	n.Length = d.epochLength() // until here, n.Length was the saved epoch length
 	at = n.updateStages(d, c.Tail, newStage, at, mixChanged)
 	step := n.last().Step(d.Global, at)
 	n.At = runstate.EpochPosition{Epoch: at.epoch(), Position: step * d.Global}
@@ -62,17 +62,18 @@ func (p position) before(other position) bool { return slices.Compare(p[:], othe
 // positionOf converts the step of a cursor to a position. The end of an epoch becomes row 0 of the next epoch.
 func (s State) positionOf(c sampler.Cursor) (position, error) {
 	last := s.last()
-	rowsPerStep := c.Global // the global batch size
-	if isTiedToBatchSize(last) {
+	rowsPerStep := c.Global      // the global batch size
+	if isTiedToBatchSize(last) { // the stage works only with the global batch size that it stores
 		rowsPerStep = last.Global
 	}
 	at := position(last.Position(rowsPerStep, c.Epoch, c.Step))
 	stageStart := position(last.From)
+	isEndless := s.Length == 0 // the saved run has no epoch length
 	switch {
 	case !s.allowsBatchSize(c.Global) && c.Step > 0: // step 0 is row 0 with any batch size
 		return at, fault.OtherBatchf("the saved state is inconsistent: its global batch size (%d) is not the one "+
 			"that its sampling order was created for; load the state exactly as it was saved", c.Global)
-	case s.Length == 0 && at.epoch() > 0:
+	case isEndless && at.epoch() > 0:
 		return at, fmt.Errorf("the saved state is in epoch %d, but a stream without an epoch length only has epoch 0", at.epoch())
 	case at.before(stageStart):
 		return at, fmt.Errorf("this state cannot be rewound past row %d of epoch %d, because the dataset or batch settings were changed at that point; "+
@@ -92,10 +93,11 @@ func (s State) allowsBatchSize(global int) bool {
 // noteMixChanges adds to n.Changes how the weights of newStage and the new epoch length differ from the saved ones.
 // It reports whether they differ at all. Weights that go from [1, 2] to [2, 4] differ, but are not listed as a change.
 func (n *Next) noteMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
-	saved := n.mix(n.last(), n.Length)
+	savedLength := n.Length
+	saved := n.mix(n.last(), savedLength)
 	current := n.mix(newStage, newLength)
 	n.Changes = append(n.Changes, saved.Changes(current)...)
-	return n.Length != newLength || !slices.Equal(n.weights(n.last()), newStage.Weights)
+	return savedLength != newLength || !slices.Equal(n.weights(n.last()), newStage.Weights)
 }
 
 // mix returns the weights of a stage and an epoch length (0 if unlimited), in a form that can be compared.

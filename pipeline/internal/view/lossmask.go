@@ -17,8 +17,8 @@ import (
 // The labels of a batch are called targets here, and those equal to ignoredLabel don't count for the loss. They are
 // processed by segment: the part of a document that lies in one packed row.
 
-// lossMask is a column of a table that has 0 for the tokens that shouldn't count for the loss.
-type lossMask struct {
+// maskColumn is a column of a table that has 0 for the tokens that shouldn't count for the loss.
+type maskColumn struct {
 	column  int  // the index among the table's columns
 	applied bool // true if Packing.LossMask names the column; false if it merely looks like a mask
 }
@@ -47,10 +47,10 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 func (t *table) findLossMasks() {
 	for i, c := range t.effectiveColumns() {
 		applied := c.Name == t.lossMask
-		hasOtherRole := c.Name == t.tokenColumn || t.keeps(c.Name)
-		suspected := t.lossMask == "" && !hasOtherRole && looksLikeLossMask(c)
+		isTokensOrKept := c.Name == t.tokenColumn || t.keeps(c.Name)
+		suspected := t.lossMask == "" && !isTokensOrKept && looksLikeLossMask(c)
 		if applied || suspected {
-			t.masks = append(t.masks, lossMask{column: i, applied: applied})
+			t.masks = append(t.masks, maskColumn{column: i, applied: applied})
 		}
 	}
 }
@@ -100,7 +100,7 @@ func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) erro
 }
 
 // applyMask applies a mask to the labels of one segment.
-func applyMask(m lossMask, targets []int64, g *gather, s segment) error {
+func applyMask(m maskColumn, targets []int64, g *gather, s segment) error {
 	column := g.tableColumn(s.table, m.column)
 	values, err := g.valuesOf(&column, s)
 	if err != nil {
@@ -115,7 +115,7 @@ func applyMask(m lossMask, targets []int64, g *gather, s segment) error {
 }
 
 // checkSuspectedMask warns if a column that looks like a loss mask would exclude some labels of a segment.
-func (r *Reader) checkSuspectedMask(m lossMask, targets []int64, g *gather, s segment) error {
+func (r *Reader) checkSuspectedMask(m maskColumn, targets []int64, g *gather, s segment) error {
 	if r.warned.Done("mask") { // the warning has been issued already
 		return nil
 	}
@@ -134,15 +134,15 @@ func (r *Reader) checkSuspectedMask(m lossMask, targets []int64, g *gather, s se
 			keepsSome = true
 		}
 	}
-	if !wouldExcludeSome {
+	if !wouldExcludeSome { // applying the mask would change nothing
 		return nil
 	}
 	// If the data has its own labels and the mask would exclude all of them, the mask must mean something else.
 	t := g.tables[s.table]
-	if !keepsSome && hasColumn(t.Columns(), labels) {
-		return nil
+	meansSomethingElse := !keepsSome && hasColumn(t.Columns(), labels)
+	if !meansSomethingElse {
+		r.warnOfUnappliedMask(t, column.Name)
 	}
-	r.warnOfUnappliedMask(t, column.Name)
 	return nil
 }
 

@@ -15,7 +15,7 @@ type packingState struct {
 	lossMask      string             // Packing.LossMask
 	storedColumns []shards.Column    // all columns of the table, before packing reopens it with fewer
 	fills         map[string]float64 // the fill value of each column that documents may omit: see optional.go
-	masks         []lossMask         // Packing.LossMask or, without one, the columns that look like loss masks
+	masks         []maskColumn       // Packing.LossMask or, without one, the columns that look like loss masks
 	padding       *paddingCheck      // detects documents that are already padded; may be nil
 
 	// These fields are for the warnings in packwarnings.go.
@@ -32,9 +32,9 @@ func (t *table) setPacking(p Packing) {
 	t.fills = optionalFills(t.opts.Fill, p.Keep)
 }
 
-// openPackedColumns reopens the table with only the columns that packing reads. tokenColumn is Packing.Column.
-func (t *table) openPackedColumns(tokenColumn string) error {
-	required, candidates, err := t.classifyColumns(tokenColumn, t.Columns())
+// openPackedColumns reopens the table with only the columns that packing reads. requestedTokens is Packing.Column.
+func (t *table) openPackedColumns(requestedTokens string) error {
+	required, candidates, err := t.classifyColumns(requestedTokens, t.Columns())
 	if err != nil {
 		return err
 	}
@@ -62,16 +62,15 @@ func (t *table) openPackedColumns(tokenColumn string) error {
 
 // classifyColumns sets t.tokenColumn, and sorts the columns that are not kept into two lists. required has the tokens,
 // and then the loss mask. candidates has the other list columns, which are packed if they have one value per token.
-func (t *table) classifyColumns(tokenColumn string, columns []shards.Column) (required, candidates []string, err error) {
+func (t *table) classifyColumns(requestedTokens string, columns []shards.Column) (required, candidates []string, err error) {
 	columns = slices.DeleteFunc(slices.Clone(columns), func(c shards.Column) bool { return t.keeps(c.Name) })
-	if err := t.chooseTokens(tokenColumn, columns, hasTokens); err != nil {
+	if err := t.chooseTokens(requestedTokens, columns, hasTokens); err != nil {
 		return nil, nil, err
 	}
 	required = []string{t.tokenColumn}
-	// The table must store the loss mask, unless the mask has a fill value (is optional) and so may exist only in other
-	// sources. Reader.describePacked checks such a mask later.
-	readsMask := hasColumn(columns, t.lossMask) || !t.isOptional(t.lossMask)
-	if t.lossMask != "" && readsMask {
+	// An optional mask (one with a fill value) may exist only in other sources. Reader.describePacked checks it later.
+	isAbsentOptionalMask := !hasColumn(columns, t.lossMask) && t.isOptional(t.lossMask)
+	if t.lossMask != "" && !isAbsentOptionalMask {
 		if err := t.checkLossMask(t.lossMask, columns); err != nil {
 			return nil, nil, err
 		}

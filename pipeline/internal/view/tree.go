@@ -25,12 +25,12 @@ func hasPlan(s *Set) bool { return s.plan != nil }
 func (s *Set) find(sample int) (*Set, int) {
 	for {
 		switch {
-		case s.pick != nil:
+		case s.pick != nil: // a selection
 			s, sample = s.child, s.pick(sample)
-		case s.children != nil:
+		case isJoin(s):
 			i := intervalIndex(s.childStarts, sample)
 			s, sample = s.children[i], sample-s.childStarts[i]
-		default:
+		default: // a leaf or a grouping
 			return s, sample
 		}
 	}
@@ -58,7 +58,7 @@ func (s *Set) tables() (tables []*table) {
 	return tables
 }
 
-// Tables returns the tables of the set that have files.
+// Tables returns the shards.Table of each leaf that has one. It omits the leaves without files.
 func (s *Set) Tables() (tables []*shards.Table) {
 	for _, t := range s.tables() {
 		if files, ok := t.Table.(*shards.Table); ok {
@@ -95,7 +95,7 @@ func (s *Set) Close() (err error) {
 	for _, t := range s.tables() {
 		if t.stream != nil {
 			err = errors.Join(err, t.stream.Close())
-		} else if ownsTable := t.Table != nil && !t.borrowed; ownsTable {
+		} else if t.Table != nil && !t.borrowed { // a borrowed Table is closed by its owner
 			// t.lengths measures the rows. It is often t.Table itself, which is safe to close twice.
 			err = errors.Join(err, t.Table.Close(), t.lengths.Close())
 		}

@@ -58,8 +58,8 @@ class Backup:
             restore()
 
     def _save(self, value: Any) -> Iterable[object]:
-        """Save the contents of one object, and return the objects that it refers to."""
-        if id(value) in self._saved:
+        """Save the contents of one object if possible. Return the objects to search next, which may be none."""
+        if id(value) in self._saved:  # already backed up
             return ()
         if isinstance(value, (numpy.ndarray, torch.Tensor)):
             self._save_array(value)
@@ -74,7 +74,7 @@ class Backup:
 
         # Any other object is backed up through its attributes.
         if self._objects_left == 0 or not _has_plain_attributes(value):
-            return ()
+            return ()  # neither backed up nor searched
         self._objects_left -= 1
         attributes = dict(vars(value))
         self._add(value, lambda: _restore_dict(vars(value), attributes))

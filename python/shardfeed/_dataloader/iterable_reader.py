@@ -76,10 +76,11 @@ class IterableReader:
             self._cursor.note_exhausted()
             return Result(mark=self._mark_to_send())
         finally:
-            read_ahead = self.read_ahead.end_batch()
+            read_ahead_report = self.read_ahead.end_batch()
         self._cursor.prepare_next_bookmark(has_failed=failure is not None)
         seconds = perf_counter() - began
-        return Result(batch, failure, seconds, "", self._mark_to_send(), self._recorder.report(), read_ahead=read_ahead)
+        mark = self._mark_to_send()
+        return Result(batch, failure, seconds, mark=mark, native=self._recorder.report(), read_ahead=read_ahead_report)
 
     def _begin_from_any_thread(self, task: BeginTask) -> Result:
         """Call _begin. Normally only the main thread may set the global RNGs, so another thread must borrow them."""
@@ -94,14 +95,15 @@ class IterableReader:
         self._failure = self._sent_bookmark = None
         self.runner.begin_iteration()
         initial_state = self._known_initial_state(task)
+        main_rng_states = task.now  # from the checkpoint; given only for a resume without workers
         try:
             if task.mark is None:  # start at the first row
                 self._resumer.prepare_dataset(task)
                 self._cursor.start_at_first_row()
-            elif task.now is None:  # resume in a worker
+            elif main_rng_states is None:  # resume in a worker
                 problem = self._resumer.resume(task, initial_state)
                 return Result(batch=problem, mark=self._mark_to_send())
-            else:  # resume in the main process, whose saved RNG states are in task.now
+            else:  # resume in the main process
                 return self._resume_without_workers(task, initial_state)
         except Exception as error:
             self._failure = Failure(error, task.describe())

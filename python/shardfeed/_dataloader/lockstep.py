@@ -47,7 +47,7 @@ class Lockstep:
         self._samplers = samplers
         self._position = position
         self._saved = saved
-        self._sampler: Iterable[Index] = samplers.outer
+        self._outer_sampler: Iterable[Index] = samplers.outer
         # Padding is needed only with several ranks and a custom sampler.
         self.is_active = record.world_size > 1 and not shares.has_only_known_samplers(samplers, record.world_size)
         states = saved.sampler_states
@@ -87,7 +87,7 @@ class Lockstep:
     def new_iterator(self) -> Iterator[Index]:
         """Return iter(sampler), and count the call."""
         self.count_call()
-        return iter(self._sampler)
+        return iter(self._outer_sampler)
 
     def finish(self, indices: Iterator[Index], starts_now: bool) -> Iterator[Index]:
         """Make all remaining padding calls, and return an iterator over `indices`, this rank's remaining batches.
@@ -111,15 +111,15 @@ class Lockstep:
         that rank's collective call happens only when its first batch is requested.
         """
         with self.temporarily_reset():
-            padding = self._begin_padding()
+            padding_iterator = self._begin_padding()
             # Keep the samplers' state from just after iter(sampler), for the delayed next().
             after_iter = Backup(self._samplers, earlier=self._initial)  # also covers every object in _initial
 
         def pad_then_yield() -> Iterator[Index]:
-            nonlocal padding
+            nonlocal padding_iterator
             with self._switched_to(after_iter):
-                self._take_first(padding)
-                padding = iter(())  # close the generator here, where its side effects are undone
+                self._take_first(padding_iterator)
+                padding_iterator = iter(())  # close the generator here, where its side effects are undone
             yield from remaining_items(indices)
 
         return pad_then_yield()
@@ -131,12 +131,12 @@ class Lockstep:
     def _pad(self, is_replay: bool) -> None:
         """Make one padding call. With `is_replay`, make the same calls to next() and len() that start a replay."""
         with self.temporarily_reset():
-            padding = self._begin_padding()
+            padding_iterator = self._begin_padding()
             # A replay calls next() only if the saved run had called it. All other stages always do.
             calls_next = not is_replay or self._saved.first is not None
             if calls_next:
-                self._take_first(padding)
-            del padding  # close the generator here, where its side effects are undone
+                self._take_first(padding_iterator)
+            del padding_iterator  # close the generator here, where its side effects are undone
             if is_replay:  # a replay also calls len(sampler), which may be a collective call too
                 self._samplers.length(self._saved.start)
 
@@ -144,12 +144,12 @@ class Lockstep:
         """Call iter(sampler) with the generators and sampler states from the start of the saved iteration."""
         self._samplers.restore(self._saved.start)
         sampler_states.load(self._samplers, self._start_states)
-        return iter(self._sampler)
+        return iter(self._outer_sampler)
 
-    def _take_first(self, padding: Iterator[Index]) -> None:
+    def _take_first(self, padding_iterator: Iterator[Index]) -> None:
         """Take and discard one batch, with the generator states that the saved run had before its first batch."""
         self._samplers.restore(self._saved.first or self._saved.start)
-        next(padding, None)
+        next(padding_iterator, None)
 
     @contextmanager
     def _switched_to(self, backup: Backup) -> Iterator[None]:

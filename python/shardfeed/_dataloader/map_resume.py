@@ -67,7 +67,8 @@ class ResumedMapIteration(ReplayedMapIteration):
             problem = self._move_to(saved, old_share, has_generators, program_state)
             is_over = self._find_out_if_over(saved, problem, is_resharded=old_share is not None)
             can_continue = may_be_empty or not is_over
-            # Continue the saved iteration, unless the program has set a later epoch. An earlier one raises ValueError.
+            # Continue the saved iteration, unless the program has set a later epoch. check_epoch_is_later reports
+            # whether it has, and raises ValueError if it has set an earlier one.
             if can_continue and not resume_checks.check_epoch_is_later(saved, program_state.epoch):
                 if problem:  # a mismatch is an error only if the saved iteration continues
                     raise ValueError(problem)
@@ -159,10 +160,9 @@ class ResumedMapIteration(ReplayedMapIteration):
                 return self._continue_from_latest(saved, problem, skips_rest)
 
         is_other_ranks_finished_epoch = saved.over and not record.is_own(saved)
-        if problem and not is_other_ranks_finished_epoch:
-            return problem  # self.resume() decides whether to raise or warn
-        # self.resume() has no warning for the remaining cases, so warn here if the saved states were not reached.
-        if sampler_states.differ(samplers, saved):
+        leave_to_caller = bool(problem) and not is_other_ranks_finished_epoch  # self.resume() may raise or warn
+        # In the other cases, warn here if the saved states were not reached.
+        if not leave_to_caller and sampler_states.differ(samplers, saved):
             resume_warnings.warn_of_lost_states(saved, record)
         return problem
 

@@ -191,16 +191,16 @@ class _Unopened:
         if name == "__reduce_ex__":
             original = unopened(self)
             return lambda protocol: (Original.image, (original,))
-        return getattr(_open(self), name)
+        return getattr(_open_in_place(self), name)
 
     def __setattr__(self, name: str, value: object) -> None:
-        setattr(_open(self), name, value)
+        setattr(_open_in_place(self), name, value)
 
     def __delattr__(self, name: str) -> None:
-        delattr(_open(self), name)
+        delattr(_open_in_place(self), name)
 
     def __eq__(self, other: object) -> bool:
-        return _open(self) == _open(other)
+        return _open_in_place(self) == _open_in_place(other)
 
 
 @functools.cache
@@ -218,7 +218,7 @@ def unopened(value: object) -> Original | None:
     return link.original
 
 
-def _open(value: object) -> object:
+def _open_in_place(value: object) -> object:
     """Turn an unopened image into an ordinary one, in place. Other values are returned unchanged."""
     original = unopened(value)
     if original is not None:
@@ -252,7 +252,10 @@ def as_in_datasets(file: bytes, where: str) -> Image:
 
 
 def remembering(file: memoryview, rgb: bool, image: Image) -> Image:
-    """Link a decoded image from a Dataset row to its file, and return the image."""
+    """Link a decoded image from a Dataset row to its file, and return the image.
+
+    Unlike linked, this adds no _Entry to the info, so images derived from it cannot be traced to the file.
+    """
     vars(image)[_LINK] = _Link(Original(bytes(file), "the image's file", rgb), is_bare=not image.info)
     if not image.info:
         image.info = BareInfo()
@@ -354,7 +357,8 @@ def prepare(value: object) -> None:
             prepare(item)
     elif is_image(value) and unopened(value) is None:
         image: Any = value
-        _, attributes = memory_of(image)  # the image's _LINK, or _INHERITED if it has no known file
+        # Apply to the image itself the attributes that a copy would get: _LINK, or _INHERITED if it has no known file.
+        _, attributes = memory_of(image)
         link = attributes.get(_LINK)
         if link is not None and link.is_bare:
             image.info = info_of(image)
