@@ -21,15 +21,16 @@ func (b *Batch) Place(step Step) (ok bool) {
 	b.Index = step.Index
 
 	// Without sample indices, FromStructs fills Samples with the placeholders 0, 1, 2, ..., and sets Unnumbered.
-	if b.Traits.Unnumbered && !arePlaceholders(b.Samples) {
-		b.Traits.Unnumbered = false // user code has set Samples since FromStructs created the batch
-	}
 	if b.Traits.Unnumbered {
-		if len(b.Samples) != len(step.Samples) {
-			// The rows cannot be identified. That is harmless if the step has no padding, or user code marked it.
-			return step.Padded == 0 || b.Padded != 0
+		switch {
+		case !arePlaceholders(b.Samples): // user code has filled in the indices since then, so keep them
+		case len(b.Samples) == len(step.Samples):
+			b.Samples = step.Samples
+		default: // the rows cannot be identified, so neither can the padding
+			nothingToMark := step.Padded == 0
+			markedByUser := b.Padded != 0
+			return nothingToMark || markedByUser
 		}
-		b.Samples = step.Samples
 		b.Traits.Unnumbered = false
 	}
 	if slices.Equal(b.Samples, step.Samples) { // the usual case: the step's padding and row groups still apply

@@ -25,7 +25,7 @@ type replacer struct {
 func (r *replacer) markBad(e *SampleError, epoch int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.bad[e.Sample] != nil { // another goroutine has found it
+	if r.isBad(e.Sample) { // another goroutine has found it
 		return nil
 	}
 	if _, err := r.replacement(e, epoch); err != nil { // only checks that one exists; repair applies it
@@ -45,14 +45,15 @@ func (r *replacer) markBad(e *SampleError, epoch int) error {
 func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.bad == nil || !slices.ContainsFunc(step.Samples, r.isBad) {
+	if len(r.bad) == 0 || !slices.ContainsFunc(step.Samples, r.isBad) {
 		return step, nil
 	}
 	if evaluating := skipping.EachOnce(ctx); evaluating {
 		return r.dropBad(step)
 	}
 	step.Samples = slices.Clone(step.Samples)
-	limit := grouplimit.Of(ctx) // the length limit of packed rows or bucketed batches, if the caller set one
+	// A step's Groups are its packed rows or bucketed batches. The caller may have limited the length of each one.
+	limit := grouplimit.Of(ctx)
 	if limit != nil && step.Groups != nil {
 		return r.replaceWithinLimit(step, limit)
 	}
@@ -70,13 +71,13 @@ func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
 // within its length limit. It drops a bad sample if every replacement is too long, and fails if that would leave
 // a group empty.
 func (r *replacer) replaceWithinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
-	candidates := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
+	candidatesFor := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
 	isGood := func(sample int) bool { return !r.isBad(sample) }
 	// Groups has the boundaries in Samples: [0 2 5] for groups of 2 and 3 samples.
 	groupCount := len(step.Groups[1:]) // every boundary but the first ends a group
 	for g := range groupCount {
 		group := step.Samples[step.Groups[g]:step.Groups[g+1]]
-		limit.Replace(group, r.isBad, candidates) // leaves a bad sample in place if no candidate is short enough
+		limit.Replace(group, r.isBad, candidatesFor) // leaves a bad sample in place if no candidate is short enough
 		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
 			return step, fmt.Errorf("cannot replace a bad sample because no readable sample is short enough "+
 				"to fit in the batch: %w", r.bad[group[0]])
@@ -125,7 +126,7 @@ func (r *replacer) replacement(e *SampleError, epoch int) (int, error) {
 	return 0, fmt.Errorf("cannot replace a bad sample because no readable samples remain: %w", e)
 }
 
-// candidates yields the samples that may replace a bad one, and aren't known to be bad too.
+// candidates is r.others without the sample itself, and without the samples that are known to be bad.
 func (r *replacer) candidates(epoch, sample int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for other := range r.others(epoch, sample) {

@@ -47,22 +47,24 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 // but no usable fields. Lists of them are rejected too. Structs without such a method were checked by rowTreeOf.
 func checkWritable(t reflect.Type) error {
 	item, _ := innermostItem(t)
-	if hasScanMethod := isPlainStruct(item) && scansWithoutFields(item); hasScanMethod {
-		_, err := objectTreeOf(item) // fails if the struct has no usable fields
-		return err
+	hasScanMethod := isPlainStruct(item) && scansWithoutFields(item)
+	if !hasScanMethod {
+		return nil
 	}
-	return nil
+	// The method is enough to read the struct, but writing it requires fields.
+	_, err := objectTreeOf(item) // fails if none of them is usable
+	return err
 }
 
 // columnOf returns an empty column for field m, and its entry for Batch.Kinds: "string", "json", "bool",
 // or "" for numbers.
 func columnOf(m member) (c Column, kind string) {
 	t := indirect(m.typ)
-	itemKind, shape := tensorOf(t) // for [][3]int: Int and [-1 3]; Invalid if t is not made of numbers or bools
-	numeric := Field{Name: m.column, Type: numberTypes[itemKind], Shape: shape}
+	scalar, shape := tensorOf(t) // for [][3]int: Int and [-1 3]; Invalid if t is not made of numbers or bools
+	numeric := Field{Name: m.column, Type: numberTypes[scalar], Shape: shape}
 	hasRaggedItems := slices.Contains(numeric.Item().Shape, -1) // only the first dimension of a column may vary
-	if itemKind != reflect.Invalid && !hasRaggedItems {
-		if itemKind == reflect.Bool {
+	if scalar != reflect.Invalid && !hasRaggedItems {
+		if scalar == reflect.Bool {
 			return Column{Field: numeric, Bool: true}, "bool"
 		}
 		return Column{Field: numeric}, ""

@@ -22,7 +22,7 @@ func (a *cacheAdvisor) explain(demand cacheDemand) string {
 // advice names a cache size that is large enough. It also names an order that fits the present size,
 // if there is one. It is called only when the cache is, or will be, out of space.
 func (a *cacheAdvisor) advice(demand cacheDemand) string {
-	size := demand.recommendedSize(demand.peak)
+	size := recommendedCacheSize(demand.peak, demand.meter.Total)
 	if size <= demand.budget.Bytes { // this dataset alone would fit, so other data must be using the space
 		return "the cache also contains other data, so " + a.largerCache(demand.budget.Bytes+size)
 	}
@@ -32,10 +32,10 @@ func (a *cacheAdvisor) advice(demand cacheDemand) string {
 	return a.largerCache(size)
 }
 
-// recommendedSize returns the recommended cache size for a peak demand. That is twice the peak, to leave space for
+// recommendedCacheSize returns the recommended cache size for a peak demand. That is twice the peak, to leave space for
 // prefetched shards, but at most 25% more than the whole dataset.
-func (d cacheDemand) recommendedSize(peak int64) int64 {
-	return min(2*peak, d.meter.Total+d.meter.Total/4)
+func recommendedCacheSize(peakBytes, datasetBytes int64) int64 {
+	return min(2*peakBytes, datasetBytes+datasetBytes/4)
 }
 
 // largerCache returns the advice to raise the limit to bytes, using the setting that is currently in effect.
@@ -78,6 +78,6 @@ func (a *cacheAdvisor) fits(order string, demand cacheDemand) bool {
 		return false
 	}
 	samplesByStep := machineSteps(trial.sampler, demand.ranks) // of all ranks that share this machine's cache
-	peak := demand.meter.Peak(samplesByStep, a.data.reader.Needs)
-	return demand.recommendedSize(peak) <= demand.budget.Bytes
+	trialPeak := demand.meter.Peak(samplesByStep, a.data.reader.Needs)
+	return recommendedCacheSize(trialPeak, demand.meter.Total) <= demand.budget.Bytes
 }

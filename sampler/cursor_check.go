@@ -32,9 +32,12 @@ func (d Distributed) checkCursor(c Cursor) error {
 	if changes := d.changesSince(c); changes != nil {
 		return errors.New("sampler: the saved state does not match the current run: " + strings.Join(changes, "; "))
 	}
-	// Check the step against the epoch length. If the order was rebuilt for a new global batch size, its name has
-	// changed, and Resume does the checking instead.
-	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
+	n := d.Order.Len()
+	// The names can still differ if the order was rebuilt for a new global batch size, which changesSince allows.
+	if orderRebuilt := c.Order != d.name(); orderRebuilt {
+		return nil // Resume checks the step in that case
+	}
+	if c.isPastEnd(n) {
 		return fmt.Errorf("sampler: the saved state is at step %d of epoch %d, "+
 			"but an epoch has only %d steps with global batch size %d; count steps from 0 in each epoch, "+
 			"one per global batch, or resume from Cursor(%d, 0) to start the next epoch",
@@ -46,7 +49,7 @@ func (d Distributed) checkCursor(c Cursor) error {
 // changesSince describes each setting that differs from the run that saved c and prevents resuming.
 func (d Distributed) changesSince(c Cursor) []string {
 	var changes []string
-	if savedRows, rows := rowCounts(c.Order, d.name()); savedRows != rows {
+	if savedRows, rows, ok := comparableRowCounts(c.Order, d.name()); ok && savedRows != rows {
 		changes = append(changes, fmt.Sprintf("the dataset size changed from %s to %s rows; "+
 			"use the same files and options as the original run, or start a new run", savedRows, rows))
 	} else if !d.orderMatches(c) {
@@ -61,16 +64,16 @@ func (d Distributed) changesSince(c Cursor) []string {
 	return changes
 }
 
-// rowCounts extracts the row counts from the names of two orders of the same kind. It returns empty
-// strings if the kinds differ or a name has no row count.
-func rowCounts(savedName, name string) (savedRows, rows string) {
+// comparableRowCounts extracts the row counts from the names of two orders of the same kind. ok is false
+// if the kinds differ or a name has no row count.
+func comparableRowCounts(savedName, name string) (savedRows, rows string, ok bool) {
 	saved := kindAndRows().FindStringSubmatch(savedName)
 	current := kindAndRows().FindStringSubmatch(name)
 	const kindGroup, rowsGroup = 1, 2
 	if saved == nil || current == nil || saved[kindGroup] != current[kindGroup] {
-		return "", ""
+		return "", "", false
 	}
-	return saved[rowsGroup], current[rowsGroup]
+	return saved[rowsGroup], current[rowsGroup], true
 }
 
 // orderMatches reports whether c was saved with the same order as d's.

@@ -60,7 +60,8 @@ func Staged(stages ...Stage) (Order, error) {
 	switch {
 	case evenly:
 		// StreamingEvenly must not repeat a sample before all are read. That requires tracking the unread samples,
-		// which only the type staged does, so use it even for this single stage.
+		// which only the type staged does, so use it even for this single stage. That stage starts at time 0,
+		// so no earlier positions exist, and beforeLastStage can stay nil.
 		onlyStage := stage{mixture: current, sources: last.Sources}
 		lastOnly = &staged{stages: []stage{onlyStage}, global: global, evenly: true, name: current.name}
 	case global > 0:
@@ -77,7 +78,7 @@ func Staged(stages ...Stage) (Order, error) {
 		return nil, err
 	}
 	name := fmt.Sprintf("staged/1(%v, %d stages %.8x)", lastOnly, len(stages), hashHistory(stages, history))
-	return &staged{stages: history, global: global, evenly: evenly, lastOnly: lastOnly, name: name}, nil
+	return &staged{stages: history, global: global, evenly: evenly, beforeLastStage: lastOnly, name: name}, nil
 }
 
 // staged implements Staged. It finds the sample at a position in two steps:
@@ -98,12 +99,12 @@ func Staged(stages ...Stage) (Order, error) {
 //
 // A time is a position counted across epochs: epoch*length + position. It must stay below maxTime.
 type staged struct {
-	stages       []stage
-	global       int   // global batch size of the streaming orders, or 0 if there are none
-	evenly       bool  // whether any of them is StreamingEvenly
-	lastOnly     Order // a run that has only the last stage; supplies the positions before that stage starts
-	name         string
-	cachedReplay atomic.Pointer[replayResult] // for the most recent seed
+	stages          []stage
+	global          int   // global batch size of the streaming orders, or 0 if there are none
+	evenly          bool  // whether any of them is StreamingEvenly
+	beforeLastStage Order // supplies the positions before the last stage, as if its mixture had applied from the start
+	name            string
+	cachedReplay    atomic.Pointer[replayResult] // for the most recent seed
 }
 
 func (o *staged) lastStage() stage    { return o.stages[len(o.stages)-1] }
@@ -121,7 +122,7 @@ func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {
 	stageStart := last.startTime - epoch*last.length
 	var sampleBeforeStage func(pos int) int
 	if stageStart > 0 {
-		sampleBeforeStage = o.lastOnly.Epoch(seed, epoch)
+		sampleBeforeStage = o.beforeLastStage.Epoch(seed, epoch)
 	}
 	schedule, sampleForDraw := o.openLastStage(seed)
 	drawAt := schedule.epoch(epoch)
@@ -140,7 +141,7 @@ func (o *staged) slotSequences(seed uint64) slotLookup {
 	last := o.lastStage()
 	var sampleBeforeStage slotLookup
 	if last.startTime > 0 {
-		sampleBeforeStage = slotSequencesOf(o.lastOnly, seed, o.global)
+		sampleBeforeStage = slotSequencesOf(o.beforeLastStage, seed, o.global)
 	}
 	schedule, sampleForDraw := o.openLastStage(seed)
 	return func(slot, k int) int {

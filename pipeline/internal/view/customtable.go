@@ -67,7 +67,7 @@ func (s *customSource) column(i int, opts shards.Options) shards.Column {
 
 // Read returns the rows of a step, with only the selected columns, and with lists truncated to t.maxLength.
 func (t *customTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	all, err := t.read(ctx, step)
+	all, err := t.customSource.read(ctx, step)
 	if err != nil {
 		return nil, err
 	}
@@ -108,8 +108,10 @@ func truncated(c batch.Column, maxItems int) batch.Column {
 	return short
 }
 
+// Rows returns the number of rows in each shard. Custom data counts as a single shard.
+func (t *customTable) Rows() []int { return []int{t.rows} }
+
 func (t *customTable) Len() int                 { return t.rows }
-func (t *customTable) Rows() []int              { return []int{t.rows} }
 func (t *customTable) Units() []int             { return t.Rows() }
 func (t *customTable) Columns() []shards.Column { return t.columns }
 func (t *customTable) Traits() rowtraits.Traits { return t.traits }
@@ -155,7 +157,8 @@ type selectedHead struct{ *customTable }
 func (h selectedHead) Len() int { return len(h.firstRows) }
 
 func (h selectedHead) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	return h.customTable.Read(ctx, batch.Step{Samples: rowsAt(h.firstRows, step.Samples)})
+	rows := rowsAt(h.firstRows, step.Samples) // if firstRows is [40 7 12], sample 1 is row 7 of the data
+	return h.customTable.Read(ctx, batch.Step{Samples: rows})
 }
 
 func (h selectedHead) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {

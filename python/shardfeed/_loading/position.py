@@ -111,11 +111,10 @@ class Position:
     def set_epoch(self, epoch: int) -> None:
         """Set the epoch of the next iteration. A loaded position within that epoch is kept."""
         self._go_to(epoch)
-        self._named = True
-        # Repeats are counted from _told. Move it only at the start of an epoch, so a resumed epoch keeps its seeds.
+        self._named = True  # the program has chosen an epoch explicitly
         counts_repeats = self._told is not None
         if counts_repeats and self._next_start()["batch"] == 0:
-            self._told = epoch
+            self._told = epoch  # count repeats from here; in mid-epoch, that would change a resumed epoch's seeds
 
     def _go_to(self, epoch: int) -> None:
         """Move to the start of an epoch, or to the loaded position if it is in that epoch."""
@@ -205,7 +204,8 @@ class Position:
         self._loaded = {}
         self.skipper = None
         self._settings = run_settings(reader)
-        note = SamplerNote(self.sampler_epoch, last=resumes_at_epoch_end, repeat=_count_repeats(epoch, self._told))
+        repeat = _count_repeats(epoch, last_set_epoch=self._told)
+        note = SamplerNote(self.sampler_epoch, last=resumes_at_epoch_end, repeat=repeat)
         self._state = build_state(epoch, first_batch, self._settings, digest, note)
         self._claim = Claim(owner, self._settings, self._loads, outer=self._running_claim())
         return self._claim
@@ -298,7 +298,7 @@ class Position:
             sampler.set_epoch(4)
             for batch in loader: ...  # epoch 4, seeded with 4
         """
-        repeat = _count_repeats(epoch, self._told)
+        repeat = _count_repeats(epoch, last_set_epoch=self._told)
         if repeat == 0:
             return epoch
         last_set_epoch = epoch - repeat
@@ -354,7 +354,8 @@ class Position:
 
         A single batch does not trigger the warning, since the program may just have inspected it.
         """
-        if self.unfollowed > 1 and not self._has_warned:
+        untracked_batches = self.unfollowed
+        if untracked_batches > 1 and not self._has_warned:
             self._has_warned = True
             warn(_UNTRACKED_BATCHES)
 

@@ -142,13 +142,16 @@ class Reader:
         return self.feed or self._open()
 
     def ready(self) -> Feed:
-        """Return the process for an iteration. A forked child may start its own only if the parent never iterated."""
+        """Like running(), but for an iteration, which cannot use a process that was inherited through a fork.
+
+        A forked child starts its own process if the parent never iterated, and otherwise raises RuntimeError.
+        """
         if self.feed is not None and self.feed.forked:  # the Feed was inherited from the parent
             parent_has_iterated = self._read
             if parent_has_iterated:
                 raise RuntimeError(FORKED % self.feed.pid)
             self.feed = None
-        self._read = True
+        self._read = True  # an iteration is starting, so children that are forked from now on get the error above
         return self.running()
 
     def _open(self) -> Feed:
@@ -321,7 +324,7 @@ class Reader:
         if order != self.table["order"]:
             self._stop_prefetching()
             self.table["order"] = order
-        if self._bookmarks is not None:
+        if self._bookmarks is not None:  # the data is a Stream
             self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
             # If the process is restarted, it gets this cursor too. Go must not require the other ranks' bookmarks then.
             cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
@@ -432,10 +435,11 @@ class Reader:
 
     def bookmarks(self, epoch: int, batch: int) -> str:
         """Return the bookmarks for resuming at (epoch, batch). This works even if the process has died."""
-        if self._bookmarks is None:
+        if self._bookmarks is None:  # the data is not a Stream
             return ""
         # A new process does not know the row counts of its predecessor, so prefer the cached bookmarks.
-        cached = self._bookmarks.cached(epoch, batch) if self._is_new else ""
+        is_new_process = self._is_new
+        cached = self._bookmarks.cached(epoch, batch) if is_new_process else ""
         return cached or self._bookmarks.fetch(self.feed, epoch, batch)
 
 

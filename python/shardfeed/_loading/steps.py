@@ -28,7 +28,7 @@ def checked_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
 
 
 def resolved_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
-    """Validate a custom sampler's steps. Have Go expand buckets into rows, and look up each row's source."""
+    """Like checked_steps, but also have Go expand a custom sampler's buckets, and look up each row's source."""
     for step in checked_steps(reader, steps):
         if reader.request["OwnSampler"] and (reader.table["sources"] or reader.table["buckets"]):
             samples, sources = reader.calls().resolve(step.samples)
@@ -53,7 +53,8 @@ def positions_by_sample(reader: Reader, step_number: int, samples: list[int]) ->
 
     With 1000 samples in the data, sample 7 in step 3 gets position 3007.
     """
-    return [step_number * reader.table["samples"] + sample for sample in samples]
+    sample_limit = reader.table["samples"]  # all sample numbers are below this; table["rows"] may differ from it
+    return [step_number * sample_limit + sample for sample in samples]
 
 
 def positions_in_epoch(reader: Reader, step: Step, place: Place) -> range:
@@ -81,6 +82,6 @@ def positions_in_epoch(reader: Reader, step: Step, place: Place) -> range:
     if micro_batch > 0 and is_unpadded:
         # At the end of an epoch, they may not have been full. If the share has 4 rows and this micro-batch has 1, the
         # earlier ones used at most 3, even with batch_size=4.
-        rest_of_share = len(share) - len(step.samples)
-        used_earlier = min(used_earlier, rest_of_share)
+        rows_in_other_micro_batches = len(share) - len(step.samples)
+        used_earlier = min(used_earlier, rows_in_other_micro_batches)
     return positions_of_rank[used_earlier:]
