@@ -92,10 +92,11 @@ func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*plan
 }
 
 // stepBounds returns the numbers of batches after which the unfinished optimizer step begins and ends.
-func (at optimizerPosition) stepBounds() (start, end int) {
-	start = at.cursor.Step * at.shape.Batches
-	end = start + at.shape.Batches
-	if batchesPerEpoch := at.shape.Epoch; batchesPerEpoch > 0 { // 0 means endless
+func (p optimizerPosition) stepBounds() (start, end int) {
+	batchesPerStep, batchesPerEpoch := p.shape.Batches, p.shape.Epoch
+	start = p.cursor.Step * batchesPerStep
+	end = start + batchesPerStep
+	if batchesPerEpoch > 0 { // 0 means endless
 		end = min(end, batchesPerEpoch)
 	}
 	return start, end
@@ -151,7 +152,8 @@ func (r resumer) resumeAt(next *plan, c sampler.Cursor, position runstate.EpochP
 		c.Global = next.sampler.Global
 	}
 	c.Epoch = position.Epoch
-	c.Step = position.Position / c.Global
+	samplesRead := position.Position
+	c.Step = samplesRead / c.Global
 	c, err := next.sampler.Resume(withinEpoch(c, next.sampler))
 	if err != nil {
 		return nil, c, err

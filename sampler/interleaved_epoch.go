@@ -33,11 +33,13 @@ func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
 		shardOrder:  newPermutation(o.shards(), &random),
 		starts:      make([]shardStart, o.shards()+1),
 	}
+	offset := 0
 	for place := range o.shards() {
 		shard := e.shardOrder.at(place)
-		e.starts[place].sample = o.firstSample(shard)
-		e.starts[place+1].offset = e.starts[place].offset + o.shardSize(shard)
+		e.starts[place] = shardStart{offset: offset, sample: o.firstSample(shard)}
+		offset += o.shardSize(shard)
 	}
+	e.starts[o.shards()].offset = offset // the end of the last shard
 	e.indexBlocks()
 	return e
 }
@@ -90,7 +92,7 @@ func (e *interleavedEpoch) inverse(sample int) int {
 	shard := e.shardOf(sample)
 	firstSample := e.firstSample(shard)
 	rowShuffle := newNetwork(e.shardSize(shard))
-	row := rowShuffle.backward(&e.rowKeys.keys, e.rowKeys.tweak(firstSample), sample-firstSample)
+	offsetInShard := rowShuffle.backward(&e.rowKeys.keys, e.rowKeys.tweak(firstSample), sample-firstSample)
 	place := e.shardOrder.inverse(shard)
-	return e.positionOf(e.starts[place].offset + row)
+	return e.positionOf(e.starts[place].offset + offsetInShard)
 }

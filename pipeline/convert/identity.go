@@ -38,9 +38,11 @@ type identity struct {
 
 // identify returns the identity of this part. It hashes the contents of the local files only if that is necessary.
 func (c *conversion) identify(ctx context.Context, opts Options) (id identity, err error) {
-	hasTypedReader := c.reader != nil
-	id = identity{Layout: c.layout.hash, Typed: hasTypedReader, HiddenKeys: true}
-	if c.job.Parts == 1 && !upload.IsURL(c.job.Out) { // no other process takes part
+	canReadArrowTypes := c.reader != nil
+	id = identity{Typed: canReadArrowTypes, HiddenKeys: true}
+	isOnlyPart := c.job.Parts == 1
+	if isOnlyPart && !upload.IsURL(c.job.Out) { // no other process takes part
+		id.Layout = c.layout.hash
 		return id, nil
 	}
 	origin := c.table.Origin()
@@ -51,10 +53,11 @@ func (c *conversion) identify(ctx context.Context, opts Options) (id identity, e
 	id.Layout = hashOf(c.layout.hash, c.table.Categories()) // parts must also agree on the names of categories
 	id.Listing = listingOf(origin.Files)
 	id.Stamp, err = origin.Stamp()
-	if err != nil || c.job.Parts == 1 { // a single part has no others to compare file contents with
+	if err != nil || isOnlyPart {
 		return id, err
 	}
 
+	// Several parts must also agree on the contents of the files (id.Files).
 	first, sumsDir, err := c.firstIdentity(ctx)
 	if err != nil {
 		return id, err

@@ -22,7 +22,9 @@ type Consumption struct{ Rows, Passes int }
 // global is the global batch size. at is the start of an optimizer step. extraRows is the number of rows consumed
 // since then, or Unknown. It is 0 except in the middle of gradient accumulation.
 func (s State) Consumed(seed uint64, global int, at EpochPosition, extraRows int) ([]Consumption, error) {
-	if extraRows > 0 {
+	isPositionUnknown := extraRows <= Unknown
+	isMidStep := extraRows > 0
+	if isMidStep {
 		at.Position += extraRows
 	}
 	if isEpochOver := at.Position >= s.Length(); isEpochOver {
@@ -39,7 +41,6 @@ func (s State) Consumed(seed uint64, global int, at EpochPosition, extraRows int
 	// A streaming mixture chooses a source separately for each slot (row of the global batch). In the middle of an
 	// optimizer step, the position does not tell which slots the ranks have read, and hence which sources.
 	mixesBySlot := slots > 0 && s.Mixes()
-	isMidStep, isPositionUnknown := extraRows > 0, extraRows < 0
 	if isPositionUnknown || (isMidStep && mixesBySlot) {
 		return slices.Repeat([]Consumption{{Rows: Unknown, Passes: Unknown}}, len(s.Sources)), nil
 	}
@@ -100,10 +101,15 @@ func (s Source) consumption(id int, drawn []map[int]int) (c Consumption) {
 	if c.Rows > 0 && s.passLength() == 0 { // rows that are drawn by weight form no passes
 		c.Passes = Unknown
 	}
-	if c.Rows > 0 && slices.ContainsFunc(s.Facts, func(fact Fact) bool { return fact.kind == buckets }) {
-		c.Rows = Unknown // the source is bucketed by length, so each sample is a batch with an unknown number of rows
+	if c.Rows > 0 && s.isBucketedByLength() { // each sample is then a batch with an unknown number of rows
+		c.Rows = Unknown
 	}
 	return c
+}
+
+// isBucketedByLength reports whether the saved description of the source mentions length buckets.
+func (s Source) isBucketedByLength() bool {
+	return slices.ContainsFunc(s.Facts, func(fact Fact) bool { return fact.kind == buckets })
 }
 
 // passLength returns the number of samples in one pass over the source. It returns 0 if rows are drawn by

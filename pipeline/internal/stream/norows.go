@@ -47,10 +47,11 @@ func (w *dropWatch) check(sec *section) error {
 	return nil
 }
 
-// noRowsError returns the error for a stream that produces no rows. rows describes what was read, such as "the
+// noRowsError returns the error for a stream that produces no rows. input describes what was read, such as "the
 // input files".
-func (s *Stream) noRowsError(rows string) error {
-	dropsLong := s.packing != nil && s.packing.Drop
+func (s *Stream) noRowsError(input string) error {
+	streamName, transformName := s.name, s.Name
+	dropsLong := s.Packed() && s.packing.Drop
 	hasSeenTokens := s.columns != nil // a packed stream learns its columns from the first document with tokens
 	switch {
 	case dropsLong && hasSeenTokens:
@@ -59,13 +60,13 @@ func (s *Stream) noRowsError(rows string) error {
 			advice += ", or unset Packing.TooLong to keep long documents"
 		}
 		return fault.Optionf("pipeline: stream %s has nothing to pack: every document in %s is empty or longer than %d tokens; %s",
-			s.name, rows, s.packing.Length, advice)
+			streamName, input, s.packing.Length, advice)
 	case s.Transform == nil: // then only packing can have dropped the rows
 		return fault.Optionf("pipeline: stream %s has no tokens to pack in %s; check that the token column is not empty",
-			s.name, rows)
-	case s.packing != nil:
+			streamName, input)
+	case s.Packed():
 		return fault.Optionf("pipeline: %s: transform %s returned no tokens for %s; "+
-			"check whether the transform filters out every row", s.name, s.Name, rows)
+			"check whether the transform filters out every row", streamName, transformName, input)
 	}
-	return fault.Optionf("pipeline: %s: transform %s dropped every row of %s; check its filter condition", s.name, s.Name, rows)
+	return fault.Optionf("pipeline: %s: transform %s dropped every row of %s; check its filter condition", streamName, transformName, input)
 }

@@ -32,8 +32,10 @@ type scheduler struct {
 
 	// hasPermit says that the lane has asked for another section, and no task has been started for it yet. Each task
 	// needs such a permit, which limits how far the scheduler reads ahead.
-	hasPermit     bool
-	afterLostFile bool // whether a missing file has been skipped
+	hasPermit bool
+	// afterLostFile says that a missing file has been skipped. Later sections may then differ from those in a saved
+	// state, so each task gets a copy of this flag.
+	afterLostFile bool
 }
 
 // awaitPermit blocks until the scheduler has a permit.
@@ -41,7 +43,7 @@ func (s *scheduler) awaitPermit(ctx context.Context) error {
 	if s.hasPermit {
 		return nil
 	}
-	s.hasPermit = true
+	s.hasPermit = true // safe to set early, because the scheduler stops if acquirePermit fails
 	return s.lane.acquirePermit(ctx, s.session)
 }
 
@@ -164,14 +166,14 @@ func (s *scheduler) startTasks(ctx context.Context, w *window) error {
 
 	stream := s.lane.stream
 	sectionRows := stream.sectionRows(w)
-	rows := w.selected.Size()
-	end := rows
+	selectedRows := w.selected.Size()
+	offsetLimit := selectedRows // sections begin at offsets below this
 	if len(w.partial) > 0 {
 		// w.partial has the input rows whose output was partly delivered before a change. The first section finishes
 		// them, so it is needed even if no other rows are selected.
-		end = max(end, 1)
+		offsetLimit = max(offsetLimit, 1)
 	}
-	for offset := w.start.Offset; offset < end; offset += sectionRows {
+	for offset := w.start.Offset; offset < offsetLimit; offset += sectionRows {
 		if err := s.awaitPermit(ctx); err != nil {
 			return err
 		}
@@ -179,7 +181,7 @@ func (s *scheduler) startTasks(ctx context.Context, w *window) error {
 		t := &task{done: make(chan struct{}), afterLostFile: s.afterLostFile}
 		running.Go(func() {
 			defer close(t.done)
-			t.section, t.err = stream.makeSection(ctx, w, offset, min(offset+sectionRows, rows))
+			t.section, t.err = stream.makeSection(ctx, w, offset, min(offset+sectionRows, selectedRows))
 		})
 		s.tasks <- t
 	}

@@ -29,7 +29,8 @@ class History:
 
     def __init__(self) -> None:
         self._fresh_checksum: int | None = None  # the checksum of the samplers' states before the run first iterated
-        self._checksum_at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
+        # The checksum of the samplers' states as load_state_dict left them, including the effect of its replay, if any.
+        self._checksum_at_load: int | None = None
         # The samplers' attributes, if load_state_dict has advanced them to the end of the saved iteration.
         self._attributes_at_finish: Attributes | None = None
         self._has_iterated = False
@@ -85,16 +86,17 @@ class History:
         if rule.warning:
             warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size))
         if rule.action is Action.REPLAY_IF_SUSPENDED:  # let an unfinished iterator run the code after its last yield
-            return not saved.ended
+            is_iterator_suspended = not saved.ended
+            return is_iterator_suspended
         return rule.action is Action.REPLAY
 
     def _facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
         """Collect the facts that select a rule. `record` is the new iteration. Facts documents each field."""
         states = saved.sampler_states
-        is_stateful_after_epoch = saved.over and saved.has_sampler_states
-        if states is None or not is_stateful_after_epoch:
+        is_mid_epoch = not saved.over
+        if states is None or is_mid_epoch or not saved.has_sampler_states:
             # These two facts are enough here. Computing the remaining ones would call the samplers' state_dict.
-            return Facts(mid_epoch=not saved.over, is_stateful=saved.has_sampler_states)
+            return Facts(mid_epoch=is_mid_epoch, is_stateful=saved.has_sampler_states)
         # The samplers' checksums, from the oldest to the newest.
         fresh_checksum = states.fresh_checksum  # before the saved run's first iteration
         checkpoint_checksum = states.checkpoint_checksum
@@ -107,7 +109,7 @@ class History:
         )
         return Facts(
             stores_full_state=bool(saved.latest_states),
-            is_own=record.is_own(saved),
+            is_own=record.is_own(saved),  # whether the rank and the world size are unchanged
             shows_epoch=saved.epoch is not None,
             drew=saved.drew,
             changed_in_run=checkpoint_checksum != fresh_checksum,

@@ -82,11 +82,7 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
         )
         return fixed
 
-    # The prefetch depth may grow if the program has not set prefetch_factor.
-    if isinstance(workers, AutoWorkers):
-        grows = workers.grows
-    else:
-        grows = fixed.factor == 2  # PyTorch replaces an unset prefetch_factor with 2
+    grows = _may_prefetch_grow(workers, fixed.factor)
     # Every map-style DataLoader has a sampler. has_sampler tells the Pacer to limit how far it reads ahead from it.
     settings = fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
 
@@ -107,6 +103,13 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     return settings._replace(sampler_limit=depth)
 
 
+def _may_prefetch_grow(workers: int, prefetch_factor: int) -> bool:
+    """Report whether the prefetch depth may grow, which it may if the program has not set prefetch_factor."""
+    if isinstance(workers, AutoWorkers):
+        return workers.grows
+    return prefetch_factor == 2  # PyTorch replaces an unset prefetch_factor with 2
+
+
 @functools.cache
 def _warn_of_no_workers() -> None:
     """Warn once per process, which the cache decorator ensures."""
@@ -118,13 +121,14 @@ def _warn_of_no_workers() -> None:
 
 def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
     """Return the facts and suggestions from which stats() builds its advice."""
+    needs_fixed_workers = bool(_why_not_auto(loader))
     # for_gaps is the advice for stalls between epochs, and for_waiting the advice for workers that are blocked on I/O.
-    for_gaps = "make epochs longer" if _why_not_auto(loader) else "use shardfeed.Loader with overlap_epochs=True"
+    for_gaps = "make epochs longer" if needs_fixed_workers else "use shardfeed.Loader with overlap_epochs=True"
     if not loader.persistent_workers:
         for_gaps = f"set persistent_workers=True, and if that is not enough, {for_gaps}"
     setup = Setup(_cores(), for_gaps, settings.auto)
     setup.has_custom_dataset = not isinstance(loader.dataset, IterableDataset) and has_custom_dataset(loader.dataset)
-    if _why_not_auto(loader):
+    if needs_fixed_workers:
         setup.for_waiting = "increase num_workers, even beyond the number of CPU cores"
     elif not is_of_our_class(loader):  # PyTorch's DataLoader does not accept num_workers="auto"
         setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers set to at least 1"

@@ -54,7 +54,7 @@ def without(info: Info, name: str) -> Info:
     return {key: value for key, value in info.items() if _ALIASES.get(key, key) != name}
 
 
-def _entries(info: Info) -> Info:
+def _raw_metadata(info: Info) -> Info:
     """Return the metadata of an info under its original keys. Empty values and settings such as dpi are left out."""
     return {key: value for key, value in info.items() if value and (key in _BINARY or _is_text_metadata(value))}
 
@@ -78,12 +78,12 @@ def _canonical(entries: Info) -> Info:
 
 def metadata(info: Info) -> Info:
     """Return the entries of an info that are metadata. EXIF and XMP have the keys exif and xmp."""
-    return _canonical(_entries(info))
+    return _canonical(_raw_metadata(info))
 
 
 def changes(before: Info, after: Info) -> Info:
     """Return the metadata that differs between two infos, with its new values. A removed entry has the value None."""
-    old, new = _entries(before), _entries(after)
+    old, new = _raw_metadata(before), _raw_metadata(after)
     changed = {key: new.get(key) for key in {**old, **new} if old.get(key) != new.get(key)}
     # A TIFF file's tags are not in its info. with_edits signals that some were deleted by adding an empty exif entry.
     if after.get("exif") == b"" and "exif" not in before:
@@ -172,10 +172,11 @@ def upright(info: Info, orientation: int) -> Info:
 
     Corrupt EXIF data is replaced with empty EXIF data, so that Image.getexif does not fail.
     """
-    if orientation == 1 and _parsed(info) is not None:
+    is_exif_corrupt = _parsed(info) is None
+    if orientation == 1 and not is_exif_corrupt:
         return info
     entries = metadata(info)
-    if _parsed(info) is None:
+    if is_exif_corrupt:
         entries["exif"] = _NO_TAGS
     without_orientation = oriented(entries, orientation=1)
 
@@ -230,13 +231,13 @@ def with_edits(image: Any) -> Info:
         # A TIFF file's tags are not in its info. If any were deleted, signal that with an empty exif entry.
         has_all_tags = set(image.tag_v2) <= {*exif, ORIENTATION}  # Pillow itself removes the orientation on loading.
         return info if has_all_tags else {**info, "exif": b""}
-    before = _parsed(info)
-    if before is None:  # The EXIF data is broken, so there is nothing to compare the edits with.
+    original = _parsed(info)
+    if original is None:  # The EXIF data is broken, so there is nothing to compare the edits with.
         return info
-    if before._loaded_exif != exif._loaded_exif:  # The program replaced info["exif"] after getexif, so the info wins.
+    if original._loaded_exif != exif._loaded_exif:  # The program replaced info["exif"] after getexif, so the info wins.
         return info
-    tags = _tags(exif, before)
-    unedited_tags = _tags(before, before)
+    tags = _expanded_tags(exif, original)
+    unedited_tags = _expanded_tags(exif=original, original=original)
     if repr(tags) == repr(unedited_tags):  # Compare by repr, because a tag may be NaN.
         return info
     info = without(info, "exif")
@@ -247,14 +248,14 @@ def with_edits(image: Any) -> Info:
     return info
 
 
-def _tags(exif: Any, before: Exif) -> dict[int, Any]:
-    """Return the EXIF tags, with each subdirectory expanded to a dict. before is the EXIF data before any edits."""
+def _expanded_tags(exif: Any, original: Exif) -> dict[int, Any]:
+    """Return the EXIF tags, with each subdirectory expanded to a dict. original is the unedited EXIF data."""
     tags = dict(sorted(exif.items()))
     for tag in _DIRECTORIES:
         if isinstance(tags.get(tag), dict):
             continue  # The directory is already expanded.
         # A directory that the program has created with get_ifd exists only in Pillow's cache, _ifds.
-        was_added = tag not in before and exif._ifds.get(tag)
+        was_added = tag not in original and exif._ifds.get(tag)
         if tag in tags or was_added:
             tags[tag] = {}
             with suppress(Exception):  # A corrupt directory stays empty.

@@ -57,7 +57,8 @@ class Diagnosis:
     def _with_go_stats(self, report: Report, go_stats: Json) -> Report:
         """Return the report, with the reader process's values wherever that process does the work."""
         times = self._times
-        report = replace(report, start=report.start + go_stats["opening"], batch_rows=go_stats.get("batch_rows", 0))
+        seconds_to_open_data = go_stats["opening"]
+        report = replace(report, start=report.start + seconds_to_open_data, batch_rows=go_stats.get("batch_rows", 0))
         if not times.runs_code:  # Go builds the batches
             report = replace(report, **{name: go_stats[name] for name in _MEASURED_IN_GO})
         go_seconds = sum(go_stats[name] for name in STAGES)
@@ -95,17 +96,17 @@ class Diagnosis:
         if slowest_stage == "decode":
             return self._fix_for_decoding()
         if slowest_stage == "user code":
-            return self._fix_for_images_in_python()
+            return self._fix_for_python_transforms()
         return ""
 
     def _fix_for_decoding(self) -> str:
         go_stats = self._go_stats
-        if go_stats and go_stats["for_images"]:
+        if go_stats and go_stats["for_images"]:  # the reader process has its own advice about images
             return str(go_stats["for_images"])
         decodes_in_workers = go_stats is None or self._times.decode > go_stats["decode"]
         return "store smaller images" if decodes_in_workers else ""
 
-    def _fix_for_images_in_python(self) -> str:
+    def _fix_for_python_transforms(self) -> str:
         """Suggest how more of the image processing could run natively (in Go), if that would be faster."""
         tally = self._times.native
         native = tally.summary()
@@ -165,7 +166,7 @@ def _recent_steps_and_gaps(times: Times, stall: Sums) -> tuple[Sums, float]:
     recent.shortfall += meter.shortfall(pacer.latest)  # steps have no shortfall until the meter receives them
     after_startup = meter.gaps + meter.others + pacer.latest
     gaps_share = after_startup.share(meter.gaps.wait)
-    has_recent_steps = bool(recent.wait)
+    has_recent_steps = bool(recent.wait)  # a step always includes a wait, however short
     if has_recent_steps:
         return recent, gaps_share
 

@@ -84,11 +84,12 @@ class TokenColumn:
         allowed_kinds = "iu" if self._is_tokens else "biuf"
         if kind not in allowed_kinds:
             self._raise_invalid(value, numbers)
-        if kind == "f" and _has_huge_integer(value):  # NumPy has silently converted the integers to floats
+        is_uint64 = kind == "u" and numbers.dtype.itemsize >= 8
+        # NumPy may silently convert a list to floats if one of its integers does not fit in int64.
+        exceeds_int64 = (kind == "f" and _has_huge_integer(value)) or (is_uint64 and numbers.max() >= 2**63)
+        if exceeds_int64:
             self._raise_invalid(value, numbers)
-        if kind == "u" and numbers.dtype.itemsize >= 8:  # uint64 is stored as int64
-            if numbers.max() >= 2**63:
-                self._raise_invalid(value, numbers)
+        if is_uint64:
             return _INT64, numbers.astype(_INT64).tobytes()
         return numbers.dtype, numbers.tobytes()
 
@@ -108,8 +109,8 @@ class TokenColumn:
                 f"Cannot pack column {name!r}: expected a 1-D array, but got shape {list(numbers.shape)}. {advice}"
             )
         is_1d = ndim == 1
-        is_unsigned = is_1d and kind == "u"  # such an array is invalid only if a value is too large
-        if _has_huge_integer(value) or is_unsigned:
+        is_huge_uint64 = is_1d and kind == "u"  # _encode_other accepts all other 1-D unsigned arrays
+        if _has_huge_integer(value) or is_huge_uint64:
             raise ValueError(f"Column {name!r} contains an integer that is out of range for int64.")
         if numbers is not None and is_1d and kind in ("b", "f"):
             raise TypeError(f"Token IDs must be integers, but column {name!r} has dtype {numbers.dtype}.")
