@@ -22,7 +22,7 @@ func (r *run[T]) deliver(ctx, workerCtx context.Context, yield func(T, error) bo
 	for number := 0; ; number++ {
 		readyBatches := r.ready.Load() // fetched, but not yet delivered
 		t, res, err := r.next(ctx, number, waitStart)
-		if t == nil {
+		if t == nil { // the steps have ended, with or without an error
 			r.loader.endWaitWithoutBatch(r)
 			return err
 		}
@@ -67,22 +67,22 @@ func (r *run[T]) next(ctx context.Context, number int, waitStart time.Time) (*ta
 	// The source of a Map may block, so waiting for its task must be measured and cancellable.
 	if r.isMap() && len(r.toDeliver) == 0 {
 		region := r.beginStall(ctx, waitStart)
-		t, res, err := r.awaitTaskAndBatch(ctx, number)
-		r.endStall(region, t)
-		return t, res, err
+		fetched, res, err := r.awaitTaskAndBatch(ctx, number)
+		r.endStall(region, fetched)
+		return fetched, res, err
 	}
 
-	t := <-r.toDeliver // a Plan never blocks, so its next task arrives promptly
-	if t == nil {      // the channel is closed
+	planned := <-r.toDeliver // a Plan never blocks, so its next task arrives promptly
+	if planned == nil {      // the channel is closed
 		return nil, result[T]{}, r.planErr
 	}
-	if batchIsReady := len(t.done) > 0; batchIsReady {
-		return r.awaitBatch(ctx, t)
+	if batchIsReady := len(planned.done) > 0; batchIsReady {
+		return r.awaitBatch(ctx, planned) // does not block, so this is not a stall
 	}
 	region := r.beginStall(ctx, waitStart)
-	t, res, err := r.awaitBatch(ctx, t)
-	r.endStall(region, t)
-	return t, res, err
+	fetched, res, err := r.awaitBatch(ctx, planned) // fetched is planned, or nil on error
+	r.endStall(region, fetched)
+	return fetched, res, err
 }
 
 // awaitTaskAndBatch waits for the task of Map's next item, and then for its batch. Its results are those of next.

@@ -87,16 +87,18 @@ func (s *streamPlan) bookmarks(progress laneProgress, otherBytes int) string {
 	hasNewMarks := map[int]bool{} // by source ID
 	for source, component := range s.streams() {
 		id := component.ID
-		// After a resume, a stream checks in the background whether it has changed, and keeps the loaded bookmarks
-		// until it knows. Call IsUnchecked before Changed. Otherwise a check that finishes between the two calls could
-		// make us save new bookmarks without recording the change.
-		hasNewMarks[id] = !source.IsUnchecked()
+		// After a resume, a stream checks in the background whether it has changed. Call IsUnchecked before Changed.
+		// Otherwise a check that finishes between the two calls could make us save new bookmarks without recording
+		// the change.
+		checkIsPending := source.IsUnchecked()
 		if source.Changed() {
 			marks.Changed = append(marks.Changed, id)
 		}
-		if hasNewMarks[id] {
-			choices = append(choices, s.bookmarkChoices(source, id, progress)...)
+		if checkIsPending {
+			continue // carriedOverMarks keeps the stream's loaded bookmarks
 		}
+		hasNewMarks[id] = true
+		choices = append(choices, s.bookmarkChoices(source, id, progress)...)
 	}
 	marks.Marks = s.carriedOverMarks(hasNewMarks)
 	marks.Choose(choices, otherBytes) // adds one form of each choice, according to the space available

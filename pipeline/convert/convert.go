@@ -54,7 +54,8 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 	if c.identity, err = c.identify(ctx, opts); err != nil {
 		return nil, err
 	}
-	if c.identity.Typed && c.identity.HiddenKeys { // also store the JSON keys that are not columns of batches
+	usesTypedReader := c.identity.Typed           // never true if c.reader is nil
+	if usesTypedReader && c.identity.HiddenKeys { // also store the JSON keys that are not columns of batches
 		if err := c.reader.AddHiddenKeys(); err != nil {
 			return nil, err
 		}
@@ -113,8 +114,8 @@ func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err e
 	return j, err
 }
 
-// planName is the name of the file in the finished output that stores the conversion's identity. A later run
-// reads it to check that the output is from the same conversion. Package output calls this file the receipt.
+// planName is the file name of the receipt, which records the input and the format of a finished output. A later
+// run reads it to check that the output is from the same conversion.
 const planName = ".plan"
 
 // newJob returns the job that writes to out. A conversion with one part keeps

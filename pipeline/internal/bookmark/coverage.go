@@ -54,8 +54,9 @@ func (st Start) CanChange() error {
 	return nil
 }
 
-// CanGoOn returns nil if a stream that changed at an earlier resume can resume again. Each lane that was read needs
-// a bookmark, but it need not be up to date, since the lane can reproduce the rows that follow it.
+// CanGoOn is the weaker check for a stream that changed at an earlier resume, and does not change now. It returns nil if
+// the stream can resume. Each lane that was read needs a bookmark, but that need not be up to date, since the lane
+// can reproduce the rows that follow it.
 func (st Start) CanGoOn() error {
 	if st.LaneCountChanged() { // that is a new change
 		return st.CanChange()
@@ -68,12 +69,16 @@ func (st Start) CanGoOn() error {
 	}
 	for lane, marks := range st.ByLane(len(st.Passed)) {
 		isMissing := st.needsBookmarksOf(lane) && len(marks) == 0
-		if isMissing && st.Reached[lane] > 0 { // the lane has delivered rows
+		if isMissing && st.hasDeliveredRows(lane) {
 			return errMissingBookmarks
 		}
 	}
 	return nil
 }
+
+// hasDeliveredRows reports whether training has used any row of a lane. Rows may be used out of order, so it tests
+// Reached, the row after the highest used one. If only row 1 was used, Passed is still 0, but Reached is 2.
+func (st Start) hasDeliveredRows(lane int) bool { return st.Reached[lane] > 0 }
 
 // LacksNeededRank reports whether some rank's bookmarks are missing, and this rank needs them. OwnOnly means that
 // it needs only its own bookmarks, as when the rank resumes from its own state.

@@ -26,18 +26,15 @@ func isTiedToBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 
 // updateStages appends newStage to n.Stages, unless the last stage can simply continue from position at. It returns
 // the position of the next step. mixChanged means that the weights or the epoch length differ from the last stage's.
 //
-// The last stage continues if the settings are the same, and it suits the current batch size. That is so in two cases:
-//
-//  1. It is tied to this batch size.
-//  2. It is not tied, and a new stage would not have to be either.
+// The last stage continues if the settings are the same, and it suits the current batch size.
 func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessStage, at position, mixChanged bool) position {
 	last := n.last()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
 	// If firstRow moves the start forward to a whole step, only a new stage can record that jump.
 	needsNoRounding := d.firstRow(tail, at.row()) == at.row()
-	tiedToSameBatch := last.Global == d.Global && needsNoRounding
-	if sameSettings && tiedToSameBatch {
-		return at // case 1
+	tiedToSameBatch := last.Global == d.Global
+	if sameSettings && tiedToSameBatch && needsNoRounding {
+		return at // the last stage continues
 	}
 	if n.lastStageIsUnused(at) {
 		// For example, a run was resumed with a new batch size, and saved again before its first step. Undo
@@ -49,7 +46,7 @@ func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessS
 	newStage = n.placeStage(d, tail, newStage, at)
 	neitherIsTied := !isTiedToBatchSize(last) && !isTiedToBatchSize(newStage)
 	if sameSettings && neitherIsTied {
-		return at // case 2
+		return at // the last stage continues, because newStage would serve the same batch sizes
 	}
 	n.appendStage(newStage, at)
 	return newStage.From
@@ -110,7 +107,8 @@ func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, newStage sampler.Endles
 	return epochHasRowsLeft
 }
 
-// epochEnd returns the row from which an epoch of the given length counts as finished.
+// epochEnd returns the row from which an epoch of the given length counts as finished. That is its length, except
+// in an untied stage with sampler.Drop, where the rows that the ranks drop do not count.
 func (n *Next) epochEnd(d Data, tail sampler.Tail, length int) int {
 	if tail != sampler.Drop || isTiedToBatchSize(n.last()) {
 		return length

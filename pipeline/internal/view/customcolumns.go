@@ -43,7 +43,8 @@ func (s *Set) discoverCustomColumns() error {
 		if err != nil {
 			return err
 		}
-		t.Table, t.lengths = withColumns, withColumns
+		t.Table = withColumns
+		t.lengths = withColumns // the table from which packing and bucketing read the lengths of rows
 	}
 	return nil
 }
@@ -70,9 +71,9 @@ func (s *Set) recordFirstRows(tableCount int) {
 
 // findFields reads single rows until one succeeds, and records its fields.
 func (s *customSource) findFields(opts shards.Options) error {
-	attempts := s.readAttempts(opts.SkipBad)
-	if len(s.firstRows) == 0 {
-		// No row of this data is selected. Checks that run after findFields also read firstRows, so give them some rows.
+	attempts := s.readAttempts(opts.SkipBad, s.firstRows)
+	if noRowIsSelected := len(s.firstRows) == 0; noRowIsSelected {
+		// This default does not affect the attempts. It is for later checks of the columns, which read firstRows.
 		s.firstRows = rowRange(0, min(s.rows, 1024))
 	}
 	var firstErr error
@@ -94,12 +95,12 @@ func (s *customSource) findFields(opts shards.Options) error {
 // readAttempts returns the rows to request in each attempt of findFields. Up to skipBad rows may be unreadable, so
 // it tries skipBad+1 selected rows, and then as many rows from the start of the data. For example, if skipBad is 1 and
 // the selection begins with rows 7 and 9, the attempts are [7], [9], [0] and [1].
-func (s *customSource) readAttempts(skipBad int) [][]int {
+func (s *customSource) readAttempts(skipBad int, selected []int) [][]int {
 	if s.rows == 0 {
 		return [][]int{nil} // read empty data once, without any rows
 	}
 	tries := min(max(0, skipBad), s.rows-1, maxInspectedRows) + 1
-	selected := s.firstRows[:min(tries, len(s.firstRows))]
+	selected = selected[:min(tries, len(selected))]
 	rows := slices.Concat(selected, rowRange(0, tries))
 	return slices.Collect(slices.Chunk(rows, 1))
 }

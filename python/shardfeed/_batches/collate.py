@@ -223,10 +223,11 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
 
     With flatten, all rows are merged into a single long row.
     """
-    concatenated = set(kept) - {"position_ids"}
-    if concatenated and all(isinstance(row, Mapping) for row in rows):
-        batch = join([{name: value for name, value in row.items() if name not in concatenated} for row in rows], stack)
-    else:
+    to_concatenate = set(kept) - {"position_ids"}
+    if to_concatenate and all(isinstance(row, Mapping) for row in rows):
+        stackable = [{name: value for name, value in row.items() if name not in to_concatenate} for row in rows]
+        batch = join(stackable, stack)
+    else:  # There is nothing to leave out, or a row is not a dict, for which join raises an error.
         batch = join(rows, stack)
 
     has_own_positions = "position_ids" in kept
@@ -247,14 +248,15 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
     multi_axis_positions = _positions_by_axis(batch) if has_own_positions else None
     if flatten:
         _flatten(join, batch, starts)
-    if multi_axis_positions is not None:
-        if flatten:  # [axes, batch, length] becomes [axes, 1, batch * length].
+        if multi_axis_positions is not None:  # [axes, batch, length] becomes [axes, 1, batch * length].
             multi_axis_positions = multi_axis_positions.reshape(len(multi_axis_positions), 1, -1)
+    if multi_axis_positions is not None:
         batch["position_ids"] = join._convert(multi_axis_positions)
 
-    # Add the kept columns, which were left out above.
-    for name in dict.fromkeys(kept):
-        values = [row[name] for row in rows if name in concatenated and row.get(name) is not None]
+    for name in dict.fromkeys(kept):  # Unlike the set to_concatenate, this preserves the order of the columns.
+        if name not in to_concatenate:
+            continue
+        values = [row[name] for row in rows if row.get(name) is not None]
         if values:
             batch[name] = _concatenated(values, join.tensors)
     return batch

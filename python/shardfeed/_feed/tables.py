@@ -30,7 +30,7 @@ class _SharedProcess:
     def __init__(self, folder: str, key: tuple[object, ...]) -> None:
         self._key = key  # in _shared_processes
         self.pid = os.getpid()  # the Python process that owns the Go process
-        self.tables: set[int] = set()
+        self.table_numbers: set[int] = set()  # of the open tables
         self.idle: deque[Calls] = deque()  # sockets that no thread uses now
         self.process, self.socket = launch(folder, f"--tables-of={self.pid}")
 
@@ -54,8 +54,8 @@ class _SharedProcess:
 
     def remove(self, number: int) -> None:
         """Close a table. A finalizer may call this at any time, so it takes no lock."""
-        self.tables.discard(number)
-        if self.tables:
+        self.table_numbers.discard(number)
+        if self.table_numbers:
             with suppress(OSError):  # the process has died
                 send(self.socket, [_CLOSE, number])
             return
@@ -116,10 +116,11 @@ class Table(Caller):
 
     def _timed_out(self, cause: str) -> RuntimeError:
         """Return the timeout error. cause is what the process was waiting for, or "" if it has not said so yet."""
-        if not cause:
+        if not cause:  # ask the process what it is waiting for
             calls = connect(self._shared.socket, self._warned, _SOCKET)
             cause = awaited(calls, self.process.pid, Table=self._number)
-        return timeout_error("Dataset", self._timeout, is_open=bool(self.table), cause=cause)
+        has_description = bool(self.table)  # false until _open has finished
+        return timeout_error("Dataset", self._timeout, is_open=has_description, cause=cause)
 
     def close(self) -> None:
         """Close the table. In a forked child this does nothing, because the parent owns the table."""
@@ -150,7 +151,7 @@ def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
         is_new = shared is None
         if shared is None:
             shared = _shared_processes[key] = _SharedProcess(folder, key)
-        shared.tables.add(number)
+        shared.table_numbers.add(number)
     return shared, is_new
 
 

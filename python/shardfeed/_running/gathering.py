@@ -72,17 +72,18 @@ def _call_the_roll(store: Any, round_number: int, rank: int, ranks: list[int], t
     """Join a round, wait for the other ranks, and return those that did not arrive."""
     verdict_key = f"{round_number}/verdict"
     try:
-        # Mark this rank as present. The mark counts from 1, because a key that was never set reads as 0.
-        rounds_reached = round_number + 1
-        store.set(f"rounds of {rank}", str(rounds_reached))
+        # Mark this rank as present by storing its number of rounds, including this one. For round 0, that is 1.
+        rounds_so_far = round_number + 1
+        store.set(f"rounds of {rank}", str(rounds_so_far))
         is_last = store.add(f"{round_number}/present", 1) >= len(ranks)
         timed_out = not is_last and not _wait_for_key(store, verdict_key, timeout)
         may_decide = is_last or timed_out
-        # Several ranks may time out together. Only the first one to increment "judges" writes the verdict.
-        if may_decide and store.add(f"{round_number}/judges", 1) == 1:
+        # Several ranks may time out together, so a counter picks the first of them.
+        writes_verdict = may_decide and store.add(f"{round_number}/judges", 1) == 1
+        if writes_verdict:
             missing: list[int] = []
-            if timed_out:
-                missing = [other for other in ranks if store.add(f"rounds of {other}", 0) < rounds_reached]
+            if timed_out:  # the key of a missing rank has an earlier count, or reads as 0 if it was never set
+                missing = [other for other in ranks if store.add(f"rounds of {other}", 0) < rounds_so_far]
             store.set(verdict_key, json.dumps(missing))
         return list(json.loads(store.get(verdict_key)))
     except RuntimeError as error:
