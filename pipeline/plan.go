@@ -17,14 +17,14 @@ import (
 // plan says which samples this rank reads in each step of each epoch. It computes them from the seed,
 // and reads no rows. The steps of a plan never change: Resume replaces the whole plan.
 //
-// The sampler produces optimizer steps, and the plan yields one step per batch. The two are the same unless
-// Config.Accumulation splits each optimizer step into several batches.
+// A step of the plan is one batch. With a Config.Accumulation of 4, the splitter turns each full optimizer
+// step of the sampler into 4 such steps.
 type plan struct {
 	recent recentSteps // caches the latest steps; used only with streams
 
 	runState runstate.State      // the sampling order and its history, as cursors record them
 	sampler  sampler.Distributed // this rank's share of the order, in optimizer steps
-	batches  batch.Plan          // groups the sampler's samples into steps; its Size is this rank's batch size
+	batches  batch.Plan          // lists the samples of each step; its Size is this rank's batch size
 	steps    int                 // batches per epoch, after Config.DropLast and Config.Accumulation
 	splitter stepSplitter        // for Config.Accumulation
 	stream   *streamPlan         // replaces runState if there are streams; nil otherwise
@@ -105,8 +105,8 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 	if err := d.Validate(); err != nil {
 		return nil, err
 	}
-	rank := order.Deal(c.Seed, c.Rank, c.World, c.Tail) // this rank's share of the order
-	p := &plan{sampler: d, batches: d.Batches(), steps: rank.Steps(), stream: &streamPlan{Run: run, rank: rank}}
+	share := order.Deal(c.Seed, c.Rank, c.World, c.Tail) // this rank's share of the order
+	p := &plan{sampler: d, batches: d.Batches(), steps: share.Steps(), stream: &streamPlan{Run: run, rank: share}}
 	if c.DropLast {
 		p.steps = order.Len() / d.Global // counts only full steps
 	}
@@ -114,7 +114,8 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 		p.splitSteps(c)
 	}
 	if data.Set.Endless() {
-		p.splitter.Epoch = 0 // the number of batches per epoch, as cursors record it; 0 means endless
+		const noEpochLength = 0
+		p.splitter.Epoch = noEpochLength // the number of batches per epoch, as cursors record it
 	}
 	return p, nil
 }

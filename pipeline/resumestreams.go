@@ -47,16 +47,16 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err := r.checkSettings(c); err != nil {
 		return nil, c, err
 	}
-	next, resumed, err := r.continueStreamPlan(saved)
+	continued, comparison, err := r.continueStreamPlan(saved)
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
 	}
-	next, at, err := r.resumeAt(next, c, resumed.At, resumed.Warnings)
+	continued, at, err := r.resumeAt(continued, c, comparison.At, comparison.Warnings)
 	if err != nil {
 		return nil, c, err
 	}
-	err = next.stream.restoreStarts(saved, at, r.cfg)
-	return next, at, err
+	err = continued.stream.restoreStarts(saved, at, r.cfg)
+	return continued, at, err
 }
 
 // continueStreamPlan compares the saved run with the current dataset. It returns the plan that continues the run, and
@@ -67,15 +67,15 @@ func (r resumer) continueStreamPlan(saved streamCursor) (*plan, streamstate.Next
 		DropLast:         r.cfg.DropLast,
 		LaneChangeAdvice: func(id int) string { return r.laneChangeAdvice(saved, id) },
 	}
-	resumed, err := saved.state.Continue(data, saved.Cursor)
+	comparison, err := saved.state.Continue(data, saved.Cursor)
 	if err != nil {
-		return nil, resumed, err
+		return nil, comparison, err
 	}
-	if err := r.checkChanges(resumed.Changes); err != nil {
-		return nil, resumed, err
+	if err := r.checkChanges(comparison.Changes); err != nil {
+		return nil, comparison, err
 	}
-	next, err := streamPlanOf(r.cfg, data.Data, resumed.Run)
-	return next, resumed, err
+	continued, err := streamPlanOf(r.cfg, data.Data, comparison.Run)
+	return continued, comparison, err
 }
 
 // laneChangeAdvice returns "" if the number of lanes of the source with the given ID may change now. Otherwise it
@@ -91,21 +91,21 @@ func (r resumer) laneChangeAdvice(saved streamCursor, id int) string {
 	return ""
 }
 
-// supportsLaneChange reports whether the bookmarks of a source have the details that a change of its number of lanes
-// requires. Older releases did not record them.
+// supportsLaneChange reports false if the bookmarks of a source are known to lack the details that a change of its
+// number of lanes requires. Older releases did not record them.
 func (c streamCursor) supportsLaneChange(id int) bool {
 	hasStarted := c.Epoch > 0 || c.Step > 0
 	if hasStarted && !c.marks.AreRecent() { // no bookmark is in the current format
 		return false
 	}
 	hasAllRanks := c.hasCounts() && c.counts.MissingRanks() == nil
-	if hasAllRanks {
-		// Check that each bookmark records its undelivered rows.
-		maxLanes := slices.Max(c.state.Sources[id].AllLanes()) // the most lanes that the source has ever had
-		return bookmark.HasRecords(c.marks.Of(id), maxLanes)
+	if !hasAllRanks {
+		// Each rank may have loaded different bookmarks. All ranks must reach the same decision, so look no further.
+		return true
 	}
-	// Each rank may have loaded different bookmarks. All ranks must reach the same decision, so skip that check.
-	return true
+	// Check that each bookmark records its undelivered rows.
+	maxLanes := slices.Max(c.state.Sources[id].AllLanes()) // the most lanes that the source has ever had
+	return bookmark.HasRecords(c.marks.Of(id), maxLanes)
 }
 
 // hasCounts reports whether the cursor has the counts of at least one rank, and they are all from the same run.

@@ -16,6 +16,7 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 // A point in the run is an epoch and a position, which is the number of rows since the start of that epoch.
 
 // divideStep returns how the rows of the step that begins at the given point are divided among the slots.
+// global is the run's global batch size. It is passed in because s.Global is 0 in a fixed stage.
 func (s EndlessStage) divideStep(global, slots int, at epochPos) division {
 	if rowsLeft := s.Length - at.pos; rowsLeft < global { // a short step
 		return division{items: rowsLeft, parts: slots, turn: at.epoch % slots}
@@ -57,13 +58,11 @@ func (s EndlessStage) rowsSupplied(slots, slot int, at epochPos) int {
 	}
 	start := s.start()
 	if !s.rotates() {
-		// First count whole epochs, up to position start.pos of the current epoch. Only the short steps have extra
-		// rows, so each epoch can be treated as a single step of Length rows, whose turn is the epoch number.
+		// From position 8 of epoch 0 to position 4 of epoch 2, there are two whole epochs, less 4 rows.
+		// Only the short steps have extra rows, so a whole epoch is like one step whose turn is the epoch number.
 		inWholeEpochs := rowsInTurns(s.Length, slots, slot, start.epoch, at.epoch)
-		// Then move from start.pos to at.pos, forward or backward. The division is exact, because the positions
-		// in a fixed stage are multiples of slots.
-		adjustment := (at.pos - start.pos) / slots
-		return inWholeEpochs + adjustment
+		rowsBeyond := at.pos - start.pos // -4 in the example; in a fixed stage, it is a multiple of slots
+		return inWholeEpochs + rowsBeyond/slots
 	}
 
 	inFullSteps := rowsInTurns(s.Global, slots, slot, s.fullStepTurn(start), s.fullStepTurn(at))

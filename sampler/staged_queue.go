@@ -4,7 +4,7 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 
 // A sourceQueue is the infinite sequence of the unread samples of one source in a [Staged] mixture. It starts with
 // the remainders of any partly read epochs, and continues with whole epochs of the source's order.
-// Its methods identify an epoch by its index in the queue, starting at 0.
+// Below, index counts epochs from the front of the queue, whereas epoch is the order's epoch number.
 //
 // Within each epoch, the samples are divided among slots. With streaming orders, a slot is one row of the
 // global batch, which reads its own shards; otherwise there is a single slot.
@@ -23,11 +23,11 @@ func (q sourceQueue) epochAt(index int) unreadEpoch {
 	if index < len(q.partlyRead) {
 		return q.partlyRead[index]
 	}
-	return q.wholeEpoch(q.firstWholeEpoch + index - len(q.partlyRead))
+	return q.epochOfOrder(q.firstWholeEpoch + index - len(q.partlyRead))
 }
 
-// wholeEpoch returns all samples of the order's epoch with the given number.
-func (q sourceQueue) wholeEpoch(epoch int) unreadEpoch {
+// epochOfOrder returns all samples of an epoch. Unlike epochAt, it takes the order's epoch number.
+func (q sourceQueue) epochOfOrder(epoch int) unreadEpoch {
 	const noOffset = 0 // keep the source's own sample indices
 	return wholeEpoch(q.order, q.seed, epoch, q.slots, noOffset)
 }
@@ -93,7 +93,8 @@ func (q sourceQueue) afterIndependentSlots(read []int) sourceQueue {
 	}
 	// From there, keep the unread part of every epoch that some slot has started.
 	for q.anySlot(func(slot int) bool { return progress(slot, epoch) > 0 }) {
-		rest := q.wholeEpoch(epoch).without(func(slot int) int { return progress(slot, epoch) })
+		// A slot that has not reached this epoch keeps all its samples, and one that has passed it keeps none.
+		rest := q.epochOfOrder(epoch).without(func(slot int) int { return progress(slot, epoch) })
 		if rest.size > 0 {
 			q.partlyRead = append(q.partlyRead, rest)
 		}

@@ -91,7 +91,7 @@ func (d *Device) DelayCopies() error {
 // A fence tracks the completion of one copy. All fields except d are only used on the device thread.
 type fence struct {
 	d       *Device
-	end     *Event // recorded after the copy; nil once the copy is known to have finished
+	end     *Event // recorded after the copy; nil if the copy failed to start, or is known to have finished
 	err     error  // result of the copy, once end is nil
 	staging []byte // the staging buffer that the copy reads, if any
 	waiting int    // number of Wait calls that are using end
@@ -110,13 +110,13 @@ func (f *fence) DelayCompute() error {
 // Wait blocks until the copy has finished, and returns its error. It returns early if ctx is done.
 func (f *fence) Wait(ctx context.Context) error {
 	end, err := f.addWaiter()
-	if alreadyFinished := end == nil; alreadyFinished {
+	if nothingToWaitFor := end == nil; nothingToWaitFor {
 		return err
 	}
 	waitErr := f.d.Wait(ctx, end) // blocks outside the device thread
 
-	// Remove the waiter on the device thread. The Device may have been closed in the meantime, but cannot release the
-	// GPU while it has a waiter. freeAndFinishClose is like Do, but also works after Close, and then completes it.
+	// Remove the waiter on the device thread. If Close was called in the meantime, the waiter has kept it from
+	// releasing the GPU, so freeAndFinishClose tries that again afterwards.
 	copyErr := f.d.freeAndFinishClose(func(t *Thread) error {
 		f.waiting--
 		if waitErr == errClosed { // Device.Wait is unavailable during Close, so wait here instead
@@ -129,7 +129,8 @@ func (f *fence) Wait(ctx context.Context) error {
 }
 
 // addWaiter returns the event of a running copy, and keeps it from being reused until f.waiting is decremented.
-// If the copy has already finished, it returns nil and the copy's result.
+// If the copy has already finished, it returns nil and the copy's result. If the device thread has exited, it
+// returns nil and errClosed.
 func (f *fence) addWaiter() (end *Event, err error) {
 	err = f.d.doEvenIfClosed(func(t *Thread) error {
 		t.reapFinishedCopies() // this may finish f

@@ -13,9 +13,6 @@ import (
 //
 // A run may resume with a change, such as a new transform or a different number of lanes. A lane then restarts, and
 // first reads its Backlog of leftover input rows.
-//
-// A "deal" is a redistribution of the files to a new number of lanes. Bookmark.Deal counts the deals so far: if a run
-// went from 8 lanes to 4, it is 0 in the bookmarks of the 8 lanes, and 1 in those of the 4.
 
 // Start holds everything from a saved state that one rank needs to resume one stream. The zero Start is the
 // beginning of a run.
@@ -48,9 +45,11 @@ func (st Start) Owns(lane int) bool { return st.FirstLane <= lane && lane < st.E
 func (st Start) LaneCountChanged() bool { return st.LaneChangesWhenSaved() < st.LaneChanges }
 
 // LaneChangesWhenSaved returns how often the number of lanes had changed when the oldest bookmark was made.
+// Without bookmarks, it returns LaneChanges.
 func (st Start) LaneChangesWhenSaved() int { return min(st.LaneChanges, fewestLaneChanges(st.Marks)) }
 
-// fewestLaneChanges returns the lowest Deal of the bookmarks, or math.MaxInt if there are none.
+// fewestLaneChanges returns the lowest Deal of the bookmarks, or math.MaxInt if there are none. Deal counts the
+// changes of the number of lanes: if a run went from 8 lanes to 4, it is 0 for the 8 lanes, and 1 for the 4.
 func fewestLaneChanges(marks []Bookmark) int {
 	fewest := math.MaxInt
 	for _, mark := range marks {
@@ -62,10 +61,10 @@ func fewestLaneChanges(marks []Bookmark) int {
 // ByLane merges the bookmarks of all ranks into one list for each lane. If some are from before a change of the
 // number of lanes and some from after it, it uses only the earlier ones, to which the resume applies that change again.
 func (st Start) ByLane(numLanes int) []List {
-	oldest := fewestLaneChanges(st.Marks)
+	oldestDeal := fewestLaneChanges(st.Marks)
 	unmerged := make([][]Bookmark, numLanes)
 	for _, mark := range st.Marks {
-		if mark.Deal == oldest && mark.Lane < numLanes {
+		if mark.Deal == oldestDeal && mark.Lane < numLanes {
 			unmerged[mark.Lane] = append(unmerged[mark.Lane], mark)
 		}
 	}
@@ -119,8 +118,10 @@ func longestBacklog(marks []Bookmark) (longest *Backlog) {
 // number of lanes that the stream has had.
 func (st Start) Validate(maxLanes int) error {
 	for lane, marks := range st.ByLane(maxLanes) {
-		numRanges := len(marks.Backlog().Ranges)
-		if slices.ContainsFunc(marks, func(m Bookmark) bool { return m.RangesLeft > numRanges }) {
+		// A Backlog lists ranges of files, and RangesLeft says how many of them are unfinished at a bookmark.
+		savedRanges := len(marks.Backlog().Ranges)
+		needsMissingRange := func(m Bookmark) bool { return m.RangesLeft > savedRanges }
+		if slices.ContainsFunc(marks, needsMissingRange) {
 			return fmt.Errorf("cannot resume the stream: the saved state is incomplete (the unread rows of parallel reader %d are not all listed); "+
 				"load the states exactly as they were saved", lane)
 		}

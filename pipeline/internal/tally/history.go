@@ -21,13 +21,13 @@ import (
 
 // History provides the counts of a rank at each recent position. It is safe for concurrent use.
 type History struct {
-	Plan
+	Plan // provides Ahead, the maximum number of steps that are read ahead, and Taken, the rows before a position
 
 	mu      sync.Mutex
 	records map[Position]record
 	serial  int      // the serial number of the latest record
 	streaks []streak // in ascending order; the first starts with the run
-	reached Position // the last known position of the training loop
+	reached Position // the last known position of the training loop; delivering a different step starts a new streak
 }
 
 // record contains the counts of one step. Serial numbers increase in the order in which steps are read.
@@ -42,7 +42,7 @@ const keptRecords = 1024
 
 // New returns the history of a new run.
 func New(plan Plan) *History {
-	sources := len(plan.Taken(Position{}))
+	sources := len(plan.Taken(Position{})) // Taken has one entry per source
 	start := subtotal{counts: make(Counts, sources)}
 	first := streak{start: start, compacted: start, offset: make([]int, sources)}
 	return &History{Plan: plan, records: map[Position]record{}, streaks: []streak{first}}
@@ -65,13 +65,14 @@ func (h *History) compact(keepFrom int) {
 	last := &h.streaks[len(h.streaks)-1]
 	isOld := func(r record) bool { return r.serial < keepFrom }
 	last.compacted = h.addRecords(last.compacted, func(_ Position, r record) bool { return isOld(r) })
+	keepPendingFrom := keepFrom - h.Ahead
 	maps.DeleteFunc(h.records, func(at Position, r record) bool {
 		if at.Before(last.compacted.at) { // the subtotal has passed this step
 			return isOld(r)
 		}
-		// The subtotal has not reached this step. Workers finish out of order, so it may be waiting for the record of
-		// an earlier step. Keep this record for Plan.Ahead more steps, so that it can still be added.
-		return r.serial < keepFrom-h.Ahead
+		// This record is pending: it is not in the subtotal yet. Workers finish out of order, so the subtotal may be
+		// waiting for the record of an earlier step. Keep this one longer, so that it can still be added.
+		return r.serial < keepPendingFrom
 	})
 }
 

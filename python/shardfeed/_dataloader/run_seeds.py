@@ -48,21 +48,20 @@ class RunSeeds:
         self._first_states: dict[int, int] = {}
 
     def root(self, samplers: SamplerStack) -> int:
-        """Return ROOT, which is the program's seed, unless restore_root has replaced it with the saved run's."""
+        """Return ROOT: the saved run's if restore_root has mapped the current seed to it, or else the current seed."""
         seed: int = (samplers.generator or torch).initial_seed()
         return self._roots.get(seed, seed)
 
     def restore_root(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
         """Make root() return the saved ROOT, if that was torch's global seed and this rank saved it."""
         root_is_global_seed = samplers.epoch_sampler is not None and samplers.generator is None
-        if not root_is_global_seed or saved.rank != rank:
+        if not root_is_global_seed or saved.rank != rank or saved.key is None:
             return
-        if saved.key is not None:
-            # root() will look up torch's global seed. That is either its current value or, if the program restores
-            # torch's generator after this call, its saved value. Map both to the saved ROOT.
-            saved_root, _, _ = saved.key
-            saved_torch_seed = saved.seeds[0]  # saved.seeds comes from identify()
-            self._roots = {torch.initial_seed(): saved_root, saved_torch_seed: saved_root}
+        saved_root, _, _ = saved.key
+        # The program may restore torch's generator after this call, so root() may see either of these global seeds.
+        seed_when_saved = saved.seeds[0]  # saved.seeds comes from identify(), below
+        seed_now = torch.initial_seed()
+        self._roots = dict.fromkeys([seed_now, seed_when_saved], saved_root)
 
     def identify(self, samplers: SamplerStack) -> list[int]:
         """Return numbers that identify the seeds of torch's global generator and of each sampler generator."""
@@ -75,9 +74,11 @@ class RunSeeds:
         return seeds
 
     def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
-        """Report whether the saved generator states apply to this rank, because it saved them or shares them."""
+        """Report whether the saved generator states apply to this rank."""
         is_seeded_alike = saved.seeds == self.identify(samplers)
         if is_seeded_alike:
             return True
         rank, _ = ranks.rank_and_world_size()
-        return saved.rank == rank or samplers.is_synchronized()  # Accelerate copies rank 0's generator to all ranks
+        if saved.rank == rank:
+            return True
+        return samplers.is_synchronized()  # whether Accelerate copies rank 0's generator to all ranks

@@ -54,7 +54,8 @@ def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
         streams=has_streams(reader),
     )
     setup.has_custom_dataset = has_custom_dataset(reader.source.data)
-    setup.collates_in_loop = times.collated > times.wait / 4  # collate_fn causes much of the wait for batches
+    collate_seconds = times.collated  # the time in collate_fn in the main process
+    setup.collates_in_loop = collate_seconds > times.wait / 4  # it causes much of the wait for batches
     return times.stats(setup, reader_stats)
 
 
@@ -69,11 +70,10 @@ def _advice_for_epoch_gaps(reader: Reader, runner: Runner | None) -> str:
 
 
 def last_answers(reader: Reader, runner: Runner | None, position: Position, times: Times) -> Stats | None:
-    """Fetch what a Loader must still report after close. Return the stats, or None if the reader process is gone."""
+    """Fetch what a Loader must still report after close. Return the stats, or None if they can't be fetched."""
     feed = reader.feed  # the connection to the reader process
-    if feed is None or reader.lifetime.closed:
-        return None
-    if feed.forked or feed.broken:  # the connection belongs to the parent of this fork, or no longer works
+    # A connection that was inherited through a fork belongs to the parent process.
+    if feed is None or reader.lifetime.closed or feed.forked or feed.broken:
         return None
     stats = None
     with suppress(RuntimeError, OSError, ValueError):  # closing must succeed even if the reader process fails to answer

@@ -45,8 +45,8 @@ def place_in(mesh: Any) -> tuple[int, int]:
 def dimensions() -> dict[str, Any]:
     """Return the process groups of all mesh dimensions in this process, keyed by dimension name.
 
-    PyTorch keeps a list of process groups, but not of meshes. A dimension that spans all ranks is not found, because it
-    uses the default group.
+    PyTorch keeps a list of process groups, but not of meshes. A dimension that spans all ranks is not listed under its
+    name, because it uses the default group.
     """
     world = getattr(sys.modules["torch.distributed"].distributed_c10d, "_world", None)
     groups = {getattr(group, "group_desc", ""): group for group in getattr(world, "pg_map", ())}
@@ -60,20 +60,24 @@ def may_share_rows() -> bool:
     name or because FSDP uses it.
     """
     groups = dimensions()
-    groups.pop("default", None)  # a copy of the default group
+    groups.pop("default", None)  # a copy of the default group, rather than a named dimension
     if not groups:
         return False
     fsdp_groups = _groups_of_fsdp()
     if all(group.size() == 1 for group in groups.values()):
-        # dimensions() omits a dimension that spans all ranks: with dp=1 and tp=8, it lists only "dp".
-        # Here every listed dimension has one rank, so the answer depends on what the omitted dimension is for.
-        lists_data_dimension = any(name in _SOLE_DATA_DIMENSION_NAMES for name in groups)
-        if not lists_data_dimension:
-            return False  # the omitted dimension may be the data-parallel one
-        fsdp_uses_omitted_dimension = any(group.size() > 1 for group in fsdp_groups)
-        return not fsdp_uses_omitted_dimension
+        return _is_unlisted_dimension_model_parallel(groups, fsdp_groups)
     unknown = [group for name, group in groups.items() if not _is_data(name) and group not in fsdp_groups]
     return any(group.size() > 1 for group in unknown)
+
+
+def _is_unlisted_dimension_model_parallel(listed: dict[str, Any], fsdp_groups: set[Any]) -> bool:
+    """Guess the purpose of the dimension that spans all ranks, given that each listed dimension has one rank.
+
+    With dp=1 and tp=8, only "dp" is listed, and the answer is True. With dp=8 and tp=1, only "tp" is, and it is False.
+    """
+    is_data_dimension_listed = any(name in _SOLE_DATA_DIMENSION_NAMES for name in listed)
+    # An FSDP group of several ranks can only belong to the unlisted dimension, which is then data-parallel too.
+    return is_data_dimension_listed and not any(group.size() > 1 for group in fsdp_groups)
 
 
 def _groups_of_fsdp() -> set[Any]:

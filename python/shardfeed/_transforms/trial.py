@@ -94,18 +94,20 @@ class TrialProcess:
         previous_counts = None
         while not self._pipe.poll(_BLOCKED_SECONDS / 10):
             now = time.monotonic()
-            counts = _switch_counts_if_asleep(self._pid) if self._is_fork else None
-            is_awake = counts is None  # always true for a spawned process
-            if is_awake or counts != previous_counts:  # the counts change whenever a thread wakes and sleeps again
-                last_ran = now
-            previous_counts = counts
-            if now - last_ran > _BLOCKED_SECONDS or now - began > _CALL_SECONDS:
+            if self._is_fork:
+                counts = _switch_counts_if_asleep(self._pid)
+                is_awake = counts is None
+                if is_awake or counts != previous_counts:  # the counts change whenever a thread wakes and sleeps again
+                    last_ran = now
+                previous_counts = counts
+            is_blocked = self._is_fork and now - last_ran > _BLOCKED_SECONDS
+            if is_blocked or now - began > _CALL_SECONDS:
                 return None
         return self._pipe.recv()
 
     def _interrupt(self) -> None:
         """Interrupt a running call, so that it releases any multiprocessing lock that this process may need."""
-        if self._pid is None or self._pipe.closed:
+        if self._pid is None or self._pipe.closed:  # the process never started, or close() has ended it
             return
         if not self._pipe.poll():  # the process has neither answered nor exited
             with suppress(OSError):
@@ -156,7 +158,7 @@ def _end(parent: int, pid: int | None, spawned: Popen[bytes] | None, pipe: Conne
             os.killpg(pid, signal.SIGKILL)
         with suppress(OSError):  # the user's program may have reaped the process already
             os.kill(pid, signal.SIGKILL)
-            if spawned is None:
+            if spawned is None:  # the process is a fork
                 os.waitpid(pid, 0)
         if spawned is not None:
             spawned.wait()
