@@ -14,7 +14,7 @@ func TestWithoutMPI(t *testing.T) {
 	t.Parallel()
 	env := []string{"RANK=0", "WORLD_SIZE=2", "LOCAL_RANK=0", "LOCAL_WORLD_SIZE=1", "MASTER_ADDR=127.0.0.1", "MASTER_PORT=1"}
 	_, errs, status := shardfeed(t, env, small(smallData(t))...)
-	if want := "CC=mpicc go build -tags mpi ./cmd/shardfeed) and start the program with mpirun"; status != 1 || !strings.Contains(errs, want) {
+	if want := "CC=mpicc go build -tags mpi, and start it with mpirun"; status != 1 || !strings.Contains(errs, want) {
 		t.Errorf("status %d, want 1, and %q in\n%s", status, want, errs)
 	}
 }

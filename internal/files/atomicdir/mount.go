@@ -13,6 +13,7 @@ import (
 )
 
 // ErrKept marks the error of Rename if the file system can't move the files. The files are left in place.
+// Python's _writing/job.py looks for the text "the written files are kept", and removes the files if it is absent.
 var ErrKept = errors.New("the output is incomplete, but the written files are kept")
 
 // rename is os.Rename. Tests replace it.

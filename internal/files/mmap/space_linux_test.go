@@ -94,7 +94,7 @@ func TestFileSystemWithoutSharedMappings(t *testing.T) {
 		t.Errorf("if private mappings work: %v", err)
 	}
 	err := shareOrNot(func(int) error { return unix.ENODEV })
-	if !errors.Is(err, unix.ENODEV) || !strings.Contains(err.Error(), "copy the data to a local disk") {
+	if !errors.Is(err, unix.ENODEV) || !strings.Contains(err.Error(), "keep both the data and the cache (SHARDFEED_CACHE) on a local disk") {
 		t.Errorf("if no mapping works: %v", err)
 	}
 }

@@ -38,7 +38,7 @@ func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
 			values["nproc"] = strconv.Itoa(n)
 		} else if each == "gpu" && !f.Changed("nproc") {
 			return fmt.Errorf("PET_NPROC_PER_NODE is set to gpu, but no GPU is available in this pod: %w; "+
-				"request a GPU for the pod, or set PET_NPROC_PER_NODE to a number",
+				"request a GPU for the pod, or set the number of processes with --nproc",
 				cmp.Or(err, errors.New("the driver did not find any GPU")))
 		}
 	}
@@ -55,7 +55,7 @@ func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
 			continue
 		}
 		if err := f.Set(name, value); err != nil {
-			return fmt.Errorf("Kubeflow's PET_* environment variables set --%s to the invalid value %s: "+
+			return fmt.Errorf("the PET_* environment variables from Kubeflow set --%s to the invalid value %s: "+
 				"%w; pass --%s to override it", name, value, err, name)
 		}
 	}

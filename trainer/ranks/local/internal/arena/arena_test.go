@@ -70,7 +70,7 @@ func TestAllocTooMuch(t *testing.T) {
 	if _, err := m.Alloc(0); err != nil {
 		t.Error(err)
 	}
-	if _, err := m.Alloc(1); err == nil || !strings.Contains(err.Error(), "0 of the 1048576 bytes") {
+	if _, err := m.Alloc(1); err == nil || !strings.Contains(err.Error(), "only 0 of its 1048576 bytes") {
 		t.Errorf("Alloc on a full arena returns %v", err)
 	}
 	if _, err := new(Heap).Alloc(MaxBytes/4 + 1); err == nil {
