@@ -107,8 +107,8 @@ class Tokens:
         """Raise an error unless the row is a dict with the same keys as the transform's first row."""
         if not isinstance(row, Mapping):
             raise TypeError(
-                f"Sequence packing requires rows that are dicts, but the transform produced a {type(row).__name__}. "
-                'Make each row a dict such as {"input_ids": ids}.'
+                "Sequence packing requires rows that are dicts, but the transform produced a row of type "
+                f'{type(row).__name__}. Make each row a dict such as {{"input_ids": ids}}.'
             )
         if not self._expected_keys:
             self._expected_keys.update(row)

@@ -80,7 +80,9 @@ def test_reading(store, index, options):
         store.fault = outage
         return loader
 
-    times_out(load, "reading files", ".parquet", "503")
+    # With workers, the error comes from the wait for their batch, and does not say "reading files".
+    activity = "waiting for" if options.get("num_workers") else "reading files"
+    times_out(load, activity, ".parquet", "503")
 
 
 @pytest.mark.parametrize("make", [Dataset, lambda url, timeout: mix({"a": url, "b": url}, [1, 1], timeout=timeout)])

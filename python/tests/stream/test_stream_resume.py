@@ -203,5 +203,5 @@ def test_states_of_other_runs_are_refused(folders, stream):
         loader.load_state_dict(Loader(folders["a"], 6, as_="numpy").state_dict())
     with pytest.raises(TypeError, match="bookmarks"):
         loader.load_state_dict({**state, "bookmarks": [1]})
-    with pytest.raises(ValueError, match="corrupt: read position"):
+    with pytest.raises(ValueError, match="corrupt: stream read position"):
         loader.load_state_dict({**state, "bookmarks": "nonsense"})

@@ -173,7 +173,7 @@ def check_lightning(rank):
     with load() as loader:
         with (
             pytest.raises(ZeroDivisionError),
-            pytest.warns(UserWarning, match="only one rank.*Cause: An exception") if rank == 0 else nullcontext(),
+            pytest.warns(UserWarning, match="only one rank.*an exception interrupted") if rank == 0 else nullcontext(),
         ):
             fit(loader, 1, SaveOnException() if rank == 0 else None, fails=True)
         assert rank == 1 or state_in("failed.ckpt") == loader.state_dict()

@@ -36,7 +36,7 @@ def warns_once(words=""):
         for each in caught
         if any(
             word in str(each.message)
-            for word in ("a Loader", "A Loader", "without its saved state", "the Loader's length", "Documents packed")
+            for word in ("a Loader", "A Loader", "without its saved state", "The Loader's length", "Documents packed")
         )
     ]
     assert len(ours) == bool(words) and all(words in message for message in ours), ours
