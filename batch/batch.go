@@ -91,7 +91,8 @@ func (b *Batch) Bytes() int { return b.Layout.Size() }
 // Retain keeps the batch valid until another call of Release.
 func (b *Batch) Retain() {
 	if b.refs.Add(1) <= 1 { // the count was not positive, which is also the case for a batch in device memory
-		panic("batch: Retain called on a batch that was already released or is in device memory")
+		panic("batch: Retain called on a batch that was already released, is in device memory, " +
+			"or was created as a struct literal")
 	}
 }
 

@@ -68,7 +68,8 @@ func (c *codec) labels(s source) (func(image.Point) int64, error) {
 			}
 			if p[0] != p[1] || p[0] != p[2] {
 				return nil, fmt.Errorf("cannot read a color mask as labels (found color %v); "+
-					"save the mask as a palette or grayscale image, or use mode rgb with nearest interpolation", p[:3])
+					"save the mask as a palette or grayscale image, or use mode rgb with nearest interpolation "+
+					"and the same size, crop and flip options as its image", p[:3])
 			}
 			if most == 1 {
 				p[0] = min(p[0], 1)

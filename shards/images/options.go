@@ -78,7 +78,7 @@ func (d Decoder) validate() error {
 		return errors.New("images: Decoder.Resize requires an output size (height and width), " +
 			"and cannot be combined with Decoder.Crop")
 	case d.Resize != 0 && (d.Resize < max(d.Height, d.Width) || d.Resize > 1<<16):
-		return fmt.Errorf("images: invalid Decoder.Resize %d for a %d×%d crop: must be between %d and %d",
+		return fmt.Errorf("images: invalid Decoder.Resize %d for a %d×%d crop: the shorter side after resizing must be between %d and %d pixels",
 			d.Resize, d.Width, d.Height, max(d.Height, d.Width), 1<<16)
 	}
 	return cmp.Or(d.validateNorm("Mean", d.Mean), d.validateNorm("Std", d.Std), d.validateAugment())

@@ -27,7 +27,7 @@ var (
 	rowsContent = owned.Match(`about\.json|source\.json|` + rowsFiles)
 )
 
-var errNoRoom = errors.New("the cache does not have enough space for an optional copy of the Arrow files that speeds up reading")
+var errNoRoom = errors.New("the cache is too small to hold a faster copy of the Arrow files")
 
 // Rows describes a row-wise copy of local Arrow files. Readers can do without it, so it never
 // exceeds the budget, and evicts only other row-wise copies.

@@ -223,9 +223,9 @@ def _warn_of_replay(batches: int) -> None:
     """Warn that resuming is slow because batches must be read again."""
     warn(
         "Resuming may be slow: the IterableDataset returned different rows after load_state_dict than in the saved "
-        f"run, so its first {batches} batches are read again. To avoid this, include the epoch and any buffered rows "
-        "in its state_dict, and advance the saved position before each yield. If it wraps a Hugging Face dataset, "
-        "also call that dataset's set_epoch in load_state_dict, with the saved epoch."
+        f"run, so its first {batches} batches are read again. To avoid this, include the epoch, any buffered rows "
+        "and any random state in its state_dict, and advance the saved position before each yield. If it wraps a "
+        "Hugging Face dataset, also call that dataset's set_epoch in load_state_dict, with the saved epoch."
     )
 
 

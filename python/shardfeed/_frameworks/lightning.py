@@ -103,7 +103,7 @@ def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) ->
             raise
         warn(
             "The Loader's state could not be restored from the checkpoint, so the next epoch may use a different "
-            "sample order. To keep the original order, create the Loader with the same data and arguments as when the "
+            "sample order. Check that the Loader has the same data and arguments as when the "
             f"checkpoint was saved. Cause: {error}"
         )
     warn_of_old_cycles(loop, loader, states[0]["epoch"])

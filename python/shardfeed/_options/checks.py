@@ -24,7 +24,7 @@ def path_of(data: Any) -> str:
     except TypeError:
         if hasattr(data, "__len__") and hasattr(data, "__getitem__"):
             raise TypeError(
-                f"Expected a path, but got {type(data).__name__}. Pass a custom Dataset directly to the Loader, or "
+                f"Expected a path, but got {type(data).__name__}. Pass a map-style Dataset directly to the Loader, or "
                 "save the rows with shardfeed.write first."
             ) from None
         raise TypeError(

@@ -77,7 +77,7 @@ type RandomErasing struct {
 
 func (o RandomErasing) check(s *state) error {
 	if s.Form == Picture && !o.V2 {
-		return errors.New("erasing requires a tensor; add ToFloats or ToBytes before RandomErasing")
+		return errors.New("RandomErasing requires a tensor; convert the image with ToFloats or ToBytes first")
 	}
 	s.erased = s.Form == Floats
 	return cmp.Or(checkProbability(o.P), o.Scale.check("Scale", 0, 1), o.Ratio.check("Ratio", tiny, huge), o.checkValue(s))

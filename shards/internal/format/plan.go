@@ -24,7 +24,7 @@ var (
 	ErrIrregular = errors.New("the JSON rows have different keys or value types, " +
 		"so the columns cannot be inferred without scanning the data first")
 	// ErrInColumn marks the errors that a Plan for other columns avoids.
-	ErrInColumn = errors.New("cannot read the JSON data: it has invalid text, too many levels of nesting or too many keys")
+	ErrInColumn = errors.New("the JSON data is malformed, is nested too deeply, or has too many keys")
 )
 
 // Hides reports whether a column is in a member that stays JSON.

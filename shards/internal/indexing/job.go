@@ -124,7 +124,7 @@ func (j *Job) finished(ctx context.Context) (bool, error) {
 }
 
 func errNoIndex(name string) error {
-	return fmt.Errorf("cannot overwrite %s, which is not an index: %w; choose a different file name",
+	return fmt.Errorf("cannot overwrite %s, which is not a readable index: %w; choose a different file name",
 		name, fs.ErrExist)
 }
 

@@ -75,7 +75,7 @@ func (s *Stream) readHead() (*Window, error) {
 		s.columns.reading.Warn = nil // other windows would repeat the head's warnings
 		return head, err
 	}
-	return nil, fmt.Errorf("shards: %s has no rows; a stream requires at least one row", s.Path)
+	return nil, fmt.Errorf("shards: %s has no rows that can be read; a stream requires at least one row", s.Path)
 }
 
 // surveyRegular calls survey until the blocks agree. If they disagree about the type of a member of

@@ -28,7 +28,7 @@ func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) erro
 	}
 	if len(files) > 0 && files[0].index != nil && (o.EndOfText != 0 || o.Marker != "") {
 		format.Warn(ctx, files[0].index.Name+" defines the document boundaries, "+
-			"so Options.EndOfText and Options.Marker have no effect")
+			"so Options.EndOfText and Options.Marker have no effect on its token file")
 	}
 	for _, f := range files {
 		sign := 0 // the bits that the type spends on it

@@ -145,11 +145,11 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 		}
 		n, body, dictionary, err := ipcfile.Message(metadata, &m.views)
 		if err != nil {
-			return m, fmt.Errorf("failed to read the Arrow message at byte %d: %w", at, err)
+			return m, fmt.Errorf("failed to read the Arrow message at byte %d of the message stream: %w", at, err)
 		}
 		at += int64(len(metadata))
 		if body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
-			return m, fmt.Errorf("the Arrow message at byte %d has an invalid row count (%d) or body size (%d bytes, "+
+			return m, fmt.Errorf("the Arrow message at byte %d of the message stream has an invalid row count (%d) or body size (%d bytes, "+
 				"with %d left in the file); copy or write the file again", at-int64(len(metadata)), n, body, in.Size()-at)
 		}
 		location := message{nil, []source.Span{{Begin: at - int64(len(metadata)), End: at + body}}}
