@@ -548,7 +548,8 @@ def test_workers_that_remember_other_rows(monkeypatch, transform):
 
     monkeypatch.setitem(globals(), "SEEN", set())
     with pytest.warns(
-        UserWarning, match="workers do not all have the same code.*transform state. The rows .* could not be compared"
+        UserWarning,
+        match="not all have the same code.*transform state, so .* inconsistent. The rows .* could not be compared",
     ):
         assert len(written(corpus(2), transform=transform, executor=Serial(before=move_to_worker))[2]) == 140
 
