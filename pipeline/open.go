@@ -49,8 +49,8 @@ func (p *Pipeline) openDataset(ctx context.Context, d Dataset) (*view.Set, error
 	opts := p.cfg.Options
 	opts.Context = timing.With(ctx, &p.batches.times.tables) // the tables report their times for Stats
 	opts.Alloc = p.tableAlloc
-	// Each stage declares how it reads the tables. Neither of the two below needs a copy of the rows, so a table's
-	// batches go straight to the training loop, unless an operation of d has to copy them.
+	// A table is opened for the most demanding view.Use of its rows. Config.Select and the training loop both accept
+	// the table's own batches (view.Direct), so rows are copied only if an operation of d requires it.
 	const selectionUse, trainingLoopUse = view.Direct, view.Direct
 	selected := d.then(selectionUse, p.cfg.restrict)
 	return selected.open(opts, trainingLoopUse)

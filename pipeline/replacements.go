@@ -106,8 +106,10 @@ func (a *allowedRows) cached(key allowedKey, compute func() (*view.Allowed, erro
 
 // ofBitset returns the samples that are in a bitset.
 func (a *allowedRows) ofBitset(samples skipping.Bits) *view.Allowed {
-	var firstAllowedFrom skipping.From = samples.From // finds the first sample of the bitset at or after a given one
-	replacementsOf := firstAllowedFrom.After          // yields the samples after a given one, and then wraps around
+	// The method samples.From finds the first allowed sample at or after a given one. Storing it as the function type
+	// skipping.From gives it that type's method After, which calls it repeatedly to list the replacements.
+	var findAllowed skipping.From = samples.From
+	replacementsOf := findAllowed.After
 	return a.newAllowed(samples.Has, replacementsOf)
 }
 

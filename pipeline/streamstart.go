@@ -75,8 +75,8 @@ func (s *streamPlan) markChanges(id int, start bookmark.Start) bookmark.Start {
 
 // checkBookmarks fails if bookmarks that the stream with the given ID requires are missing.
 func (s *streamPlan) checkBookmarks(id int, start bookmark.Start) error {
-	// OwnOnly means that the rank needs no bookmarks of other ranks' lanes: see needsOnlyOwnBookmarks.
-	if start.OwnOnly || start.AllowChanges {
+	continuesOwnRun := start.OwnOnly // in a new reader process: see needsOnlyOwnBookmarks
+	if continuesOwnRun || start.AllowChanges {
 		return nil // missing bookmarks are acceptable
 	}
 	changedEarlier := s.changedEarlier(id)
@@ -97,10 +97,10 @@ func (s *streamPlan) checkBookmarks(id int, start bookmark.Start) error {
 		reason = hasChanged
 		err = start.CanChange()
 	case mayHaveChangedEarlier:
-		// This is the check for an earlier change, limited to the lanes that this rank reads.
+		// Make the same check as for changedEarlier, but only of the lanes that this rank reads.
 		reason = "the stream may have changed when the run was previously resumed"
 		ownLanes := start
-		ownLanes.OwnOnly = true
+		ownLanes.OwnOnly = true // on this copy, it only makes CanGoOn ignore the lanes of other ranks
 		err = ownLanes.CanGoOn()
 	}
 	if err != nil {

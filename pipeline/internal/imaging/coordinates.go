@@ -15,11 +15,13 @@ import (
 
 // These match the names of columns and fields. The name of a field is its path, such as "objects.bbox".
 var (
-	// Names that usually refer to the pixels of an image.
+	// Names that usually refer to the pixels of an image, such as "mask", "segmentation" or "bbox".
 	spatialName = lazy.Regexp(`(?i)mask|(^|[._])seg|annotation|label.?map|trimap|depth|box|keypoint|landmark`)
-	// A single coordinate of a box or a point. Only one coordinate of each matches, to avoid duplicate warnings.
+	// A single coordinate of a box or a point, such as "xmin", "center_x", "cx", "bbox.left" or "nose_x". Only one
+	// coordinate of each matches, to avoid duplicate warnings: "xmin" but not "ymin", and of the corners "x1", "y1",
+	// "x2" and "y2", only "y2".
 	scalarName = lazy.Regexp(`(?i)(^|[._])(x_?(min|center)|(min|center)_?x|cx|y2)$|(box|point|landmark|poly|rect|vertices|eye|nose).*[._](x|left)$`)
-	// A list of coordinates.
+	// A list of coordinates, such as "polygon", "points" or "xyxy".
 	listName = lazy.Regexp(`(?i)polygon|polyline|contour|heat_?map|disparity|(^|[._])(polys?|points?|kpts|kps|rois?|rects?|quads?|xyxyn?|xywhn?)($|[._])`)
 	// Names that refer to pixels only if the value is a list of lists. A flat "joints" may be a robot's angles.
 	gridName = lazy.Regexp(`(?i)(^|[._])(joints|coords|coordinates|vertices|normals?|flow)($|[._])`)

@@ -41,11 +41,11 @@ func (f Frames) Of(column string, file []byte) image.Point {
 	return best.size
 }
 
-// sizeOf returns the size of the image in file. A nil file stands for the first image that determines the column's size.
+// sizeOf returns the size of the image in file. If file is nil, it returns the size of the column's first image, or
+// for a segmentation mask, of the first image in the column that the mask labels.
 func (f Frames) sizeOf(column string, file []byte) image.Point {
-	// That is normally its own. A segmentation mask has the size of the image that it labels, whose column Photo names.
 	imageColumn := column
-	if labeledColumn := f.aligner.decoders[column].Photo; labeledColumn != "" {
+	if labeledColumn := f.aligner.decoders[column].Photo; labeledColumn != "" { // column has masks
 		imageColumn = labeledColumn
 	}
 	first := f.first(imageColumn)

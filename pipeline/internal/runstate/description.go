@@ -102,7 +102,8 @@ func (s *State) distributeFacts(facts []Fact, paths []string) error {
 		}
 		source := &s.Sources[id]
 		source.Facts = append(source.Facts, parseFact(text))
-		if fact.kind == table && len(paths) > 0 {
+		isTableOfAnySource := fact.kind == table // fact.is(table) would reject every fact with a "source N: " prefix
+		if isTableOfAnySource && len(paths) > 0 {
 			source.Paths = append(source.Paths, paths[0])
 			paths = paths[1:]
 		}

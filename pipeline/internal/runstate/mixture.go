@@ -26,8 +26,9 @@ func (c *comparison) continueMixture() error {
 	if err != nil {
 		return err
 	}
-	// Start from a copy of the saved state. If the run was rewound to before its last stage, the copy has only that
-	// stage, and no record of when sources grew.
+	// Start from a copy of the saved state. If the last stage began in epoch 5, say, and the program has rewound the
+	// run to epoch 3, the copy drops the history: it has only the last stage, as if that had applied from the start.
+	// It also drops Source.Grown, which records the stages at which rows were appended to a source.
 	c.result.State = c.saved.rewoundTo(c.at)
 	if err := c.updateSources(ids); err != nil {
 		return err
@@ -136,7 +137,7 @@ func (c *comparison) updateHistory(stage Stage) {
 		}
 	default:
 		// Nothing has changed, so the whole saved history is valid, even if the run was rewound. The result began
-		// as a rewound copy, which may lack the earlier stages and the sources' growth, so restore both.
+		// as a rewound copy, which may lack the earlier stages and Source.Grown, so restore both.
 		c.result.Stages = c.saved.Stages
 		for id, source := range c.saved.Sources {
 			c.result.Sources[id].Grown = source.Grown

@@ -15,8 +15,9 @@ import (
 // transform, the packed length or a file may have changed.
 //
 // The saved state has bookmarks for each lane, with the position and the hash of its current rows. A lane that still
-// produces those rows continues exactly. Any other lane must restart: it reads on from a position near its bookmarks,
-// and produces new rows. To make that exact, a bookmark has a record of the input rows that were not delivered yet.
+// produces those rows simply continues. Any other lane must restart: it reads on from a position near its bookmarks,
+// and produces new rows. A restart is "exact" if it neither repeats nor skips input rows. For that purpose, a bookmark
+// has a record of the input rows that were not delivered yet.
 //
 // A rank compares its own lanes with their bookmarks. It also compares a few common lanes, which are the same on every
 // rank, so that the ranks can agree on whether the stream has changed.
@@ -47,8 +48,8 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 		}
 		outcome.isApproximate = coverageErr != nil
 	case start.Changed:
-		// Nothing differs now, but the stream changed at an earlier resume. It can continue exactly only if each lane
-		// that has delivered rows has a bookmark. A rank that resumes from its own state (OwnOnly) skips that check.
+		// Nothing differs now, but the stream changed at an earlier resume. Each lane that has delivered rows needs a
+		// bookmark, or its position must be estimated. A rank that resumes from its own state (OwnOnly) skips that check.
 		if !start.OwnOnly {
 			missingBookmarksErr := start.CanGoOn()
 			outcome.isApproximate = missingBookmarksErr != nil
@@ -74,7 +75,7 @@ type restartMethod int
 
 const (
 	noRestart    restartMethod = iota
-	fromRecords                // read exactly the undelivered input rows (restart.go)
+	fromRecords                // read only the undelivered input rows (restart.go)
 	atNextWindow               // skip the current window of shuffled rows, since an old release saved no records (legacy.go)
 	fromEstimate               // guess the position, since the lane's bookmarks are missing (estimate.go)
 )
@@ -82,9 +83,10 @@ const (
 // chooseRestartMethods returns a method for each lane. The lanes of other ranks get noRestart. isApproximate says
 // that the saved state lacks bookmarks that this resume needs.
 func chooseRestartMethods(start bookmark.Start, compared comparison, isApproximate bool) []restartMethod {
-	// Rows that a lane delivered beyond its last bookmark have no hash to compare. If the state may have such rows (it
-	// is not Exact), assume that they differ whenever a common lane does. This affects only lanes without records.
-	distrustUncomparedRows := !start.Coverage.Exact && slices.ContainsFunc(compared.commonLanes, compared.differs)
+	// Rows that a lane delivered beyond its last bookmark have no hash to compare. If the state may have such rows,
+	// assume that they differ whenever a common lane does. This affects only lanes without records.
+	bookmarksCoverAllRows := start.Coverage.Exact
+	distrustUncomparedRows := !bookmarksCoverAllRows && slices.ContainsFunc(compared.commonLanes, compared.differs)
 
 	methods := make([]restartMethod, len(compared.marks))
 	for lane := start.FirstLane; lane < start.EndLane; lane++ {

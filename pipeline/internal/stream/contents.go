@@ -61,6 +61,8 @@ func (s *Stream) contentsOf(sec *section) *contents {
 	c := &contents{rowLayout: sec.rowLayout, windows: sec.windows, sources: make([]pieceSource, len(sec.pieces))}
 	indexOf := map[inputRef]int{} // the index of each input in c.inputs
 	for i, p := range sec.pieces {
+		// p.result is the output of the transform call that returned the piece's document. p.row is that document's
+		// index in p.result, rather than the number of an input row or of an output row of the section.
 		input := s.traceInput(p)
 		isWholeDocument := s.packing == nil || !p.isPart()
 		if isWholeDocument && input.hasOneDocument() { // the usual case

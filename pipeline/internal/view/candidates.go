@@ -66,9 +66,12 @@ func (r *Replacer) weightedCandidates(pool candidatePool, sample, epoch int) ite
 	}
 }
 
-// unweightedCandidates first yields one candidate per unit, at the same offset that the lost sample has in its own
-// unit. All samples of a lost unit try the units in the same order, so one other unit normally replaces them all.
-// As a fallback for sets with one unit or few readable rows, it then yields all samples in shuffled order.
+// unweightedCandidates first yields as many candidates as there are units. As a fallback for sets with one unit or few
+// readable rows, it then yields all samples in shuffled order.
+//
+// Without r.Everywhere, the first candidates are one per unit, at the offset that the lost sample has in its own unit.
+// All samples of a lost unit try the units in the same order, so one other unit normally replaces them all.
+// With r.Everywhere, those candidates are mapped to random samples of the whole set.
 func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) iter.Seq[int] {
 	seed := r.Seed ^ replacementSalt
 	return func(yield func(int) bool) {
@@ -77,7 +80,7 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 		randomSample := sampler.Shuffled(pool.samples).Epoch(seed+1, epoch) // a permutation of all samples
 		for try := range unitCount {
 			candidate := pool.shiftByUnits(sample, shiftOfTry(try))
-			if r.Everywhere { // the order reads all units at once anyway, so spread the replacements over them
+			if r.Everywhere { // the run's sampler reads from all units at once, so keeping to one saves no download
 				candidate = randomSample(candidate)
 			}
 			if !yield(candidate) {

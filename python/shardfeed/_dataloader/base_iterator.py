@@ -30,9 +30,10 @@ from .._running import ranks
 from .._workers.init_generators import Reseeding
 from . import pacing, reader_settings, resume_checks, resume_warnings
 from .compact_orders import compact_orders
-from .fetching import Fetcher, InLoopFetcher, Iteration
+from .fetching import Fetcher, InLoopFetcher
 from .iterable_iteration import IterableIteration, can_restore_workers
 from .iterable_reader import IterableReader
+from .iteration import Iteration
 from .map_iteration import MapIteration
 from .map_reader import MapReader
 from .map_resume import ResumedMapIteration, pad_whole_replay

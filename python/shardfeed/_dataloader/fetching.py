@@ -14,7 +14,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Sequence
 from contextlib import nullcontext
-from typing import Protocol, Union
+from typing import Union
 
 from .._base.hints import Collated
 from .._batches.device import pin
@@ -25,24 +25,9 @@ from .._random.seeds import ThreadWarning
 from .._running.lifetime import Lifetime
 from .._workers.errors import Failure
 from .._workers.read_ahead.scheduler import Scheduler
+from .iteration import Iteration
 from .reader_spec import ReaderSpec, ReaderTask, Result
-from .record import Record
 from .worker_fetcher import WorkerFetcher
-
-
-class Iteration(Protocol):
-    """The source of tasks. Without workers, the main process counts as worker 0."""
-
-    record: Record
-
-    def is_live(self, worker: int) -> bool:
-        """Report whether a worker still accepts tasks. It stops when its IterableDataset is exhausted."""
-
-    def task(self) -> ReaderTask:
-        """Return the next task, or None at the end."""
-
-    def note(self, task: ReaderTask, worker: int, result: Result) -> bool:
-        """Record a task's result, and report whether it is a batch or error to deliver to the training loop."""
 
 
 class InLoopFetcher:

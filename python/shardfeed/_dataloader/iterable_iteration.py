@@ -160,19 +160,20 @@ class IterableIteration:
     ) -> list[ResumeProblem | None]:
         """Read the Dataset again from its first row, in the workers where loading its state led to the wrong batch.
 
-        This also warns that resuming is slow.
+        Warn at most once that resuming is slow: always before a long replay, and in some cases after a short one.
         """
         batches = sum(mark.reads for mark in missed_marks)
         is_long = batches >= _LONG_REPLAY
-        if is_long:  # warn before the wait
+        if is_long:
             _warn_of_replay(batches)
         # Every copy gets a task, but those that have already reached their marks do not read again.
         retries = [task._replace(from_start=True) if task.mark else task for task in tasks]
         problems = self._run_on_each_copy(fetcher, retries, raises=True)
-        has_other_warning = is_long or ResumeProblem.UNCHECKED in problems  # the caller warns of UNCHECKED
+        # The user needs only one warning. A long replay got it above, and resume() gives one for UNCHECKED.
+        is_warned_elsewhere = is_long or ResumeProblem.UNCHECKED in problems
         # A Dataset that uses random numbers often just leaves its shuffle out of its state, which needs no warning.
         uses_random_numbers = all(mark.drew for mark in missed_marks)  # "drew" as in "drew random numbers"
-        if not has_other_warning and not uses_random_numbers:
+        if not is_warned_elsewhere and not uses_random_numbers:
             _warn_of_replay(batches)
         return problems
 

@@ -159,7 +159,9 @@ def _choose_states(before_replay: States, after_replay: States, at_save: States,
     if it reproduces that change, the training loop did not use the RNG.
     """
     states = []
-    for before, after, saved, initial in zip(before_replay, after_replay, at_save, before_iter):
-        is_used_only_by_dataset = after == saved and saved != initial
-        states.append(after if is_used_only_by_dataset else before)
+    for rng_before_replay, rng_after_replay, rng_at_save, rng_before_iter in zip(
+        before_replay, after_replay, at_save, before_iter
+    ):
+        is_used_only_by_dataset = rng_after_replay == rng_at_save and rng_at_save != rng_before_iter
+        states.append(rng_after_replay if is_used_only_by_dataset else rng_before_replay)
     return States._make(states)

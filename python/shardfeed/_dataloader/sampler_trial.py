@@ -119,7 +119,7 @@ class SamplerTrial:
                 warn(UNCHECKED)
             return replayed
 
-        # Case 2: trust the state, unless an iterator that has seen it disagrees with the new one.
+        # Case 2: use the new iterator if both agree, or if the replayed one never saw the state and so proves nothing.
         iterators_agree = self.findings.same_batches and self.findings.same_final_states
         only_new_iterator_sees_state = not self.findings.loads_immediately
         if iterators_agree or only_new_iterator_sees_state:
@@ -150,9 +150,12 @@ class SamplerTrial:
         with self._samplers.undoing_draws():
             new = self._lockstep.new_iterator()
             must_consume_position = self._saved.exhausted or (skips_rest and self.findings.keeps_position)
-            if must_consume_position:  # a generator function reads its position only at the first next()
+            if must_consume_position:
+                # This call is made for its effect: a generator function reads its position only at the first next().
                 next(new, None)
-            elif skips_rest and self._lockstep.is_active:  # match the next() call that other ranks may make above
+            elif skips_rest and self._lockstep.is_active:
+                # This call must have no effect. It only matches the one above, which other ranks may make. It runs on
+                # the samplers as they were before resuming began, and their current state is restored afterwards.
                 with self._lockstep.temporarily_reset():
                     next(new, None)
         return new

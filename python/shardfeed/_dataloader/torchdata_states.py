@@ -170,7 +170,11 @@ class TorchdataState:
             )
 
     def _load_sampler(self, record: Record, samplers: SamplerStack, sampler: Any) -> None:
-        """Restore the position by loading the sampler's state_dict. Set self.left if the epoch turns out to be over."""
+        """Restore the position by loading the sampler's state_dict.
+
+        A state saved right after the last batch may not be marked as finished. If the sampler shows that the epoch is
+        over, set self.left, as if the training loop had already exited the iteration.
+        """
         try:
             serialized_state = typed_json.dumps(self._fields.sampler_state)
         except (TypeError, ValueError) as error:
@@ -187,7 +191,8 @@ class TorchdataState:
         limit = min(record.length or _MAX_COUNTED, _MAX_COUNTED) + 1
         remaining = sum(1 for _ in islice(samplers.outer, limit))
         is_count_complete = remaining < limit
-        epoch_length = self.given if self.left else record.length  # a finished iteration has delivered every batch
+        is_marked_finished = self.left
+        epoch_length = self.given if is_marked_finished else record.length  # if finished, every batch was delivered
         if is_count_complete and self._starts_over(remaining, epoch_length):
             if self.given != epoch_length:  # starting over is correct only after a complete epoch
                 raise load_error(
@@ -196,7 +201,8 @@ class TorchdataState:
                 )
             self.left = True
 
-        if not self.left:
+        is_epoch_over = self.left  # marked as finished, or found to be so just above
+        if not is_epoch_over:
             undo_counting()
             self._describe_rest_of_epoch(record, samplers, sampler, serialized_state)
             return

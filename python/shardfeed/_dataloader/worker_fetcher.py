@@ -21,7 +21,7 @@ from collections.abc import Collection, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import nullcontext
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from torch._utils import ExceptionWrapper
 
@@ -32,12 +32,10 @@ from .._imaging.report import SharedVerdicts
 from .._pace.pacer import Pacer
 from .._workers.errors import Failure
 from .._workers.pool import Pool
+from .iteration import Iteration
 from .reader_spec import ReaderSpec, ReaderTask, Result
 from .sampler_stack import TorchLoader
 from .torch_pool import TorchPool
-
-if TYPE_CHECKING:
-    from .fetching import Iteration
 
 
 class WorkerFetcher:

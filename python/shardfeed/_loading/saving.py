@@ -37,9 +37,10 @@ def build_state(epoch: int, batch: int, settings: State, digest: str | None, not
         return state
     if digest and batch:  # before the first batch, there are no indices to verify
         state["indices"] = digest
-        # A checkpoint may keep only one rank's state. So the note repeats the digest together with its rank, which
-        # then verifies its sampler on behalf of all ranks. That suits the middle of an epoch, where a mismatch raises
-        # an error. After the last batch, a mismatch starts the next epoch, which no rank should do without the others.
+        # Copy the digest and its rank into the note. If a checkpoint keeps only this rank's state, this rank then
+        # verifies its sampler on behalf of all ranks. In the middle of an epoch, a mismatch raises an error.
+        # With several ranks, omit the copy after the last batch: there a mismatch starts the next epoch, and this rank
+        # would start it without the others.
         is_mid_epoch = not note.last
         is_only_rank = settings["world_size"] == 1
         if is_mid_epoch or is_only_rank:

@@ -80,8 +80,9 @@ def positions_in_epoch(reader: Reader, step: Step, place: Place) -> range:
     used_earlier = micro_batch * batch_size
     is_unpadded = step.padded == 0  # padding repeats rows, which would distort len(step.samples)
     if micro_batch > 0 and is_unpadded:
-        # At the end of an epoch, they may not have been full. If the share has 4 rows and this micro-batch has 1, the
-        # earlier ones used at most 3, even with batch_size=4.
+        # The earlier micro-batches may be short at the end of an epoch. All ranks need the same number of them, so Go
+        # fills each as far as it can while leaving one row for each later one. With batch_size=4 and two micro-batches,
+        # a share of 5 rows is divided into 4 and 1, and a share of 4 rows into 3 and 1.
         rows_in_other_micro_batches = len(share) - len(step.samples)
         used_earlier = min(used_earlier, rows_in_other_micro_batches)
     return positions_of_rank[used_earlier:]

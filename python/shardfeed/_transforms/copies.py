@@ -332,7 +332,7 @@ class _CallInputs:
     def _find_renamed(self, name: object, value: int, output_keys: Collection[object], input_row: Any) -> Copy | None:
         """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value.
 
-        input_row is the row that produced this output row, or None if that is unknown.
+        input_row is the dict that produced this output row, or None if that is unknown.
         """
         input_keys = self._rows[0]  # used only for its keys, since input_row may be None
         if name in input_keys:  # the key is not new
@@ -349,11 +349,12 @@ class _CallInputs:
             if old_key in removed:
                 removed.insert(0, old_key)
         for column in removed:
-            row = self._unchanged[column].get(id(value))
-            if row is None:
+            # Any source row with this value in the column will do for the Copy. It need not be input_row.
+            row_number = self._unchanged[column].get(id(value))
+            if row_number is None:
                 continue
-            if input_row is None or input_row.get(column) is value:
-                return Copy(column, row, value)
+            if input_row is None or input_row.get(column) is value:  # input_row is the evidence of the rename
+                return Copy(column, row_number, value)
         return None
 
     def _as_code(self, name: str, value: Sample) -> Code | None:

@@ -62,7 +62,11 @@ class ImageDecoder:
         return lazy_images.lazy(Content(bytes(encoded), mode, size, self._decode))
 
     def stream_rows(self, payload: bytearray) -> Sequence[Sample]:
-        """Return the rows of a Stream's payload. Call finish after the batch."""
+        """Return a Stream's rows for the Loader's transform or the batch. Call finish after the batch.
+
+        Accessing a row with images decodes those of all later rows too. The Stream's own transform runs earlier, and
+        gets its images from `undecoded` instead.
+        """
         pending: list[Content] = []  # image() adds each image here, and _BulkDecodedRows decodes and removes them
 
         def image(encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
