@@ -21,7 +21,7 @@ func (s *Set) Units() ([]int, error) {
 		cause = "calling weighted or mix"
 	}
 	if cause != "" {
-		return nil, s.errorf("cannot split by shard after %s, because the rows are no longer grouped by shard; "+
+		return nil, s.errorf("cannot split by shard because %s rearranges the rows across shards; "+
 			"split the original dataset first", cause)
 	}
 	return slices.DeleteFunc(slices.Clone(s.sizes.Units), func(n int) bool { return n == 0 }), nil
