@@ -357,5 +357,5 @@ func TestAppend(t *testing.T) {
 func TestColumnOnADevice(t *testing.T) {
 	b := &batch.Batch{Addr: 4096}
 	panics(t, "the host cannot access", func() { b.Column("x") })
-	panics(t, "already released or is in device memory", func() { b.Retain() })
+	panics(t, "already released, is in device memory", func() { b.Retain() })
 }

@@ -37,7 +37,7 @@ func TestFallbackIsPrivate(t *testing.T) {
 	if err := errors.Join(os.RemoveAll(fallback()), os.Symlink(t.TempDir(), fallback())); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Root(""); err == nil || !strings.Contains(err.Error(), "symbolic link; set SHARDFEED_CACHE") {
+	if _, err := Root(""); err == nil || !strings.Contains(err.Error(), "symbolic link, not a directory; set SHARDFEED_CACHE") {
 		t.Errorf("a link: %v", err)
 	}
 }

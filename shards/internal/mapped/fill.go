@@ -37,7 +37,7 @@ func (t *Table) setFill(columns []ipcfile.Column) (err error) {
 	}
 	if len(unused) > 0 && !o.LooseFill {
 		return fault.Optionf("shards: fill values are specified for columns that are not read: %q; "+
-			"correct the column names, or remove these values",
+			"correct the column names, or remove these values from Options.Fill",
 			slices.Sorted(maps.Keys(unused)))
 	}
 	return nil

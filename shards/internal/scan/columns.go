@@ -210,7 +210,7 @@ func (h *columns) mismatch(c, to format.Column, b block) error {
 			"use Options.Types to specify a type that can represent all values of the column", b.path, c.Name, c, to, h.first)
 	}
 	return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
-		"convert the column to a single type (%s)", b.path, c.Name, c, to, h.first, useIndex)
+		"convert the column to a single type, or exclude it with Options.Columns (%s)", b.path, c.Name, c, to, h.first, useIndex)
 }
 
 // unify gives all runs of a window the same types, and returns them.

@@ -130,7 +130,7 @@ func (c *fileCopy) download(ctx context.Context, resp *http.Response) error {
 	} else if err != nil {
 		err = remote.BrokeOff(n, c.key.size, err)
 	} else if n != c.key.size {
-		err = fmt.Errorf("the downloaded file does not have the expected size of %d bytes: %w", c.key.size, remote.ErrChanged)
+		err = fmt.Errorf("the download is truncated or does not have the expected size of %d bytes: %w", c.key.size, remote.ErrChanged)
 	} else if sum != nil {
 		err = sum.Check()
 	}
