@@ -18,12 +18,10 @@ def checked(given: int | None, has_sampler: bool) -> int | None:
     return batches
 
 
-def compare(given: int | None, theirs: int, setting: str, has_sampler: bool) -> None:
+def compare(given: int | None, theirs: int, setting: str) -> None:
     """Raise ValueError if the Loader's accumulation (given) differs from a framework's setting (theirs)."""
     if given is not None and given != theirs:
-        # A custom sampler allows only accumulation=1, so don't suggest a larger value.
-        fix = "Omit the Loader's accumulation argument" if has_sampler else f"Pass accumulation={theirs} to the Loader"
         raise ValueError(
             f"The Loader's accumulation={given} does not match {setting}, which is {theirs}. "
-            f"{fix}, or change that setting."
+            f"Pass accumulation={theirs} to the Loader (or omit it, with a custom sampler), or change that setting."
         )

@@ -698,7 +698,7 @@ class Loader:
 
     def _compare_accumulation(self, theirs: int, setting: str) -> None:
         """Raise ValueError if the Loader was given another accumulation than a setting of its framework has."""
-        accumulating.compare(self._accumulation, theirs, setting, self._own is not None)
+        accumulating.compare(self._accumulation, theirs, setting)
 
     def _accumulates_as(self, state: Mapping[str, Any]) -> bool:
         """Report whether a state has the Loader's accumulation."""

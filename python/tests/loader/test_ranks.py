@@ -95,7 +95,7 @@ def test_look_at_a_batch_before_spawning(table, setenv):
     next(iter(loader))
     loader = pickle.loads(pickle.dumps(loader))
     setenv(RANK=1, WORLD_SIZE=2)
-    with pytest.warns(UserWarning, match="epoch 0 will restart"):
+    with pytest.warns(UserWarning, match="will restart epoch 0"):
         assert rows(loader) == share(table(100))
 
 
