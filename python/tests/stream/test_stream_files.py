@@ -108,7 +108,7 @@ def test_a_late_object_in_batches(tmp_path):
 @pytest.mark.filterwarnings("ignore:.*different tables")
 def test_another_table_or_a_lacking_named_column_is_an_error(tmp_path, transform, collate, later, columns):
     write(tmp_path, [{"id": 0, "x": 1}] * 3, [later] * 3)
-    with pytest.raises(ValueError, match="1.jsonl (has|is missing) column"):
+    with pytest.raises(ValueError, match="1.jsonl (has an unexpected|is missing) column"):
         take(load(Stream(tmp_path, transform, columns=columns), collate_rows=collate), 3)
 
 

@@ -231,7 +231,7 @@ def test_columns_that_change_their_form(corpus):
     "transform, batched, kind, message",
     [
         (lambda row: [1, 2], False, TypeError, "list of integers"),
-        (lambda row: ([1, 2], 3), False, TypeError, "returned tuple"),
+        (lambda row: ([1, 2], 3), False, TypeError, "a row of type tuple"),
         (lambda row: row, False, TypeError, r"a row with 'id' \(int\), 'text' \(str\)"),
         (lambda row: {"input_ids": row["text"]}, False, TypeError, "'input_ids', because it contains strings"),
         (lambda row: {"input_ids": list(row["text"])}, False, TypeError, "'input_ids', because it contains strings"),
@@ -248,7 +248,7 @@ def test_columns_that_change_their_form(corpus):
         ),
         (lambda rows: {"input_ids": [[1]] * len(rows)}, True, TypeError, "one dict per row"),
         (lambda rows: None, True, TypeError, "but got NoneType"),
-        (lambda rows: [[1]] * len(rows), True, TypeError, "returned list"),
+        (lambda rows: [[1]] * len(rows), True, TypeError, "a row of type list"),
     ],
 )
 def test_unfit_results(corpus, transform, batched, kind, message):
