@@ -167,7 +167,7 @@ def photo_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[T
     with tempfile.TemporaryDirectory(dir=job.scratch) as folder:
         meter = Meter()
         rows = write(job, Path(folder), workers)
-        speed = meter.rate(len(files), "photos")
+        speed = meter.rate(len(files), "images")
         require(rows == len(wanted), "the photos are not filtered")
         growth = size_of(Path(folder, "out").iterdir()) / size_of(iter(wanted))
     yield {"": speed, "output over the kept bytes": Figure(100 * growth, "%")}

@@ -136,7 +136,7 @@ def main() -> None:
 
     losses, unbroken = losses_of("run/checkpoint-9"), losses_of("unbroken/checkpoint-9")
     torch.testing.assert_close(losses, unbroken, rtol=0, atol=2e-4)
-    print(f"{len(losses)} losses, all as in an unbroken run")
+    print(f"{len(losses)} losses, the same as in an uninterrupted run")
 
     batch = batch_of(5, "run/checkpoint-3")
     print(f"step 5 had {sum(map(len, batch.origins))} documents. Those of its first 2 rows:")

@@ -74,7 +74,7 @@ def main() -> None:
         print("resumed on 3 ranks, to the end")
         expected = steps(whole)
         assert steps(killed) == expected and sum(map(len, expected.values())) == EPOCHS * ROWS
-        print(f"{EPOCHS * ROWS} samples in {len(expected)} steps: all as in a run that was not killed")
+        print(f"{EPOCHS * ROWS} samples in {len(expected)} steps: the same as in an uninterrupted run")
 
 
 if __name__ == "__main__":

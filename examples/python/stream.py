@@ -122,7 +122,7 @@ def compare(folder: Path, paths: list[str]) -> None:
     print(f"resumed on 3 ranks after {min(resumed)} steps")
     assert {**killed, **resumed} == {**resumed, **killed} == whole
     tokens = sum(len(row) for rows in whole.values() for row in rows)
-    print(f"{tokens} tokens in {len(whole)} steps: all as in a run that was not killed")
+    print(f"{tokens} tokens in {len(whole)} steps: the same as in an uninterrupted run")
 
 
 if __name__ == "__main__":

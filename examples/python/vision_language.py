@@ -154,10 +154,10 @@ def main() -> None:
     before = launch(2, Path("run"), kill=True)
     print(f"2 ranks were killed after step {max(before)}")
     after = launch(3, Path("run"))
-    print(f"3 ranks went on with step {min(after)}")
+    print(f"3 ranks resumed at step {min(after)}")
     for losses in before, after:
         torch.testing.assert_close(losses, {step: unbroken[step] for step in losses}, rtol=0, atol=1e-4)
-    print(f"{len({**before, **after})} losses, all as in an unbroken run")
+    print(f"{len({**before, **after})} losses, the same as in an uninterrupted run")
 
 
 if __name__ == "__main__":

@@ -85,7 +85,7 @@ func compare(paths []string) error {
 	}
 	maps.Copy(killed, resumed)
 	all := slices.Concat(slices.Collect(maps.Values(killed))...)
-	fmt.Printf("%d tokens in %d steps: all as in a run that was not killed\n", len(all), len(killed))
+	fmt.Printf("%d tokens in %d steps: the same as in an uninterrupted run\n", len(all), len(killed))
 	return nil
 }
 

@@ -24,7 +24,7 @@ func Example() {
 	// Output:
 	// killed 2 ranks after 27 steps
 	// resumed on 3 ranks after 20 steps
-	// 122880 tokens in 40 steps: all as in a run that was not killed
+	// 122880 tokens in 40 steps: the same as in an uninterrupted run
 }
 
 // The ids are those of Hugging Face's tokenizers for GPT-2.
