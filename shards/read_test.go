@@ -152,16 +152,22 @@ func TestReadRefuses(t *testing.T) {
 func TestReadAllocates(t *testing.T) {
 	s := open(t, small(1000).write(t, 100, 10), shards.Options{Alloc: &slabs{}})
 	count := func(samples []int) float64 {
-		return testing.AllocsPerRun(100, func() {
+		read := func() {
 			b, err := s.Read(t.Context(), batch.Step{Samples: samples})
 			if err != nil {
 				t.Fatal(err)
 			}
 			b.Release()
-		})
+		}
+		// The race detector drops items from a sync.Pool at random, which adds allocations to some reads.
+		fewest := math.Inf(1)
+		for range 100 {
+			fewest = min(fewest, testing.AllocsPerRun(1, read))
+		}
+		return fewest
 	}
 	one, many := count([]int{5}), count(rand.New(rand.NewPCG(5, 6)).Perm(1000))
-	if many > one+0.5 || one > 4 {
+	if many > one || one > 4 {
 		t.Errorf("%v allocations for a sample, %v for a thousand", one, many)
 	}
 }

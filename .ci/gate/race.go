@@ -37,7 +37,8 @@ func (p *plan) testConcurrentPackages() {
 	if p.canDetectRaces() {
 		p.addBuilt(p.raceStep("race", shared, "", core))
 		p.addBuilt(p.raceStep("race-pipeline", shared, " -run "+quote(ofPipelineWithRaces), []string{"./pipeline"}))
-		p.addBuilt(p.raceStep("race-others", shared, "", relaxed).atNight())
+		// Beside other steps on a slow machine, packages pipeline and shards exceed Go's default of 10 minutes.
+		p.addBuilt(p.raceStep("race-others", shared, " -timeout 30m", relaxed).atNight())
 		p.addBuilt(p.raceStep("race-timed", aloneLast, "", timed).atNight())
 	}
 }
