@@ -298,6 +298,9 @@ func bytesAllocatedBy(f func()) int {
 }
 
 func TestOpenCopiesRecordsOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("with the race detector, it takes long, and slices.Grow allocates each buffer twice")
+	}
 	const size = 64 << 20
 	texts := array.NewStringBuilder(memory.DefaultAllocator)
 	for range size / 128 {
