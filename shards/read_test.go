@@ -159,7 +159,10 @@ func TestReadAllocates(t *testing.T) {
 			}
 			b.Release()
 		}
-		// The race detector drops items from a sync.Pool at random, which adds allocations to some reads.
+		if !testing.Short() {
+			return testing.AllocsPerRun(100, read)
+		}
+		// The race detector, which runs with -short, drops items from a sync.Pool at random. That adds allocations to some reads.
 		fewest := math.Inf(1)
 		for range 100 {
 			fewest = min(fewest, testing.AllocsPerRun(1, read))
