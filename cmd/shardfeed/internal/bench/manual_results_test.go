@@ -127,14 +127,29 @@ func (m *manualResults) hardwareText() string {
 	exceptions := map[string][]string{}
 	for _, r := range m.Recipes {
 		if r.Hardware != "" {
-			exceptions[r.Hardware] = append(exceptions[r.Hardware], "`"+r.Name+"`")
+			exceptions[r.Hardware] = append(exceptions[r.Hardware], r.Name)
 		}
 	}
 	text := "Unless noted, each row is from an idle virtual machine with " + m.Hardware + "."
 	for _, hardware := range slices.Sorted(maps.Keys(exceptions)) {
-		text += " These rows are from one with " + hardware + " instead: " + strings.Join(exceptions[hardware], ", ") + "."
+		text += " These rows are from one with " + hardware + " instead: " + describeRows(exceptions[hardware]) + "."
 	}
 	return text + "\n"
+}
+
+// describeRows lists recipes by name. If they include all rows about slow storage, it names that section instead.
+func describeRows(recipes []string) string {
+	var names, namesOutsideSection []string
+	for _, recipe := range recipes {
+		names = append(names, "`"+recipe+"`")
+		if !slices.ContainsFunc(waitRows, func(row waitRow) bool { return row.recipe == recipe }) {
+			namesOutsideSection = append(namesOutsideSection, "`"+recipe+"`")
+		}
+	}
+	if hasWholeSection := len(names)-len(namesOutsideSection) == len(waitRows); hasWholeSection {
+		names = append([]string{"all rows in [Data stalls on slow storage](#data-stalls-on-slow-storage)"}, namesOutsideSection...)
+	}
+	return strings.Join(names, ", ")
 }
 
 // hardwareOf names the machines on which the given recipes were measured.
@@ -162,6 +177,22 @@ func TestMergeResults(t *testing.T) {
 		if got := m.hardwareOf(strings.Fields(recipes)); got != want {
 			t.Errorf("hardware of %s: got %q, want %q", recipes, got, want)
 		}
+	}
+}
+
+func TestDescribeRows(t *testing.T) {
+	recipes := []string{"other"}
+	for _, row := range waitRows {
+		recipes = append(recipes, row.recipe)
+	}
+	want := "all rows in [Data stalls on slow storage](#data-stalls-on-slow-storage), `other`"
+	if got := describeRows(recipes); got != want {
+		t.Errorf("with the whole section: got %q, want %q", got, want)
+	}
+	allButOne := recipes[:len(recipes)-1]
+	want = "`" + strings.Join(allButOne, "`, `") + "`"
+	if got := describeRows(allButOne); got != want {
+		t.Errorf("with a part of the section: got %q, want %q", got, want)
 	}
 }
 

@@ -39,12 +39,13 @@ func TestPerformancePage(t *testing.T) {
 	}
 	var m manualResults
 	noError(t, json.Unmarshal([]byte(readText(t, referenceDir, "results.json")), &m))
+	m.requireWaitResults(t)
 
 	page := readText(t, referenceDir, "performance.md")
 	for name, text := range map[string]string{
 		"hardware":   m.hardwareText(),
-		"waits":      m.waitTable(t, m.timeLost),
-		"memory":     m.waitTable(t, m.memory),
+		"waits":      m.waitTable(m.timeLost),
+		"memory":     m.waitTable(m.memory),
 		"settings":   m.settingsTable(),
 		"pace":       m.paceTable(t),
 		"dataloader": m.ratioTable(t, dataLoaderRows),

@@ -8,8 +8,10 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 )
 
+type waitRow struct{ recipe, workload, storage string }
+
 // waitRows are the rows of the tables about slow storage.
-var waitRows = []struct{ recipe, workload, storage string }{
+var waitRows = []waitRow{
 	{"wait-imagefolder-sshfs", "`ImageFolder`", "sshfs"},
 	{"wait-imagefolder-rclone", "`ImageFolder`", "rclone"},
 	{"wait-imagefolder", "`ImageFolder`", "simulated mount"},
@@ -39,14 +41,25 @@ func (m *manualResults) hasResult(recipe, system string) bool {
 	return m.figure(recipe, "lost").values(system) != nil
 }
 
+// requireWaitResults stops the test unless every loader has finished every row about slow storage.
+func (m *manualResults) requireWaitResults(t *testing.T) {
+	for _, row := range waitRows {
+		systems := []string{"shardfeed", fourWorkers, moreWorkers, "Grain"}
+		if strings.HasPrefix(row.recipe, "wait-ahead-") { // Only the recipes for read_ahead run the thread pool.
+			systems = append(systems, threadPool)
+		}
+		for _, system := range systems {
+			if !m.hasResult(row.recipe, system) {
+				t.Fatalf("results.json has no result of %s for %s", system, row.recipe)
+			}
+		}
+	}
+}
+
 // tunedPyTorch returns the system that has PyTorch's best number of workers for a recipe.
 func (m *manualResults) tunedPyTorch(recipe string) string {
 	lost := m.figure(recipe, "lost")
-	four, more := lost.values(fourWorkers), lost.values(moreWorkers)
-	if four == nil {
-		return moreWorkers
-	}
-	if more == nil || medianOf(four) < medianOf(more) {
+	if medianOf(lost.values(fourWorkers)) < medianOf(lost.values(moreWorkers)) {
 		return fourWorkers
 	}
 	return moreWorkers
@@ -66,23 +79,17 @@ func (m *manualResults) memory(recipe, system string) string {
 }
 
 // waitTable returns a table with a column for each loader. It calls format for each cell that has a result.
-func (m *manualResults) waitTable(t *testing.T, format func(recipe, system string) string) string {
+func (m *manualResults) waitTable(format func(recipe, system string) string) string {
 	table := tableHead("Workload", "Storage", "shardfeed", "PyTorch, 4 workers", "PyTorch, tuned", "Grain, tuned",
 		"PyTorch, thread pool")
 	for _, row := range waitRows {
-		if !m.hasResult(row.recipe, "shardfeed") {
-			t.Fatalf("results.json has no result for %s", row.recipe)
-		}
 		cells := []string{row.workload, row.storage}
 		for _, system := range []string{"shardfeed", fourWorkers, m.tunedPyTorch(row.recipe), "Grain", threadPool} {
-			switch {
-			case m.hasResult(row.recipe, system):
-				cells = append(cells, format(row.recipe, system))
-			case system == threadPool && !strings.HasPrefix(row.recipe, "wait-ahead-"): // Only the recipes for read_ahead run it.
-				cells = append(cells, "")
-			default:
-				cells = append(cells, "stopped")
+			cell := ""
+			if m.hasResult(row.recipe, system) {
+				cell = format(row.recipe, system)
 			}
+			cells = append(cells, cell)
 		}
 		table += tableRow(cells...)
 		if m.hasResult(row.recipe, interleaved) {
@@ -95,9 +102,6 @@ func (m *manualResults) waitTable(t *testing.T, format func(recipe, system strin
 
 // setting returns a peer's number of workers or threads, and the num_proc of datasets. Either may be "".
 func (m *manualResults) setting(recipe, system string) (count, numProc string) {
-	if !m.hasResult(recipe, system) {
-		return "", ""
-	}
 	if system == fourWorkers {
 		return "4", ""
 	}
@@ -121,7 +125,7 @@ func (m *manualResults) settingsTable() string {
 }
 
 // waitChart draws the README's chart.
-func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
+func (m *manualResults) waitChart(*testing.T) (png, svg []byte, err error) {
 	var bars []chart.Bar
 	for _, group := range []struct{ recipe, title, change string }{
 		{"wait-imagefolder-sshfs", "ImageFolder", "only the import changes"},
@@ -136,9 +140,6 @@ func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
 			systems = append(systems, threadPool)
 		}
 		for i, system := range systems {
-			if !m.hasResult(group.recipe, system) {
-				t.Fatalf("results.json has no result of %s for %s, which the chart shows", system, group.recipe)
-			}
 			bar := m.figure(group.recipe, "lost").bar(system)
 			bar.Label = twoDigits(bar.Value) + " s"
 			if i == 0 {
