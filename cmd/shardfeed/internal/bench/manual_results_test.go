@@ -132,22 +132,24 @@ func (m *manualResults) hardwareText() string {
 	}
 	text := "Unless noted, each row is from an idle virtual machine with " + m.Hardware + "."
 	for _, hardware := range slices.Sorted(maps.Keys(exceptions)) {
-		text += " These rows are from one with " + hardware + " instead: " + describeRows(exceptions[hardware]) + "."
+		text += " The rows of " + describeRows(exceptions[hardware]) + " are from one with " + hardware + "."
 	}
 	return text + "\n"
 }
 
 // describeRows lists recipes by name. If they include all rows about slow storage, it names that section instead.
 func describeRows(recipes []string) string {
-	var names, namesOutsideSection []string
+	inSection := func(recipe string) bool {
+		return slices.ContainsFunc(waitRows, func(row waitRow) bool { return row.recipe == recipe })
+	}
+	sectionIsIncomplete := slices.ContainsFunc(waitRows, func(row waitRow) bool { return !slices.Contains(recipes, row.recipe) })
+	var names []string
+	if !sectionIsIncomplete {
+		names = append(names, "[Data stalls on slow storage](#data-stalls-on-slow-storage)")
+		recipes = slices.DeleteFunc(slices.Clone(recipes), inSection)
+	}
 	for _, recipe := range recipes {
 		names = append(names, "`"+recipe+"`")
-		if !slices.ContainsFunc(waitRows, func(row waitRow) bool { return row.recipe == recipe }) {
-			namesOutsideSection = append(namesOutsideSection, "`"+recipe+"`")
-		}
-	}
-	if hasWholeSection := len(names)-len(namesOutsideSection) == len(waitRows); hasWholeSection {
-		names = append([]string{"all rows in [Data stalls on slow storage](#data-stalls-on-slow-storage)"}, namesOutsideSection...)
 	}
 	return strings.Join(names, ", ")
 }
@@ -169,7 +171,7 @@ func TestMergeResults(t *testing.T) {
 	measured := `{"hardware": "B", "recipes": [{"name": "new"}, {"name": "again"}]}`
 	var m manualResults
 	noError(t, json.Unmarshal(mergeResults(t, stored, measured), &m))
-	want := "Unless noted, each row is from an idle virtual machine with A. These rows are from one with B instead: `again`, `new`.\n"
+	want := "Unless noted, each row is from an idle virtual machine with A. The rows of `again`, `new` are from one with B.\n"
 	if got := m.hardwareText(); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -185,7 +187,7 @@ func TestDescribeRows(t *testing.T) {
 	for _, row := range waitRows {
 		recipes = append(recipes, row.recipe)
 	}
-	want := "all rows in [Data stalls on slow storage](#data-stalls-on-slow-storage), `other`"
+	want := "[Data stalls on slow storage](#data-stalls-on-slow-storage), `other`"
 	if got := describeRows(recipes); got != want {
 		t.Errorf("with the whole section: got %q, want %q", got, want)
 	}

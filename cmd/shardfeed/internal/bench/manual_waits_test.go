@@ -48,9 +48,14 @@ func (m *manualResults) requireWaitResults(t *testing.T) {
 		if strings.HasPrefix(row.recipe, "wait-ahead-") { // Only the recipes for read_ahead run the thread pool.
 			systems = append(systems, threadPool)
 		}
+		if row.recipe == "wait-parquet-large" {
+			systems = append(systems, interleaved)
+		}
 		for _, system := range systems {
-			if !m.hasResult(row.recipe, system) {
-				t.Fatalf("results.json has no result of %s for %s", system, row.recipe)
+			for _, figure := range []string{"lost", "busy cores", "memory"} {
+				if m.figure(row.recipe, figure).values(system) == nil {
+					t.Fatalf("results.json lacks the figure %q of %s for %s", figure, system, row.recipe)
+				}
 			}
 		}
 	}
