@@ -51,7 +51,7 @@ class _PreviousIteration(NamedTuple):
 
     iterator: Callable[[], object]  # a weak reference
     record: Record
-    ahead: int  # its value of Position.ahead
+    prefetched: int  # the number of its batches that Accelerate has read, but the training loop has not received
 
 
 class Position:
@@ -110,11 +110,12 @@ class Position:
 
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""
-        self._rewind_log.begin_iteration(record)
         if self.current is None:
             self._previous = None
         else:
-            self._previous = _PreviousIteration(self.iterator, self.current, self.ahead)
+            prefetched = self.current.given - self._batches_received(self.current)
+            self._previous = _PreviousIteration(self.iterator, self.current, prefetched)
+        self._rewind_log.begin_iteration(record)
         self.current = record
         self.iterator = weakref.ref(iterator)
         self.ahead = 0
@@ -136,14 +137,25 @@ class Position:
         if self._resumed is None:
             return
         resumed_record, resumed_at = self._resumed
-        stopped_after_one_batch = resumed_record is record and record.given == resumed_at + 1 and not record.over
+        used_state = resumed_record is record and record.given > resumed_at
         is_abandoned = self.iterator() in (None, next_iterator)  # its iterator is gone, or is being reused
-        if stopped_after_one_batch and is_abandoned:
+        if used_state and is_abandoned and self._is_peek(record, began_at=resumed_at):
             warn(
                 f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because an earlier "
                 "iterator used up the loaded state and stopped after one batch. If you call next(iter(loader)) to "
                 "inspect a batch, move that call before load_state_dict."
             )
+
+    def _is_peek(self, record: Record, began_at: int) -> bool:
+        """Report whether the program took at most one step from the current iteration, and left batches in it."""
+        received = self._batches_received(record)
+        has_batches_left = received < record.given or not record.over
+        return received - began_at <= _batches_per_step(self.ahead) and has_batches_left
+
+    def _batches_received(self, record: Record) -> int:
+        """Return the current iteration's `given`, without the batches that Accelerate has prefetched."""
+        _, progress = self._rewind_log.rewound(record, back=0, prefetched=self.ahead)
+        return progress.given
 
     def use_loaded(self, record: Record) -> None:
         """Consume the pending state, when the resumed iteration is about to deliver its first batch."""
@@ -287,12 +299,12 @@ class Position:
         if self.iterator() is not None:  # the newest iterator still exists, so it may read more batches
             return
         outer = self._previous
-        newest_was_peek = self.current.given <= 1 and not self.current.over
         # A live iterator alone doesn't prove a running loop: `it = iter(loader); next(it)` leaves one behind too.
-        outer_is_running = outer.iterator() is not None and outer.record.given > 1
-        if newest_was_peek and outer_is_running:
-            self._rewind_log.drop_last_call_of(self.current)
-            self.iterator, self.current, self.ahead = outer.iterator, outer.record, outer.ahead
+        outer_took_several_steps = outer.record.given - outer.prefetched > _batches_per_step(outer.prefetched)
+        outer_is_running = outer.iterator() is not None and outer_took_several_steps
+        if outer_is_running and self._is_peek(self.current, began_at=0):
+            self._rewind_log.drop_last_calls_of(self.current)
+            self.iterator, self.current, self.ahead = outer.iterator, outer.record, outer.prefetched
             self._previous = None
 
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:
@@ -300,6 +312,14 @@ class Position:
         # After a resume, the samplers use saved copies of any global generators that the program has not restored.
         with self.shuffling.drawing(self.shuffling.unrestored_generators()):
             return samplers.snapshot()
+
+
+def _batches_per_step(prefetched: int) -> int:
+    """Return how many batches a training step takes from the loader.
+
+    That is 1, unless Accelerate's dispatcher reads a batch for each rank. Accelerate prefetches one whole step.
+    """
+    return max(1, prefetched)
 
 
 def _measure(record: Record, samplers: SamplerStack) -> None:

@@ -58,12 +58,13 @@ class RewindLog:
             raise ValueError(f"The back argument is too large: state_dict() currently accepts at most back={max_back}.")
         return self._calls[-back]
 
-    def drop_last_call_of(self, record: Record) -> None:
-        """Forget the last call, if it belongs to this record's iteration."""
-        if self._calls:
+    def drop_last_calls_of(self, record: Record) -> None:
+        """Forget the calls at the end of the log that belong to this record's iteration."""
+        while self._calls:
             last_record, _ = self._calls[-1]
-            if last_record is record:
-                self._calls.pop()
+            if last_record is not record:
+                return
+            self._calls.pop()
 
     def clear(self) -> None:
         """Forget all calls."""

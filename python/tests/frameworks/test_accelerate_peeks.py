@@ -1,0 +1,59 @@
+"""A peek, next(iter(loader)), has the same effect under Accelerate, which prefetches a batch, as without it."""
+
+import warnings
+from itertools import islice, product
+
+import pytest
+
+import shardfeed
+
+torch = pytest.importorskip("torch")
+accelerate = pytest.importorskip("accelerate")
+
+BATCHES = 6
+
+
+@pytest.fixture(params=["plain", "sharded", "dispatched"])
+def make_loader(request):
+    def make():
+        generator = torch.Generator().manual_seed(0)
+        loader = shardfeed.DataLoader(range(2 * BATCHES), 2, shuffle=True, generator=generator)
+        if request.param == "plain":
+            return loader
+        config = accelerate.DataLoaderConfiguration(dispatch_batches=request.param == "dispatched")
+        return accelerate.Accelerator(cpu=True, dataloader_config=config).prepare(loader)
+
+    yield make
+    accelerate.state.AcceleratorState._reset_state(reset_partial_state=True)
+
+
+@pytest.mark.parametrize(
+    "saved_after, taken, is_peek",
+    [(1, 1, True), (BATCHES - 2, 1, True), (1, 2, False), (BATCHES - 2, 2, False), (BATCHES - 1, 1, False)],
+)
+def test_warns_only_if_a_peek_used_the_loaded_state(make_loader, saved_after, taken, is_peek):
+    first = make_loader()
+    for _ in islice(first, saved_after):
+        state = first.state_dict()
+    loader = make_loader()
+    loader.load_state_dict(state)
+    list(islice(loader, taken))
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        list(loader)
+    advice = [str(warning.message) for warning in caught if "used up the loaded state" in str(warning.message)]
+    assert len(advice) == is_peek
+    assert all(f"resuming at batch {saved_after}," in message for message in advice)
+
+
+@pytest.mark.parametrize("peek_after, back", [*product([2, 3, BATCHES - 1], [0, 1]), (BATCHES, 1)])
+def test_a_peek_within_a_loop_leaves_the_position(make_loader, peek_after, back):
+    loader, batches = make_loader(), []
+    for batch in loader:
+        batches.append(batch.tolist())
+        if len(batches) == peek_after:
+            next(iter(loader))
+            state = loader.state_dict(back=back)
+    resumed = make_loader()
+    resumed.load_state_dict(state)
+    assert [batch.tolist() for batch in resumed] == batches[peek_after - back :]
