@@ -1,7 +1,8 @@
 """Track a DataLoader's position across iterations, and implement state_dict and load_state_dict.
 
 An iteration is one `for batch in loader`, and is described by a Record (record.py). record.given counts the batches
-delivered to the training loop. A peek is an iteration that reads only one batch, as in next(iter(loader)).
+that its iterator has returned. The training loop has received all of those, except any that Accelerate has prefetched.
+A peek is an iteration from which the program takes only one step, as in next(iter(loader)).
 
 A Position sees these calls, in this order:
 
@@ -113,7 +114,9 @@ class Position:
         if self.current is None:
             self._previous = None
         else:
-            prefetched = self.current.given - self._batches_received(self.current)
+            # self.ahead may include a call that raised StopIteration. begin_iteration drops that call from the log,
+            # so count the batches first. Afterwards, the log has one call for each of them.
+            prefetched = self.current.given - self._batches_received()
             self._previous = _PreviousIteration(self.iterator, self.current, prefetched)
         self._rewind_log.begin_iteration(record)
         self.current = record
@@ -124,7 +127,7 @@ class Position:
 
     def leave(self, samplers: SamplerStack, iterator: object) -> None:
         """Save the generator and sampler states in the current record, before `iterator` starts the next iteration."""
-        self._forget_peek()
+        self.forget_peek()
         record = self.current
         if record is None:
             return
@@ -137,24 +140,25 @@ class Position:
         if self._resumed is None:
             return
         resumed_record, resumed_at = self._resumed
-        used_state = resumed_record is record and record.given > resumed_at
         is_abandoned = self.iterator() in (None, next_iterator)  # its iterator is gone, or is being reused
-        if used_state and is_abandoned and self._is_peek(record, began_at=resumed_at):
+        if resumed_record is record and is_abandoned and self._is_peek(began_at=resumed_at):
             warn(
                 f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because an earlier "
                 "iterator used up the loaded state and stopped after one batch. If you call next(iter(loader)) to "
                 "inspect a batch, move that call before load_state_dict."
             )
 
-    def _is_peek(self, record: Record, began_at: int) -> bool:
+    def _is_peek(self, began_at: int = 0) -> bool:
         """Report whether the program took at most one step from the current iteration, and left batches in it."""
-        received = self._batches_received(record)
-        has_batches_left = received < record.given or not record.over
-        return received - began_at <= _batches_per_step(self.ahead) and has_batches_left
+        assert self.current is not None
+        received = self._batches_received()
+        has_batches_left = received < self.current.given or not self.current.over
+        return has_batches_left and not _is_several_steps(received - began_at, self.ahead)
 
-    def _batches_received(self, record: Record) -> int:
+    def _batches_received(self) -> int:
         """Return the current iteration's `given`, without the batches that Accelerate has prefetched."""
-        _, progress = self._rewind_log.rewound(record, back=0, prefetched=self.ahead)
+        assert self.current is not None
+        _, progress = self._rewind_log.rewound(self.current, back=0, prefetched=self.ahead)
         return progress.given
 
     def use_loaded(self, record: Record) -> None:
@@ -165,14 +169,16 @@ class Position:
 
     def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
         """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
-        self._rewind_log.add(record, before, at_end)
         if record is not self.current:  # the program alternates between several iterators
+            if self.current is not None and self.iterator() is None and self._is_peek():
+                self._rewind_log.drop_last_calls_of(self.current)  # so that `back` cannot rewind into the peek
             self.current = record
             self.iterator = weakref.ref(iterator)
+        self._rewind_log.add(record, before, at_end)
 
     def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
         """Return the state_dict, rewound by `back` calls to next() and by any batches that a framework prefetched."""
-        self._forget_peek()
+        self.forget_peek()
         if self.is_untracked and self.pending is None:
             self.warn_once(
                 "This DataLoader uses PyTorch's iterator, so its state_dict does not record a position. Resuming "
@@ -292,7 +298,7 @@ class Position:
         keeps_dataset = record.persistent or not record.workers  # new workers would get new copies of it
         return keeps_dataset and DatasetState(samplers.outer).is_usable
 
-    def _forget_peek(self) -> None:
+    def forget_peek(self) -> None:
         """If the newest iteration was a peek inside another running iteration, make the outer one current again."""
         if self._previous is None or self.current is None:
             return
@@ -300,9 +306,9 @@ class Position:
             return
         outer = self._previous
         # A live iterator alone doesn't prove a running loop: `it = iter(loader); next(it)` leaves one behind too.
-        outer_took_several_steps = outer.record.given - outer.prefetched > _batches_per_step(outer.prefetched)
+        outer_took_several_steps = _is_several_steps(outer.record.given - outer.prefetched, outer.prefetched)
         outer_is_running = outer.iterator() is not None and outer_took_several_steps
-        if outer_is_running and self._is_peek(self.current, began_at=0):
+        if outer_is_running and self._is_peek():
             self._rewind_log.drop_last_calls_of(self.current)
             self.iterator, self.current, self.ahead = outer.iterator, outer.record, outer.prefetched
             self._previous = None
@@ -314,12 +320,13 @@ class Position:
             return samplers.snapshot()
 
 
-def _batches_per_step(prefetched: int) -> int:
-    """Return how many batches a training step takes from the loader.
+def _is_several_steps(batches: int, prefetched: int) -> bool:
+    """Report whether a number of batches is more than one training step takes.
 
-    That is 1, unless Accelerate's dispatcher reads a batch for each rank. Accelerate prefetches one whole step.
+    A step takes one batch, unless Accelerate's dispatcher reads one for each rank. Accelerate prefetches a whole step,
+    so `prefetched` is the size of a step if it is not 0.
     """
-    return max(1, prefetched)
+    return batches > max(1, prefetched)
 
 
 def _measure(record: Record, samplers: SamplerStack) -> None:

@@ -159,7 +159,7 @@ class Record:
 
     @property
     def given(self) -> int:
-        """The number of batches that the training loop has received."""
+        """The number of batches that the iterator has returned."""
         return self.progress.given
 
     @property

@@ -192,6 +192,7 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
                 position.measure(adapter.base_dataloader)
                 note_epoch(position.current, vars(adapter).get("iteration"))
             yield batch
+            position.forget_peek()  # after the last step, no further next() would make this iteration current again
     finally:
         adapter.skip_batches = discarded
         notes.running = False

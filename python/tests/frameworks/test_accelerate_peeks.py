@@ -57,3 +57,43 @@ def test_a_peek_within_a_loop_leaves_the_position(make_loader, peek_after, back)
     resumed = make_loader()
     resumed.load_state_dict(state)
     assert [batch.tolist() for batch in resumed] == batches[peek_after - back :]
+
+
+@pytest.mark.parametrize("peek_after", [1, 3, BATCHES - 1])
+def test_back_skips_a_peek_of_an_earlier_step(make_loader, peek_after):
+    loader, batches = make_loader(), []
+    for batch in loader:
+        batches.append(batch.tolist())
+        if len(batches) == peek_after:
+            next(iter(loader))
+        elif len(batches) == peek_after + 1:
+            state = loader.state_dict(back=2)
+    resumed = make_loader()
+    resumed.load_state_dict(state)
+    assert [batch.tolist() for batch in resumed] == batches[peek_after - 1 :]
+
+
+def test_a_peek_in_the_last_step_leaves_the_epoch_finished(make_loader):
+    loader = make_loader()
+    for step, _ in enumerate(loader, 1):
+        if step == BATCHES:
+            next(iter(loader))
+    resumed = make_loader()
+    resumed.load_state_dict(loader.state_dict())
+    assert [batch.tolist() for batch in resumed] == [batch.tolist() for batch in loader]
+
+
+def test_an_iterator_left_by_a_peek_is_not_a_running_loop(make_loader):
+    def two_iterations(loader):
+        left_behind = iter(loader)
+        next(left_behind)
+        return left_behind, iter(loader)
+
+    expected = [batch.tolist() for batch in two_iterations(make_loader())[1]]
+    loader = make_loader()
+    _left_behind, loop = two_iterations(loader)
+    next(loop)
+    del loop
+    resumed = make_loader()
+    resumed.load_state_dict(loader.state_dict())
+    assert [batch.tolist() for batch in resumed] == expected[1:]

@@ -154,6 +154,22 @@ def skips_in_a_loader_that_is_not_prepared(data):
     assert values(loader) == want
 
 
+def ignores_a_peek_within_a_loop(**options):
+    def prepare():
+        accelerator = Accelerator(dataloader_config=DataLoaderConfiguration(**options))
+        return accelerator.prepare(DataLoader(Rows(noisy=False), 2))
+
+    loader, epoch = prepare(), []
+    for batch in loader:
+        epoch += values([batch])
+        if len(epoch) == 3:
+            next(iter(loader))
+            state = loader.state_dict()
+    resumed = prepare()
+    resumed.load_state_dict(state)
+    assert values(resumed) == epoch[3:]
+
+
 def leaves_other_loaders_alone():
     loader = Accelerator().prepare(torch.utils.data.DataLoader(Rows(), 3))
     for adapter in loader, skip_first_batches(loader, 1):
@@ -179,6 +195,8 @@ def check(rank, world):
         resumes(lambda: DataLoader(Stream(), 8), split_batches=True)
         resumes(lambda: DataLoader(Stream(), 4), dispatch_batches=False)
         resumes_without_registering()
+        ignores_a_peek_within_a_loop()
+        ignores_a_peek_within_a_loop(dispatch_batches=True)
         skips_without_a_state()
         skips_in_a_loader_that_is_not_prepared(Rows(noisy=False))
         skips_in_a_loader_that_is_not_prepared(Stream())
