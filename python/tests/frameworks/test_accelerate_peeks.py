@@ -1,11 +1,11 @@
 """A peek, next(iter(loader)), has the same effect under Accelerate, which prefetches a batch, as without it."""
 
-import warnings
 from itertools import islice, product
 
 import pytest
 
 import shardfeed
+from warned import warns_once
 
 torch = pytest.importorskip("torch")
 accelerate = pytest.importorskip("accelerate")
@@ -38,12 +38,9 @@ def test_warns_only_if_a_peek_used_the_loaded_state(make_loader, saved_after, ta
     loader = make_loader()
     loader.load_state_dict(state)
     list(islice(loader, taken))
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
+    advice = ("used up the loaded state", f"resuming at batch {saved_after},") if is_peek else ()
+    with warns_once(*advice):
         list(loader)
-    advice = [str(warning.message) for warning in caught if "used up the loaded state" in str(warning.message)]
-    assert len(advice) == is_peek
-    assert all(f"resuming at batch {saved_after}," in message for message in advice)
 
 
 @pytest.mark.parametrize("peek_after, back", [*product([2, 3, BATCHES - 1], [0, 1]), (BATCHES, 1)])
