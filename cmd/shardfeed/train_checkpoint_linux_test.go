@@ -123,8 +123,11 @@ func TestTrainReadOnly(t *testing.T) {
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()
-	if cmd.ProcessState.ExitCode() != 1 || stdout.Len() > 0 || !strings.Contains(stderr.String(), "directory "+dir+" is not writable") {
-		t.Errorf("%v: %s%s", err, stdout.String(), stderr.String())
+	if cmd.ProcessState.ExitCode() != 1 || stdout.Len() > 0 {
+		t.Errorf("train ended with %v and printed %q, want exit status 1 and no output", err, stdout.String())
+	}
+	if want := "cannot write to directory " + dir; !strings.Contains(stderr.String(), want) {
+		t.Errorf("train reported %q, want %q", stderr.String(), want)
 	}
 }
 

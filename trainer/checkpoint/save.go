@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
@@ -42,8 +43,8 @@ func Lock(dir string) error {
 	if err == nil || errors.Is(err, errors.ErrUnsupported) {
 		name := filepath.Join(dir, temporary+Latest)
 		os.Remove(name) // a killed process may have left it
-		if err := errors.Join(os.WriteFile(name, nil, 0o666), os.Remove(name)); err != nil {
-			return fmt.Errorf("checkpoint: directory %s is not writable: %w; use a different directory", dir, err)
+		if err := cmp.Or(os.WriteFile(name, nil, 0o666), os.Remove(name)); err != nil {
+			return fmt.Errorf("checkpoint: %w", atomicdir.Unwritable(dir, err))
 		}
 		if err := atomicdir.CheckInside(dir, filesPerCheckpoint); err != nil {
 			return fmt.Errorf("checkpoint: cannot save checkpoints: %w", err)
@@ -87,7 +88,15 @@ func create(dir string) error {
 	if err := disk.CheckOutput(dir); err != nil {
 		return err
 	}
-	return saver{}.mkdirAll(dir)
+	return explainUnwritable(dir, saver{}.mkdirAll(dir))
+}
+
+// explainUnwritable adds advice to err if it means that dir is not writable. It returns other errors unchanged.
+func explainUnwritable(dir string, err error) error {
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
+		return atomicdir.Unwritable(dir, err)
+	}
+	return err
 }
 
 // Unlock releases the lock of dir.
@@ -162,7 +171,7 @@ func (s saver) save(dir string, c Checkpoint, keep int) error {
 		return fmt.Errorf("checkpoint: failed to encode the state for step %d: %w", c.Step, err)
 	}
 	if err := s.publish(dir, c.Step, c.Tensors, state); err != nil {
-		return fmt.Errorf("checkpoint: failed to save step %d: %w", c.Step, err)
+		return fmt.Errorf("checkpoint: failed to save step %d: %w", c.Step, explainUnwritable(dir, err))
 	}
 	if err := s.prune(dir, keep, c.Step); err != nil {
 		return fmt.Errorf("checkpoint: step %d was saved, but old files may remain: %w: %w", c.Step, ErrCleanup, err)
@@ -180,7 +189,7 @@ func (s saver) amend(dir string, step, keep int, change func(*stateFile)) error 
 	file, err := readState(filepath.Join(path, stateName), step)
 	if err == nil {
 		change(&file)
-		err = s.replaceState(dir, path, file)
+		err = explainUnwritable(dir, s.replaceState(dir, path, file))
 	}
 	if err != nil {
 		return fmt.Errorf("checkpoint: failed to save the metric for step %d: %w", step, err)

@@ -129,7 +129,7 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// Lock creates the directory, and fails if it is not writable.
+// Lock creates the directory, and leaves no files in it.
 func TestLock(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "dir")
 	if err := Lock(dir); err != nil {
@@ -139,14 +139,33 @@ func TestLock(t *testing.T) {
 		t.Errorf("%v are left", got)
 	}
 	save(t, dir, content(1), 0)
+}
+
+// Every call that finds an unwritable directory gives the same message.
+func TestUnwritableDirectory(t *testing.T) {
 	if os.Geteuid() == 0 {
-		return // root can write everywhere
+		t.Skip("root can write everywhere")
 	}
-	if err := os.Chmod(dir, 0o555); err != nil {
-		t.Fatal(err)
+	used, empty := t.TempDir(), t.TempDir()
+	save(t, used, content(1), 0)
+	for _, dir := range []string{used, empty} {
+		if err := os.Chmod(dir, 0o555); err != nil {
+			t.Fatal(err)
+		}
+		defer os.Chmod(dir, 0o777)
 	}
-	defer os.Chmod(dir, 0o777)
-	if err := Lock(dir); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), dir+" is not writable") {
-		t.Errorf("a read-only directory: %v", err)
+	for _, dir := range []string{used, empty, filepath.Join(empty, "new")} {
+		_, claimErr := Claim(dir)
+		want := "cannot write to directory " + dir + ": "
+		for call, err := range map[string]error{
+			"Claim":     claimErr,
+			"Lock":      Lock(dir),
+			"Save":      Save(dir, content(2), 0),
+			"SetMetric": SetMetric(dir, 1, 0.5, 0),
+		} {
+			if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s(%s) = %v, want a permission error with %q", call, dir, err, want)
+			}
+		}
 	}
 }

@@ -140,7 +140,7 @@ func acquire(path string) (*os.File, error) {
 		}
 	}
 	if err != nil {
-		return nil, unwritable(path, err)
+		return nil, Unwritable(filepath.Dir(path), err)
 	}
 	if err := claim(f, path); err != nil {
 		f.Close()
@@ -169,13 +169,14 @@ func replace(f *os.File, path string) error {
 		return err
 	}
 	if err := os.Remove(path); err != nil {
-		return unwritable(path, err)
+		return Unwritable(filepath.Dir(path), err)
 	}
 	return errReplaced
 }
 
-func unwritable(path string, err error) error {
-	return fmt.Errorf("cannot write to directory %s: %w; use a different directory", filepath.Dir(path), err)
+// Unwritable returns the error for a directory in which a file could not be created or removed.
+func Unwritable(dir string, err error) error {
+	return fmt.Errorf("cannot write to directory %s: %w; use a different directory", dir, err)
 }
 
 // claim locks f, the open file at path.
