@@ -2,6 +2,8 @@ package main
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -26,7 +28,38 @@ func (p *plan) testREADME() {
 		verbose: true,
 		phase:   aloneFirst,
 	})
-	p.addBuilt(cachedGoTest("go", prefix+"go test", "./...", p.packages).in(aloneFirst))
+	p.addBuilt(cachedGoTest("go", prefix+p.checkCache+"go test", "./...", p.packages).in(aloneFirst))
+}
+
+// testAsRoot runs the README's tests as root in a container. Without --all, it runs only the packages whose tests depend on the user.
+func (p *plan) testAsRoot() {
+	if p.asRoot == "" {
+		return
+	}
+	patterns := "./..."
+	if !p.nightlySteps {
+		patterns = strings.Join(userDependentPackages(p.packages), " ")
+	}
+	command := p.onLoopback + p.asRoot + p.checkCache + "go test -vet=off " + patterns
+	p.addBuilt(uncachedGoTest("go-root", command, goInputs(patterns)))
+}
+
+// dependsOnUser matches test code that asks who the user is, changes permissions, or needs privileges.
+var dependsOnUser = regexp.MustCompile(`\.Gete?uid\(|user\.Current\(|\.Ch(mod|own)\(|\.Mount\(|CLONE_NEW|netns\.`)
+
+// userDependentPackages returns the folders of the packages that have a test file which matches dependsOnUser.
+func userDependentPackages(packages []goPackage) (folders []string) {
+	matches := func(file string) bool {
+		text, err := os.ReadFile(file)
+		return err != nil || dependsOnUser.Match(text) // go test reports a file that can't be read
+	}
+	for _, pkg := range packages {
+		tests, _ := filepath.Glob(folder(pkg.ImportPath) + "/*_test.go")
+		if slices.ContainsFunc(tests, matches) {
+			folders = append(folders, folder(pkg.ImportPath))
+		}
+	}
+	return folders
 }
 
 // testSkipped tests what a newcomer can't, with all that this machine has. That includes the long tests, which testREADME skips.
@@ -34,7 +67,7 @@ func (p *plan) testSkipped() {
 	if p.asNewcomer == "" {
 		return
 	}
-	again := p.isolated() + "go test -vet=off"
+	again := p.isolated() + p.checkCache + "go test -vet=off"
 	var whole []string
 	for _, pkg := range p.packages {
 		if name := folder(pkg.ImportPath); usesLibraries.MatchString(name) {

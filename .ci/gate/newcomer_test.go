@@ -68,3 +68,54 @@ func TestANewcomerHasNothingThatTheGateInstalls(t *testing.T) {
 		}
 	}
 }
+
+func TestPackagesThatDependOnTheUserAlsoRunAsRoot(t *testing.T) {
+	const failsForRoot = `if os.Geteuid() >= 0 && os.Getenv("ROOT") != "" { t.Error("another message") }`
+	c := newClone(t, map[string]string{
+		"go.mod":      "module " + module + "\ngo 1.26\n",
+		"a/a_test.go": goTestFile("a", "", ""),
+		"b/b_test.go": goTestFile("b", "", failsForRoot),
+	})
+	packages, err := listPackages()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for all, wantPackages := range map[bool]string{false: "b", true: "a b"} {
+		printed := c.checkRun(false, wantPackages, func(g *gate) {
+			g.pass("build", notes{})
+			p := &plan{gate: g, packages: packages, asRoot: "env ROOT=1 ", nightlySteps: all}
+			p.testAsRoot()
+			p.runSteps()
+		})
+		c.contains(printed, "FAILED go-root:")
+	}
+}
+
+func TestRootIsAsInAContainer(t *testing.T) {
+	const checks = `set -x
+		test "$EUID" = 0
+		grep 'CapEff:.00000000a80425fb' /proc/self/status # as in Docker
+		df -m /dev/shm | grep -w 64
+		test -e go.mod
+		test ! -e .git
+		grep ' ' <<<"$PWD"`
+	if !succeeds(`test "$EUID" = 0 && ../without-libraries setpriv --version`) {
+		t.Skip("it needs root, overlays and setpriv")
+	}
+	if _, err := output("../as-container-root", "bash", "-ec", checks); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestEntriesInTheUsersCacheFailAStep(t *testing.T) {
+	t.Setenv("GOCACHE", t.TempDir()) // a failure clears Go's test results
+	for command, want := range map[string]bool{
+		"true":  true,
+		"false": false,
+		`mkdir -p "$XDG_CACHE_HOME/shardfeed/data/entry"`: false,
+	} {
+		if got := succeeds("../leaves-no-cache sh -c " + quote(command)); got != want {
+			t.Errorf("%q passes: %v, want %v", command, got, want)
+		}
+	}
+}

@@ -28,6 +28,7 @@ var parts = []part{
 	}},
 	{"go", func(p *plan) {
 		p.testREADME()
+		p.testAsRoot()
 		p.testGo()
 		p.tryBenchmarks()
 	}},

@@ -23,6 +23,8 @@ type plan struct {
 	onLoopback string // a prefix for a command that other machines can't reach, and that can't reach them
 	inMemory   string // a prefix for a command that gets its own /dev/shm, with its temporary files there
 	asNewcomer string // a prefix for a command that gets neither root nor anything that the gate installs
+	asRoot     string // a prefix for a command that runs as root does in a default container
+	checkCache string // a prefix for a command that fails if it leaves anything in the user's cache
 	hasPython  bool
 	packages   []goPackage
 }
@@ -118,6 +120,12 @@ func (p *plan) survey() {
 	} else {
 		p.skip("the tests as a newcomer", "they need user namespaces, overlays, and a clone and a build cache of this user: "+err.Error())
 	}
+	if succeeds(".ci/as-container-root true") {
+		p.asRoot = ".ci/as-container-root "
+	} else {
+		p.skip("the tests as root in a container", "they need root, unshare, overlays and setpriv")
+	}
+	p.checkCache = ".ci/leaves-no-cache "
 	p.machine = describeMachine(p.python, p.cache)
 	var err error
 	if p.packages, err = listPackages(); err != nil {
@@ -156,9 +164,9 @@ func (p *plan) lintGo() {
 // testGo runs the tests that the README's command skips, and those of the other modules and of the gate.
 func (p *plan) testGo() {
 	p.testSkipped()
-	p.addBuilt(uncachedGoTest("gomlx", p.isolated()+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
-	p.addBuilt(uncachedGoTest("stream-example", p.isolated()+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
-	p.addBuilt(uncachedGoTest("sqlite-example", p.isolated()+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
+	p.addBuilt(uncachedGoTest("gomlx", p.isolated()+p.checkCache+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
+	p.addBuilt(uncachedGoTest("stream-example", p.isolated()+p.checkCache+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
+	p.addBuilt(uncachedGoTest("sqlite-example", p.isolated()+p.checkCache+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
 	p.testMount()
 	p.testTrainedResNet()
 	p.testGate()

@@ -1,0 +1,29 @@
+// Package testcache keeps a package's tests and examples out of the user's cache.
+package testcache
+
+import (
+	"log"
+	"os"
+	"testing"
+)
+
+// ownerVariable tells a test binary that another one has started it, and has chosen its cache.
+const ownerVariable = "SHARDFEED_TEST_HAS_CACHE"
+
+// Run runs the tests with SHARDFEED_CACHE set to a temporary directory, and returns their exit code.
+// A package whose tests decode files calls it from TestMain:
+//
+//	func TestMain(m *testing.M) { testcache.Run(m) }
+func Run(m *testing.M) int {
+	if os.Getenv(ownerVariable) != "" {
+		return m.Run()
+	}
+	dir, err := os.MkdirTemp("", "shardfeed-test-cache")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	os.Setenv("SHARDFEED_CACHE", dir)
+	os.Setenv(ownerVariable, "1")
+	return m.Run()
+}
