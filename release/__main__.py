@@ -16,8 +16,8 @@ from .tools import Failure, from_conda_forge, new_venv, say, sha256
 CLONE = Path(__file__).resolve().parents[1]
 
 
-def make(commit: Commit, work: Path) -> list[Path]:
-    """Build and check the files in a temporary folder, and return them."""
+def make(commit: Commit, work: Path) -> Path:
+    """Build and check the files under a temporary folder, and return the folder that contains them."""
     say(f"installing Python {' and '.join(commit.pythons)} with PyTorch, and the tools")
     pythons = {}
     for version in commit.pythons:
@@ -28,13 +28,17 @@ def make(commit: Commit, work: Path) -> list[Path]:
     )
 
     say("building the sdist")
-    sdist = build.sdist(commit, tools, work, work / "dist")
+    out = work / "dist"
+    sdist = build.sdist(commit, tools, work, out / "pypi")
+    checks.license_file(commit.clone, sdist)
     files = [sdist]
-    to_install: dict[str, str | Path] = {}
+    to_install: dict[str, str | Path] = {"the sdist": sdist}
     for target in PACKAGES:
         say(f"building and checking the wheel and the archive for {target}")
         wheel = build.wheel(commit, tools, work, sdist, target)
-        archive = build.archive(commit, wheel, target)
+        archive = build.archive(commit, wheel, target, out)
+        checks.license_file(commit.clone, wheel)
+        checks.license_file(commit.clone, archive)
         checks.metadata(tools, [sdist, wheel])
         checks.tag(tools, work, wheel, target)
         checks.command(commit, work, archive, target)
@@ -48,9 +52,9 @@ def make(commit: Commit, work: Path) -> list[Path]:
             say(f"trying {name} on Python {version}")
             checks.installation(commit, work, python, requirement)
 
-    sums = sdist.parent / "SHA256SUMS"
-    sums.write_text("".join(f"{sha256(file)}  {file.name}\n" for file in sorted(files)))
-    return [*sorted(files), sums]
+    sums = out / "SHA256SUMS"
+    sums.write_text("".join(f"{sha256(file)}  {file.relative_to(out)}\n" for file in sorted(files)))
+    return out
 
 
 def main() -> None:
@@ -67,11 +71,10 @@ def main() -> None:
         raise Failure(f"output path {dist} exists and is not an empty directory; move or remove it")
 
     with tempfile.TemporaryDirectory(prefix="shardfeed-release-") as work:
-        files = make(commit, Path(work))
-        dist.mkdir(exist_ok=True)
-        for file in files:
-            shutil.copyfile(file, dist / file.name)
-            print(dist / file.name)
+        shutil.copytree(make(commit, Path(work)), dist, dirs_exist_ok=True, copy_function=shutil.copyfile)
+    for file in sorted(dist.rglob("*")):
+        if file.is_file():
+            print(file)
 
 
 if __name__ == "__main__":

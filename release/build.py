@@ -67,15 +67,15 @@ def wheel(commit: Commit, tools: Path, work: Path, sdist: Path, target: Target) 
     return file
 
 
-def archive(commit: Commit, wheel: Path, target: Target) -> Path:
-    """Pack a wheel's command, libraries and licences, beside the wheel."""
+def archive(commit: Commit, wheel: Path, target: Target, out: Path) -> Path:
+    """Pack a wheel's command, libraries and licenses into an archive in the folder out."""
     name = f"shardfeed-{commit.version}-{target}"
     contents = {}
     with zipfile.ZipFile(wheel) as source:
         for member in source.namelist():
             if member.startswith("shardfeed/bin/") or member.endswith("/licenses/LICENSE"):
                 contents[Path(member).name] = source.read(member)
-    file = wheel.parent / f"{name}.tar.gz"
+    file = out / f"{name}.tar.gz"
     with (
         gzip.GzipFile(file, "wb", compresslevel=6, mtime=commit.time) as packed,
         tarfile.open(fileobj=packed, mode="w") as tar,

@@ -7,7 +7,9 @@ import os
 import platform
 import re
 import shutil
+import tarfile
 import tempfile
+import zipfile
 from collections.abc import Container
 from pathlib import Path
 
@@ -24,6 +26,20 @@ _PROBES = {"turbojpeg": "libturbojpeg.so.0", "deflate": "libdeflate.so.0", "webp
 _OF_GLIBC = re.compile(r"(libc|libm|libdl|libpthread|ld-linux-[\w-]+)\.so\.\d")
 _OF_MACOS = ("/usr/lib/", "/System/Library/")
 
+# This program reads the file that installed.py writes.
+_RESUME = """
+import shardfeed
+
+original, resumed = (shardfeed.Loader("rows.jsonl", 10, as_="numpy") for _ in range(2))
+rows = []
+for batch in original:
+    rows += batch["n"].tolist()
+    if len(rows) == 30:
+        resumed.load_state_dict(original.state_dict())
+assert sorted(rows) == list(range(100))
+assert [n for batch in resumed for n in batch["n"]] == rows[30:], "The resumed Loader returned different rows."
+"""
+
 
 def is_native(target: Target) -> bool:
     """Report whether this machine has the system and the CPU."""
@@ -33,6 +49,19 @@ def is_native(target: Target) -> bool:
 def metadata(tools: Path, files: list[Path]) -> None:
     """Check that a package index would take the files."""
     run(tools, "-m", "twine", "check", "--strict", *files)
+
+
+def license_file(clone: Path, package: Path) -> None:
+    """Check that a wheel, sdist or archive contains the clone's license as a regular file."""
+    if package.suffix == ".whl":
+        with zipfile.ZipFile(package) as wheel:
+            found = [wheel.read(name) for name in wheel.namelist() if name.endswith(".dist-info/licenses/LICENSE")]
+    else:
+        with tarfile.open(package) as tar:
+            members = [member for member in tar if member.isfile() and member.name.partition("/")[2] == "LICENSE"]
+            found = [file.read() for file in map(tar.extractfile, members) if file]
+    if found != [(clone / "LICENSE").read_bytes()]:
+        raise Failure(f"{package.name} does not contain the project's license; make python/LICENSE a copy of LICENSE")
 
 
 def tag(tools: Path, work: Path, wheel: Path, target: Target) -> None:
@@ -112,4 +141,5 @@ def installation(commit: Commit, work: Path, python: Path, requirement: str | Pa
     installed = new_venv(python, folder / "venv", requirement, inherits=True)
     env = {"PATH": str(installed.parent), "SHARDFEED_CACHE": str(folder / "cache")}
     run(installed, commit.clone / "python" / "tests" / "installed.py", cwd=folder, env=env)
+    run(installed, "-c", _RESUME, cwd=folder, env=env)
     run(installed.parent / "shardfeed", "verify", "data/train", cwd=folder, env=env)

@@ -64,10 +64,13 @@ def from_conda_forge(prefix: Path, *arguments: str) -> None:
 
 
 def new_venv(python: Path, folder: Path, *arguments: str | Path, inherits: bool = False) -> Path:
-    """Create a virtual environment, run pip install in it, and return its interpreter.
+    """Create a virtual environment, install packages in it with the latest pip, and return its interpreter.
 
     The environment may inherit the packages of python.
     """
     run(python, "-m", "venv", *(["--system-site-packages"] if inherits else []), folder)
-    run(folder / "bin" / "python", "-m", "pip", "install", "--no-compile", *arguments)
-    return folder / "bin" / "python"
+    interpreter = folder / "bin" / "python"
+    # The pip that comes with Python may accept packages that later versions reject.
+    run(interpreter, "-m", "pip", "install", "--no-compile", "--upgrade", "pip")
+    run(interpreter, "-m", "pip", "install", "--no-compile", *arguments)
+    return interpreter

@@ -8,7 +8,7 @@ permissions:
   contents: read
 jobs:
   files:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
@@ -18,6 +18,9 @@ jobs:
         with:
           go-version: "1.26.x"
           check-latest: true
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
       - uses: mamba-org/setup-micromamba@v2
       - run: sudo apt-get update && sudo apt-get install -y qemu-user libc6-arm64-cross
       - run: python3 -m release
@@ -32,7 +35,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        runner: [macos-latest, macos-15-intel, ubuntu-24.04-arm]
+        runner: [macos-15, macos-15-intel, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     steps:
@@ -49,7 +52,7 @@ jobs:
         run: |
           python -m venv venv
           venv/bin/pip install numpy cloudpickle
-          venv/bin/pip install --no-index --only-binary :all: --find-links "$GITHUB_WORKSPACE/dist" shardfeed
+          venv/bin/pip install --no-index --only-binary :all: --find-links "$GITHUB_WORKSPACE/dist/pypi" shardfeed
           venv/bin/shardfeed doctor --need turbojpeg,deflate,webp
           mkdir empty && cd empty
           ../venv/bin/python "$GITHUB_WORKSPACE/python/tests/installed.py"

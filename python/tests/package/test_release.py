@@ -50,6 +50,34 @@ def test_refusals(change, message, tmp_path):
     assert list(clone.glob("dist/*")) == before
 
 
+def test_the_package_has_a_copy_of_the_license():
+    copy = ROOT / "python" / "LICENSE"
+    assert not copy.is_symlink(), "pip rejects an sdist that links to a file outside it"
+    assert copy.read_bytes() == (ROOT / "LICENSE").read_bytes()
+
+
+@pytest.mark.parametrize(
+    "kind, state",
+    [(kind, state) for kind in ("zip", "gztar") for state in ("copy", "missing", "different")] + [("gztar", "link")],
+)
+def test_the_license_check(kind, state, tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(ROOT)
+    from release import checks, tools
+
+    top = "a.dist-info/licenses" if kind == "zip" else "a"
+    file = tmp_path / top / "LICENSE"
+    file.parent.mkdir(parents=True)
+    if state == "link":
+        file.symlink_to(ROOT / "LICENSE")
+    elif state != "missing":
+        shutil.copy(ROOT / ("LICENSE" if state == "copy" else "README.md"), file)
+    package = Path(shutil.make_archive(str(tmp_path / "package"), kind, tmp_path, top))
+    if kind == "zip":
+        package = package.rename(tmp_path / "a.whl")
+    with nullcontext() if state == "copy" else pytest.raises(tools.Failure, match="the project's license"):
+        checks.license_file(ROOT, package)
+
+
 def mach_o(cpu=0x100000C, macos=(11, 0), needs=("/usr/lib/libSystem.B.dylib",), rpath="@loader_path/", signed=True):
     """Return the header and the load commands of a library for macOS."""
 
