@@ -11,7 +11,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [frameworks, python, go, platforms, race, lint]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        runner: [macos-latest, ubuntu-24.04-arm]
+        runner: [macos-15, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
@@ -40,5 +40,6 @@ jobs:
         run: sudo apt-get update && sudo apt-get install -y libturbojpeg libdeflate0 libwebp7
       - run: go test -short ./sampler ./batch ./loader ./pipeline ./shards/images/... ./cmd/shardfeed/internal/feed/...
       - run: pip install -c python/tests/requirements.txt ./python cloudpickle pillow pyarrow pytest safetensors torch torchvision
-      - run: python -m pytest -q test_loader.py package/test_portable.py loader/test_{dataset,samplers}.py stream/test_stream.py images/test_native_differential.py compat deferred/test_differential.py
+      # This job omits datasets, JAX and the storage emulators. With CI set, their tests would fail instead of skipping.
+      - run: env -u CI python -m pytest -q test_loader.py package/test_portable.py loader/test_{dataset,samplers}.py stream/test_stream.py images/test_native_differential.py compat deferred/test_differential.py
         working-directory: python/tests

@@ -7,16 +7,14 @@ permissions:
   contents: read
 jobs:
   all:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
-      # .ci/stack needs both. The last is the default, which all other steps use.
+      # .ci/stack needs this version. The gate action installs the default Python.
       - uses: actions/setup-python@v5
         with:
-          python-version: |
-            3.15
-            3.11
+          python-version: "3.15"
       # It installs gcsfuse.
       - uses: mamba-org/setup-micromamba@v2
       - uses: ./.github/actions/gate

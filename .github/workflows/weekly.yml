@@ -7,7 +7,7 @@ permissions:
   contents: read
 jobs:
   seeds:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
@@ -21,7 +21,7 @@ jobs:
           echo SHARDFEED_TEST_NIGHTLY=1 >>"$GITHUB_ENV" # or the gate would run only the first few of these seeds
       - uses: ./.github/actions/gate
   fuzz:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4

@@ -13,18 +13,19 @@ runs:
         go-version: "1.26.x"
         check-latest: true
         cache-dependency-path: "**/go.sum"
-    # A virtual environment works only with the Python that has made it.
+    # The cache key includes the exact version, because a virtual environment needs the Python that created it.
     - id: python
-      shell: bash
-      run: echo "version=$(python3 -c 'import platform; print(platform.python_version())')" >>"$GITHUB_OUTPUT"
+      uses: actions/setup-python@v5
+      with:
+        python-version: "3.11"
     # Python's environments, the emulators, and the models.
     - uses: actions/cache@v4
       with:
         path: |
           ~/.cache/shardfeed
           ~/.cache/huggingface/hub
-        key: gate${{ inputs.option == '--all' && '--all' || '' }}-${{ runner.os }}-${{ steps.python.outputs.version }}-${{ hashFiles('python/tests/requirements.txt', '.ci/install.sh', '.ci/azurite/package-lock.json', '.ci/*stack*') }}
-        restore-keys: gate-${{ runner.os }}-${{ steps.python.outputs.version }}-
+        key: gate${{ inputs.option == '--all' && '--all' || '' }}-${{ runner.os }}-${{ steps.python.outputs.python-version }}-${{ hashFiles('python/tests/requirements.txt', '.ci/install.sh', '.ci/azurite/package-lock.json', '.ci/*stack*') }}
+        restore-keys: gate-${{ runner.os }}-${{ steps.python.outputs.python-version }}-
     # The gate's ordinary user has only the rights of the owner of root's files: see .ci/as-newcomer.
     - shell: bash
       run: |
@@ -32,10 +33,13 @@ runs:
         sudo chown -R root ~/.cache "$(go env GOPATH)" .
         sudo chmod o+x ~
     # The gate needs root for system packages and namespaces. It keeps the runner's home, where the caches are.
+    # Variables are passed by name, because sudo-rs ignores -E.
     - shell: bash
       env:
         OPTION: ${{ inputs.option }}
-      run: sudo -E env "PATH=$PATH" "HOME=$HOME" .ci/run ${OPTION:+"$OPTION"}
+      run: |
+        names=$(echo CI "${!SHARDFEED_@}" | tr ' ' ,)
+        sudo --preserve-env="$names" env "PATH=$PATH" "HOME=$HOME" .ci/run ${OPTION:+"$OPTION"}
     # The runner's user saves the caches, so it must be able to read them.
     - if: always()
       shell: bash
