@@ -44,7 +44,7 @@ func (p *plan) testAsRoot() {
 	p.addBuilt(uncachedGoTest("go-root", command, goInputs(patterns)))
 }
 
-// dependsOnUser matches test code that asks who the user is, changes permissions, or needs privileges.
+// dependsOnUser matches test code that checks the user ID, changes permissions, or needs privileges.
 var dependsOnUser = regexp.MustCompile(`\.Gete?uid\(|user\.Current\(|\.Ch(mod|own)\(|\.Mount\(|CLONE_NEW|netns\.`)
 
 // userDependentPackages returns the folders of the packages that have a test file which matches dependsOnUser.

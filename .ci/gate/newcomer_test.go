@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -91,7 +92,7 @@ func TestPackagesThatDependOnTheUserAlsoRunAsRoot(t *testing.T) {
 	}
 }
 
-func TestRootIsAsInAContainer(t *testing.T) {
+func TestContainerRootMatchesDockerDefaults(t *testing.T) {
 	const checks = `set -x
 		test "$EUID" = 0
 		grep 'CapEff:.00000000a80425fb' /proc/self/status # as in Docker
@@ -116,6 +117,23 @@ func TestEntriesInTheUsersCacheFailAStep(t *testing.T) {
 	} {
 		if got := succeeds("../leaves-no-cache sh -c " + quote(command)); got != want {
 			t.Errorf("%q passes: %v, want %v", command, got, want)
+		}
+	}
+	if _, err := os.Stat(os.Getenv("GOCACHE") + "/testexpire.txt"); err != nil {
+		t.Errorf("Go's test results were not cleared, so a rerun would pass: %v", err)
+	}
+}
+
+func TestTheREADMEsTestsRunAsBothUsers(t *testing.T) {
+	p := &plan{gate: &gate{}, asNewcomer: "newcomer ", asRoot: "root ", checkCache: "check "}
+	chosen, err := chooseParts("go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	chosen[0].addSteps(p)
+	for _, want := range []string{"newcomer check go test", "root check go test"} {
+		if !slices.ContainsFunc(p.steps, func(s step) bool { return strings.HasPrefix(s.command, want) }) {
+			t.Errorf("no step of the part go runs %q", want)
 		}
 	}
 }

@@ -120,10 +120,10 @@ func (p *plan) survey() {
 	} else {
 		p.skip("the tests as a newcomer", "they need user namespaces, overlays, and a clone and a build cache of this user: "+err.Error())
 	}
-	if succeeds(".ci/as-container-root true") {
+	if _, err := output(".ci/as-container-root", "true"); err == nil {
 		p.asRoot = ".ci/as-container-root "
 	} else {
-		p.skip("the tests as root in a container", "they need root, unshare, overlays and setpriv")
+		p.require("the tests as root in a container", "they need root, unshare, overlays and setpriv: "+err.Error())
 	}
 	p.checkCache = ".ci/leaves-no-cache "
 	p.machine = describeMachine(p.python, p.cache)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
@@ -36,17 +37,11 @@ func TestMain(m *testing.M) {
 type suite struct{ *testing.M }
 
 func (s suite) Run() int {
-	cache, err := os.MkdirTemp("", "shardfeed-test-cache")
-	if err != nil {
-		panic(err)
-	}
-	defer os.RemoveAll(cache)
-	os.Setenv("SHARDFEED_CACHE", cache)
 	// By default, a process built with -race sleeps for a second before it exits.
 	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
 	os.Setenv("GOGC", "400")                                         // saves a garbage collection while each process starts
 	flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0))) // most tests wait for ranks
-	return s.M.Run()
+	return testcache.Run(s.M)
 }
 
 // rank is a program to launch. It prints its rank, and exits with status 3 if the

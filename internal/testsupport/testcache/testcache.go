@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-// ownerVariable tells a test binary that another one has started it, and has chosen its cache.
-const ownerVariable = "SHARDFEED_TEST_HAS_CACHE"
+// inheritedCacheVariable is set when a parent test process has already chosen the cache.
+const inheritedCacheVariable = "SHARDFEED_TEST_HAS_CACHE"
 
 // Run runs the tests with SHARDFEED_CACHE set to a temporary directory, and returns their exit code.
 // A package whose tests decode files calls it from TestMain:
 //
 //	func TestMain(m *testing.M) { testcache.Run(m) }
 func Run(m *testing.M) int {
-	if os.Getenv(ownerVariable) != "" {
+	if os.Getenv(inheritedCacheVariable) != "" {
 		return m.Run()
 	}
 	dir, err := os.MkdirTemp("", "shardfeed-test-cache")
@@ -24,6 +24,6 @@ func Run(m *testing.M) int {
 	}
 	defer os.RemoveAll(dir)
 	os.Setenv("SHARDFEED_CACHE", dir)
-	os.Setenv(ownerVariable, "1")
+	os.Setenv(inheritedCacheVariable, "1")
 	return m.Run()
 }
