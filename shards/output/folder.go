@@ -117,7 +117,7 @@ func (f *folder) Check(context.Context) (finished bool, err error) {
 	}
 	trial, err := atomicdir.New(first)
 	if err != nil {
-		return false, fmt.Errorf("cannot write to %s: %w; choose a different directory", f.Out, err)
+		return false, atomicdir.Unwritable(f.Out, err)
 	}
 	_ = trial.Remove() // or the next job does
 	return false, atomicdir.Check(first)
