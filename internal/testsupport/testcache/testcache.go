@@ -2,7 +2,6 @@
 package testcache
 
 import (
-	"log"
 	"os"
 	"testing"
 )
@@ -20,7 +19,7 @@ func Run(m *testing.M) int {
 	}
 	dir, err := os.MkdirTemp("", "shardfeed-test-cache")
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 	defer os.RemoveAll(dir)
 	os.Setenv("SHARDFEED_CACHE", dir)
