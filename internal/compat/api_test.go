@@ -33,7 +33,7 @@ const (
 func TestAPI(t *testing.T) {
 	long.Test(t)
 	standard := newImporter(nil)
-	since(t, first, func(t *testing.T, r release) {
+	forReleases(t, releases, func(t *testing.T, r release) {
 		for name, tags := range map[string][]string{"default": nil, "tagged": {"cuda", "mpi"}} {
 			t.Run(name, func(t *testing.T) {
 				source := newImporter(standard, tags...)

@@ -20,9 +20,11 @@ func TestCommand(t *testing.T) {
 	command := filepath.Join(t.TempDir(), "shardfeed.exe")
 	run(t, "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", command, "../../cmd/shardfeed")
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	since(t, first, func(t *testing.T, r release) {
+	forReleases(t, releases, func(t *testing.T, r release) {
 		t.Run("flags", func(t *testing.T) { testFlags(t, r, command) })
-		t.Run("resume", func(t *testing.T) { testResume(t, r, command) })
+		if !slices.Contains(partial, r) {
+			t.Run("resume", func(t *testing.T) { testResume(t, r, command) })
+		}
 	})
 }
 

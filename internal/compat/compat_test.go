@@ -13,7 +13,10 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
 )
+
+func TestMain(m *testing.M) { testcache.Run(m) }
 
 var record = flag.String("record", "", "write the fixtures of this release; only for testdata/record")
 
@@ -28,16 +31,30 @@ var (
 	fifth   = release{"0c057455", "testdata/0c057455"}
 	sixth   = release{"71d2427d", "testdata/71d2427d"}
 	seventh = release{"4b2b8afc", "testdata/4b2b8afc"}
+	eighth  = release{"6d25c446", "testdata/6d25c446"}
 
-	releases = []release{first, second, third, fourth, fifth, sixth, seventh}
+	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth}
+
+	// partial lists the releases whose fixtures contain only their API and what no earlier release stored.
+	partial = []release{eighth}
 )
 
-// since runs a test for the oldest release that has a feature and for each later one, or only
-// for the one that is recorded. The releases between the oldest and the newest are long tests.
+// since runs a test for the oldest release that has a feature and for each later one that is not partial.
 func since(t *testing.T, oldest release, test func(*testing.T, release)) {
-	all := releases[slices.Index(releases, oldest):]
+	all := []release{oldest}
+	for _, r := range releases[slices.Index(releases, oldest)+1:] {
+		if !slices.Contains(partial, r) {
+			all = append(all, r)
+		}
+	}
+	forReleases(t, all, test)
+}
+
+// forReleases runs a test for each of the releases, or only for the one that is recorded.
+// The releases between the oldest and the newest are long tests.
+func forReleases(t *testing.T, all []release, test func(*testing.T, release)) {
 	if *record == "" && len(all) > 2 {
-		all = long.Pick(t, all, []release{oldest, all[len(all)-1]})
+		all = long.Pick(t, all, []release{all[0], all[len(all)-1]})
 	}
 	for _, r := range all {
 		if *record == "" || r.recording() {

@@ -19,8 +19,10 @@ from compat_data import DATA
 import shardfeed
 
 FIXTURES = pathlib.Path(__file__).parents[3] / "internal/compat/testdata"
-LATER_RELEASES = ("462510b", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc")
+LATER_RELEASES = ("462510b", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc", "6d25c446")
 RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in LATER_RELEASES}}
+# The releases whose fixtures contain only their API and what no earlier release stored.
+PARTIAL = ["6d25c446"]
 # The releases that have recorded the states of each order, and the shard boundaries.
 WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc"]
 ORDERS = {
@@ -32,9 +34,14 @@ ORDERS = {
 }
 
 
-def since(oldest):
+def all_since(oldest):
     """Return a release and all later ones."""
     return list(RELEASES)[list(RELEASES).index(oldest) :]
+
+
+def since(oldest):
+    """Return the releases that have a fixture: the oldest one with it, and all later ones that are not partial."""
+    return [release for release in all_since(oldest) if release == oldest or release not in PARTIAL]
 
 
 def released(name, release):
@@ -124,7 +131,7 @@ def parameters(function):
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_signatures(release):
-    if release in since("332288a"):
+    if release in all_since("332288a"):
         pytest.importorskip("torch")  # for DataLoader
     for case in released("signatures", release):
         now = parameters(operator.attrgetter(case["name"])(shardfeed))
@@ -137,11 +144,11 @@ def test_signatures(release):
 
 
 def public_names(release):
-    loader = stored({}, release)
+    loader = stored({}, "082d2ce" if release in PARTIAL else release)
     owners = {"Loader": dir(loader), "Batch": dir(next(iter(loader))), "shardfeed": shardfeed.__all__}
     if release != "082d2ce":
         owners |= {"Dataset": dir(loader.dataset), "Images": dir(shardfeed.Images()), "stats": list(loader.stats())}
-    if release in since("332288a"):
+    if release in all_since("332288a"):
         inherited = dir(pytest.importorskip("torch.utils.data").DataLoader)
         owners["DataLoader"] = [name for name in dir(shardfeed.DataLoader) if name not in inherited]
         owners["Stream"] = dir(shardfeed.Stream)
@@ -193,7 +200,7 @@ def record_signatures(release):
             names.append(owner)
         methods = inspect.getmembers(getattr(shardfeed, owner), inspect.isfunction)
         names += [f"{owner}.{name}" for name, _ in methods if not name.startswith("_") or name == "__getitems__"]
-    if release in since("332288a"):  # the constructor is PyTorch's
+    if release in all_since("332288a"):  # the constructor is PyTorch's
         names += [f"DataLoader.{name}" for name in ("state_dict", "load_state_dict", "stats", "close")]
     return [{"name": name, "parameters": parameters(operator.attrgetter(name)(shardfeed))} for name in names]
 

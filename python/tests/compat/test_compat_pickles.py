@@ -19,7 +19,7 @@ import sys
 import tempfile
 
 import pytest
-from test_compat import RELEASES, since
+from test_compat import RELEASES, all_since, since
 
 import shardfeed
 from shardfeed import Dataset, Images, Loader
@@ -33,6 +33,12 @@ NAMES = {
     "332288a": "stream stream-mixture named-mixture dataloader".split(),
     "39bebf54": "accumulating after-skip changed-stream origins with-consumed resumed-dataloader".split(),
     "0c057455": "kept kept-stream with-all-ranks".split(),
+    "6d25c446": "auto auto-dataloader stateful resumed-stateful drop-bad dropped with-read-ahead".split(),
+}
+# The library that each pickle needs, if any.
+LIBRARIES = {
+    **dict.fromkeys("list dataloader resumed-dataloader auto-dataloader stateful resumed-stateful".split(), "torch"),
+    "with-jax": "jax",
 }
 
 
@@ -119,6 +125,30 @@ def make_kept():
     }
 
 
+def make_auto_and_stateful():
+    """Return such objects for num_workers="auto", StatefulDataLoader, drop_bad and read_ahead."""
+    import torch
+
+    torch.manual_seed(3)
+    stateful = functools.partial(shardfeed.StatefulDataLoader, range(9), 2, shuffle=True)
+    interrupted, resumed = stateful(), stateful()
+    for _ in itertools.islice(interrupted, 2):
+        state = interrupted.state_dict()
+    resumed.load_state_dict(state)
+    load = functools.partial(Loader, batch_size=2, seed=3, as_="numpy")
+    rows = [{"id": 0}, "not a dict", {"id": 2}, {"id": 3}]
+    dropping = functools.partial(load, rows, transform=dict, shuffle=False, skip_bad=1, drop_bad=True, num_workers=0)
+    return {
+        "auto": started(load(range(9), num_workers="auto")),
+        "auto-dataloader": started(shardfeed.DataLoader(range(9), 2, sampler=[7, 3, 8, 0, 2, 5], num_workers="auto")),
+        "stateful": stateful(),
+        "resumed-stateful": resumed,
+        "drop-bad": dropping(),
+        "dropped": started(dropping()).dropped,
+        "with-read-ahead": [shardfeed.read_ahead],
+    }
+
+
 def summary(value):
     """Return rows, batches and other objects as plain values."""
     if isinstance(value, dict):
@@ -137,6 +167,11 @@ def as_pickled(text):
     return struct.pack("<I", len(os.fsencode(text))) + os.fsencode(text)
 
 
+def stored_names(pickled):
+    """Return the module and name of each of shardfeed's classes and functions in a pickle of protocol 2."""
+    return re.findall(r"c(shardfeed[\w.]*)\n(\w+)\n", pickled.decode("latin-1"))
+
+
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
     """Return by release the pickle of each object, for data in a new folder, and what the release got from it."""
@@ -150,7 +185,7 @@ def released(tmp_path_factory):
             for name, (pickled, want) in cases.items()
         }
 
-    return {release: cases_of(release) for release in since("462510b")}
+    return {release: cases_of(release) for release in all_since("462510b")}
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # a release may add warnings
@@ -158,7 +193,7 @@ def released(tmp_path_factory):
     "release, name", [case for oldest, names in NAMES.items() for case in itertools.product(since(oldest), names)]
 )
 def test_pickle(released, release, name):
-    if library := {"list": "torch", "dataloader": "torch", "resumed-dataloader": "torch", "with-jax": "jax"}.get(name):
+    if library := LIBRARIES.get(name):
         pytest.importorskip(library)
     pickled, want = released[release][name]
     assert [summary(item) for item in pickle.loads(pickled)] == want
@@ -181,10 +216,24 @@ def test_weights_only(released, release):
         assert torch.load(io.BytesIO(released[release]["torch"][0]), weights_only=True) == {"images": Images(size=2)}
 
 
+@pytest.mark.parametrize(
+    "name, module, stored_class",
+    [
+        ("auto-dataloader", "shardfeed._dataloader.pacing", "AutoWorkers"),
+        ("stateful", "shardfeed._dataloader.stateful", "EagerRandomSampler"),
+        ("stateful", "shardfeed._dataloader.stateful", "EagerBatchSampler"),
+        ("dropped", "shardfeed._batches.dropped", "DroppedRow"),
+    ],
+)
+def test_fixture_names_private_class(released, name, module, stored_class):
+    """The fixtures refer to these private classes, so test_pickle fails if one of them moves."""
+    assert (module, stored_class) in stored_names(released["6d25c446"][name][0])
+
+
 def test_stored_names_are_current(released):
-    """weights_only=True needs each class and function to report the module that the last release stored for it."""
-    pickles = b"".join(pickled for pickled, _ in released["4b2b8afc"].values())
-    names = re.findall(r"c(shardfeed[\w.]*)\n(\w+)\n", pickles.decode("latin-1"))
+    """weights_only=True needs each class and function to report the module that recent releases stored for it."""
+    pickles = b"".join(pickled for release in all_since("4b2b8afc") for pickled, _ in released[release].values())
+    names = stored_names(pickles)
     assert ("shardfeed._workers.seeds", "sample_seed") in names
     pytest.importorskip("torch")
     for module, name in names:
@@ -199,20 +248,23 @@ if __name__ == "__main__":
         os.chdir(folder)
         put_data(pathlib.Path(folder))
         cases = {}
-        objects = make()
+        objects = make() if release in since("462510b") else {}
         if release in since("332288a"):
             objects |= make_later()
         if release in since("39bebf54"):
             objects |= make_long_runs()
         if release in since("0c057455"):
             objects |= make_kept()
+        if release in since("6d25c446"):
+            objects |= make_auto_and_stateful()
         for name, value in objects.items():
             pickled = pickle.dumps(value, 2)
             cases[name] = (
                 pickled.replace(as_pickled(os.getcwd()), as_pickled("FOLDER")),
                 [summary(item) for item in pickle.loads(pickled)],
             )
-    saved = io.BytesIO()
-    torch.save({"images": Images(size=2)}, saved)
-    cases["torch"] = saved.getvalue(), None
+    if release in since("462510b"):
+        saved = io.BytesIO()
+        torch.save({"images": Images(size=2)}, saved)
+        cases["torch"] = saved.getvalue(), None
     (RELEASES[release] / "python.pickle").write_bytes(pickle.dumps(cases, 2))
