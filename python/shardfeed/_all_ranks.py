@@ -3,7 +3,7 @@
 torch.distributed.checkpoint has two restrictions. It saves each value from just one arbitrary rank, and it loads only
 the keys that appear in a new loader's state. AllRanks therefore returns the same state on every rank, with the same
 keys as an ordinary state. The per-rank data is packed into one of the existing values: see
-_loading.states.of_all_ranks and _dataloader.record.of_all_ranks.
+_loading.states.of_all_ranks and _dataloader.state.record.of_all_ranks.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class AllRanks:
         state = loader.state_dict(back)
         if isinstance(loader, Loader):
             return loader._of_all_ranks(gather(state, self._group, loader._reader.timeout))
-        from ._dataloader import record  # imports torch
+        from ._dataloader.state import record  # imports torch
 
         return record.of_all_ranks(
             gather((state, record.batches_to_compare(state)), self._group, _unwrapped(loader).timeout)
@@ -83,7 +83,7 @@ class AllRanks:
         if isinstance(self.loader, Loader):
             self.loader.load_state_dict(state_dict)
             return
-        from ._dataloader import record
+        from ._dataloader.state import record
 
         if is_sequence(state_dict):
             if not state_dict:

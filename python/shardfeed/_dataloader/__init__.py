@@ -9,6 +9,17 @@ num_workers is 0. Unlike shardfeed.Loader, this class leaves sharding and readin
     map-style          MapIteration (map_iteration.py)           MapReader (map_reader.py)
     IterableDataset    IterableIteration (iterable_iteration.py) IterableReader (iterable_reader.py)
 
+The modules are grouped into these subpackages. Each may import only those listed before it, and none imports the
+modules at the top level. pacing.py and stateful.py must stay there, because pickles name them.
+
+    state        what is saved: the Record, and the states and checksums of samplers and Datasets
+    seeding      the seeds of batches and shuffles
+    tracking     the loader's Position, and the rules, checks and warnings for resuming
+    reading      the readers' settings, and the code that builds batches
+    fetchers     running tasks with or without workers
+    map_style    iterating over and resuming a map-style Dataset
+    iterable     iterating over and resuming an IterableDataset
+
 
 Matching PyTorch's calls
 
@@ -68,12 +79,12 @@ raises ValueError. map_resume.py handles several special cases:
   - If another rank saved the state, with the same world size, the indices are not compared. The state is rejected if
     the two ranks' samplers are seeded differently.
   - If the world size has changed, each rank recomputes the saved rank's indices. This requires one of the samplers
-    listed in shares.py.
+    listed in rank_sharding.py.
   - If the saved iteration has no batches left, or the program has set a later epoch, the next epoch starts instead.
     This works with any world size.
   - A finished epoch may still be replayed, to bring the sampler to the state in which the next epoch starts. That could
     undo changes that the program made after load_state_dict, so the table in resume_rules.py decides, using facts from
-    history.py. For stateful samplers, load_state_dict may run this replay itself (replay_finished_epoch).
+    sampler_history.py. For stateful samplers, load_state_dict may run this replay itself (replay_finished_epoch).
   - A sampler may make collective calls in __iter__, so all ranks must call iter(sampler) equally often. resume_rules.py
     fixes the number of calls, and lockstep.py adds dummy calls on ranks that make fewer.
 

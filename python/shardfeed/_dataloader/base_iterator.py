@@ -28,24 +28,26 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter
 
 from .._running import ranks
 from .._workers.init_generators import Reseeding
-from . import pacing, reader_settings, resume_checks, resume_warnings
-from .compact_orders import compact_orders
-from .fetching import Fetcher, InLoopFetcher
-from .iterable_iteration import IterableIteration, can_restore_workers
-from .iterable_reader import IterableReader
-from .iteration import Iteration
-from .map_iteration import MapIteration
-from .map_reader import MapReader
-from .map_resume import ResumedMapIteration, pad_whole_replay
-from .position import Position
-from .reader_spec import ReaderSpec
-from .record import Record, SamplerStates
-from .sampler_stack import SamplerStack, Snapshot, TorchLoader
-from .seed_warnings import LoaderSetup
-from .shares import has_only_known_samplers, share_of
-from .torch_iterator import indices_of, is_patched
-from .torchdata_states import TorchdataState
-from .worker_fetcher import AutoWorkerFetcher, WorkerFetcher
+from . import pacing
+from .fetchers.fetching import Fetcher, InLoopFetcher
+from .fetchers.iteration import Iteration
+from .fetchers.worker_fetcher import AutoWorkerFetcher, WorkerFetcher
+from .iterable.iterable_iteration import IterableIteration, can_restore_workers
+from .iterable.iterable_reader import IterableReader
+from .map_style.compact_orders import compact_orders
+from .map_style.map_iteration import MapIteration
+from .map_style.map_reader import MapReader
+from .map_style.map_resume import ResumedMapIteration, pad_whole_replay
+from .reading import reader_settings
+from .reading.reader_spec import ReaderSpec
+from .seeding.seed_warnings import LoaderSetup
+from .state.rank_sharding import has_only_known_samplers, share_of
+from .state.record import Record, SamplerStates
+from .state.sampler_stack import SamplerStack, Snapshot, TorchLoader
+from .tracking import resume_checks, resume_warnings
+from .tracking.position import Position
+from .tracking.torch_iterator import indices_of, is_patched
+from .tracking.torchdata_states import TorchdataState
 
 
 class BaseIterator(_BaseDataLoaderIter):

@@ -19,8 +19,8 @@ from .._pace.pacer import Settings
 from .._pace.usage import cpu_quota
 from .._running.ranks import local_ranks, ranks_on_my_cores
 from .._workers.reach import has_custom_dataset
-from .position import Position
-from .sampler_stack import SamplerStack, TorchLoader
+from .state.sampler_stack import SamplerStack, TorchLoader
+from .tracking.position import Position
 
 
 class AutoWorkers(int):

@@ -13,10 +13,10 @@ import torch
 from torch.utils.data import BatchSampler, IterableDataset, Sampler
 
 from .._base.warning import warn
-from .compact_orders import randperm
-from .dataset_state import DatasetState
 from .loader import DataLoader
-from .sampler_stack import remaining_items
+from .map_style.compact_orders import randperm
+from .state.dataset_state import DatasetState
+from .state.sampler_stack import remaining_items
 
 _T_co = TypeVar("_T_co", covariant=True)
 _SIGNATURE = inspect.signature(torch.utils.data.DataLoader.__init__)

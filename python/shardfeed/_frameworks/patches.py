@@ -68,7 +68,7 @@ _AUGMENTERS = Feature(
             "set_random_state",
             "self random_generator py_random",
             None,
-            "_dataloader/augmenters.py replaces the attributes that it sets, to seed each sample.",
+            "_dataloader/seeding/augmenters.py replaces the attributes that it sets, to seed each sample.",
             needs={
                 "core.transforms_interface:BasicTransform": "random_generator py_random",
                 "core.composition:BaseCompose": "random_generator py_random",

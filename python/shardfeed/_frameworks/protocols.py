@@ -112,13 +112,13 @@ class LoaderLike(Protocol):
 
 
 class Progress(Protocol):
-    """The Progress of _dataloader/record.py."""
+    """The Progress of _dataloader/state/record.py."""
 
     def _replace(self, *, given: int, early: frozenset[int]) -> object: ...
 
 
 class Share(Protocol):
-    """The Share of _dataloader/record.py."""
+    """The Share of _dataloader/state/record.py."""
 
     @property
     def kind(self) -> str: ...
@@ -134,14 +134,14 @@ class GeneratorStates(Protocol):
 
 
 class Snapshot(Protocol):
-    """The Snapshot of _dataloader/sampler_stack.py."""
+    """The Snapshot of _dataloader/state/sampler_stack.py."""
 
     @property
     def states(self) -> GeneratorStates: ...
 
 
 class Record(Protocol):
-    """The Record of _dataloader/record.py, which is a dataclass."""
+    """The Record of _dataloader/state/record.py, which is a dataclass."""
 
     world_size: int
     seeds: list[int]
@@ -167,7 +167,7 @@ class Record(Protocol):
 
 
 class DataLoaderPosition(Protocol):
-    """The Position of _dataloader/position.py."""
+    """The Position of _dataloader/tracking/position.py."""
 
     ahead: int
     is_in_framework: bool

@@ -1,8 +1,8 @@
 """Hash a sample of the source's data, for the plan of a write.
 
 This is one of four hashers of values. The results of each are stored, so none may change, and they can't be merged. Use
-one of them before you write a fifth: _writing/digest.py (whole data, and code), _dataloader/fingerprint.py (batches and
-indices), digest in _transforms/pickled.py (a Stream's rows).
+one of them before you write a fifth: _writing/digest.py (whole data, and code), _dataloader/state/fingerprint.py
+(batches and indices), digest in _transforms/pickled.py (a Stream's rows).
 """
 
 from __future__ import annotations

@@ -80,7 +80,10 @@ CASES = {
 
 def as_rank(rank, ranks):
     torch.manual_seed(3)
-    position = importlib.import_module("shardfeed._dataloader.position")
+    try:
+        position = importlib.import_module("shardfeed._dataloader.tracking.position")
+    except ModuleNotFoundError:  # v0.7.0 or earlier, which is recording its fixtures
+        position = importlib.import_module("shardfeed._dataloader.position")
     if hasattr(position, "_get_distributed_settings"):  # an earlier release, which is recording its fixtures
         return mock.patch.object(position, "_get_distributed_settings", return_value=(ranks, rank))
     return mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, ranks))

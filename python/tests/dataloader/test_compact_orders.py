@@ -8,7 +8,7 @@ import torch
 from torch.utils import data
 
 from shardfeed import DataLoader, StatefulDataLoader
-from shardfeed._dataloader.compact_orders import LARGE
+from shardfeed._dataloader.map_style.compact_orders import LARGE
 
 ROWS = range(LARGE + 4)
 

@@ -197,8 +197,8 @@ def test_on_workers_of_torch_on_windows(data, persistent, monkeypatch):
         return first, lists(loader), lists(loader, 2), lists(loader)
 
     want = run()
-    monkeypatch.setattr("shardfeed._dataloader.worker_fetcher.is_unix", lambda: False)
-    monkeypatch.delattr("shardfeed._dataloader.worker_fetcher.Pool")
+    monkeypatch.setattr("shardfeed._dataloader.fetchers.worker_fetcher.is_unix", lambda: False)
+    monkeypatch.delattr("shardfeed._dataloader.fetchers.worker_fetcher.Pool")
     assert run() == want
     with pytest.raises(KeyError, match="five"):
         list(DataLoader(Failing(), num_workers=1))

@@ -17,7 +17,7 @@ from torch.utils.data.datapipes.iter import IterableWrapper  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
 from shardfeed._dataloader import typed_json  # noqa: E402
-from shardfeed._dataloader.dataset_state import DatasetState  # noqa: E402
+from shardfeed._dataloader.state.dataset_state import DatasetState  # noqa: E402
 
 
 class Stateful(IterableDataset):

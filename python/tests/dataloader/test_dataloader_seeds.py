@@ -169,7 +169,7 @@ def test_states_as_numpy_saves_them(bits):
 
 
 def documented(text):
-    """Return the draws for a key, as the docstring of _dataloader/batch_seeds.py derives their seeds."""
+    """Return the draws for a key, as the docstring of _dataloader/seeding/batch_seeds.py derives their seeds."""
     of_random, of_torch, of_numpy, _ = struct.unpack("<QQII", hashlib.blake2b(text.encode(), digest_size=24).digest())
     generator = torch.Generator().manual_seed(of_torch % 2**63)
     return [

@@ -18,7 +18,7 @@ from torch.utils.data import DistributedSampler, IterableDataset  # noqa: E402
 from warned import warns_once  # noqa: E402
 
 from shardfeed import DataLoader, StatefulDataLoader  # noqa: E402
-from shardfeed._dataloader.record import from_state, to_state  # noqa: E402
+from shardfeed._dataloader.state.record import from_state, to_state  # noqa: E402
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
 

@@ -26,7 +26,7 @@ from torch.utils.data import (  # noqa: E402
 from warned import warns_once  # noqa: E402
 
 from shardfeed import AllRanks, DataLoader, StatefulDataLoader, sample_seed  # noqa: E402
-from shardfeed._dataloader.record import from_state, to_state  # noqa: E402
+from shardfeed._dataloader.state.record import from_state, to_state  # noqa: E402
 
 ROWS, BATCH, STEPS, EPOCHS = 12, 4, 3, 4  # of each rank
 DATA = range(2 * ROWS)

@@ -19,8 +19,8 @@ from torch.utils.data import BatchSampler  # noqa: E402
 from warned import warns_once  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
-from shardfeed._dataloader import history, resume_rules  # noqa: E402
-from shardfeed._dataloader.record import from_state, to_state  # noqa: E402
+from shardfeed._dataloader.tracking import resume_rules, sampler_history  # noqa: E402
+from shardfeed._dataloader.state.record import from_state, to_state  # noqa: E402
 
 ROWS, BATCH, STEPS = 12, 4, 3
 calls = []  # of iter(sampler). The list is outside the samplers, whose attributes a resume may set back.
@@ -233,7 +233,7 @@ def rules(monkeypatch):
         names.append(rule.name)
         return rule
 
-    monkeypatch.setattr(history, "rule_for", spy)
+    monkeypatch.setattr(sampler_history, "rule_for", spy)
     return names
 
 
@@ -261,7 +261,7 @@ def test_end_of_an_epoch(name, checkpoint, rules):
     # Padding would hide the replay from the count of calls. The tests below cover it.
     with (
         as_rank(scenario.rank, ranks),
-        mock.patch("shardfeed._dataloader.lockstep.calls_of_each_stage", return_value={}),
+        mock.patch("shardfeed._dataloader.map_style.lockstep.calls_of_each_stage", return_value={}),
     ):
         right, _ = unbroken(scenario, scenario.rank)
         sampler = scenario.kind(scenario.rank)

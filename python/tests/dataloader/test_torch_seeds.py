@@ -24,7 +24,7 @@ from torch.utils import data  # noqa: E402
 
 import shardfeed  # noqa: E402
 from shardfeed import DataLoader  # noqa: E402
-from shardfeed._dataloader import seed_warnings  # noqa: E402
+from shardfeed._dataloader.seeding import seed_warnings  # noqa: E402
 
 PROGRAMS = int(os.environ.get("SHARDFEED_DATALOADERS", "30"))
 DRAWS = {

@@ -14,7 +14,7 @@ torch = pytest.importorskip("torch")
 from torch.utils.data import BatchSampler, DistributedSampler  # noqa: E402
 
 from shardfeed import AllRanks, DataLoader  # noqa: E402
-from shardfeed._dataloader.record import from_state, to_state  # noqa: E402
+from shardfeed._dataloader.state.record import from_state, to_state  # noqa: E402
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
 

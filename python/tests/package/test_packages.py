@@ -40,14 +40,16 @@ LAYERS = [
     "_launcher",
     "__main__",
 ]
+# The same rule applies to the subpackages of _dataloader. The modules directly in _dataloader come last.
+DATALOADER_LAYERS = ["state", "seeding", "tracking", "reading", "fetchers", "map_style", "iterable"]
 
 
 def layer_of(file):
     return file.relative_to(ROOT).parts[0].removesuffix(".py")
 
 
-def imported_layers(file):
-    """Yield the layers that a file imports, also within functions."""
+def imported_names(file):
+    """Yield each name that a file imports from shardfeed, also within functions, as a list of its parts."""
     package = ".".join(file.relative_to(ROOT.parent).parts[:-1])
     for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
         if isinstance(node, ast.Import):
@@ -59,7 +61,11 @@ def imported_layers(file):
             continue
         for top, *below in (name.split(".") for name in names):
             if top == "shardfeed":
-                yield below[0] if below and below[0] in LAYERS else "__init__"
+                yield below
+
+
+def imported_layers(file):
+    return [name[0] if name and name[0] in LAYERS else "__init__" for name in imported_names(file)]
 
 
 def test_imports_go_one_way():
@@ -70,6 +76,19 @@ def test_imports_go_one_way():
         for file in files
         for other in imported_layers(file)
         if LAYERS.index(other) > LAYERS.index(layer_of(file))
+    ]
+    assert not upward
+
+
+def test_imports_within_dataloader_go_one_way():
+    package = ROOT / "_dataloader"
+    assert {file.parent.name for file in package.glob("*/*.py")} == set(DATALOADER_LAYERS)
+    upward = [
+        (str(file), ".".join(name))
+        for number, layer in enumerate(DATALOADER_LAYERS)
+        for file in (package / layer).rglob("*.py")
+        for name in imported_names(file)
+        if name[:1] == ["_dataloader"] and name[1] not in DATALOADER_LAYERS[: number + 1]
     ]
     assert not upward
 

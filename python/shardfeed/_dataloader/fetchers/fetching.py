@@ -1,0 +1,118 @@
+"""Run an iteration's tasks, and deliver the resulting batches and errors as PyTorch does.
+
+A task is a request for one batch. A fetcher takes tasks from an Iteration and passes them to a reader, the object that
+calls the user's Dataset. InLoopFetcher runs the reader in the main process, for num_workers=0, and WorkerFetcher
+(worker_fetcher.py) runs one in each worker. Both report timings to the Pacer, which feeds stats().
+
+Both have the same interface: call begin(iteration) once, and then for each batch, next() to get a Result and
+batch(result) to unpack it. The attribute `close` is a weakref.finalize, so it runs once, either when it is called or
+when the fetcher is garbage collected.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Sequence
+from contextlib import nullcontext
+from typing import Union
+
+from ..._base.hints import Collated
+from ..._batches.device import pin
+from ..._imaging.engine import Engine, end_idle
+from ..._pace.pacer import Pacer
+from ..._pace.usage import Stopwatch
+from ..._random.seeds import ThreadWarning
+from ..._running.lifetime import Lifetime
+from ..._workers.errors import Failure
+from ..._workers.read_ahead.scheduler import Scheduler
+from ..reading.reader_spec import ReaderSpec, ReaderTask, Result
+from .iteration import Iteration
+from .worker_fetcher import WorkerFetcher
+
+
+class InLoopFetcher:
+    """Reads each batch in the main process, when the training loop asks for it.
+
+    `warning` detects other threads that use the random number generators, and is None if the reader does not seed them.
+
+    The reader may start a Go process for image transforms (its engine). That process outlives the fetcher, so that the
+    next iteration can reuse it. It belongs to `lifetime`, which stops it when the loader is closed.
+    """
+
+    processes = ()  # the worker processes, of which there are none
+
+    def __init__(
+        self, spec: ReaderSpec, pin_memory: bool, warning: ThreadWarning | None, lifetime: Lifetime, pacer: Pacer
+    ) -> None:
+        self._reader = spec.start_in_loop()
+        self._pacer = pacer
+        self._stopwatch = Stopwatch()
+        # Closing the fetcher only leaves the Go process idle. Closing the loader stops it.
+        self.close = weakref.finalize(self, _leave_idle, self._reader.runner.engine, self._reader.read_ahead, lifetime)
+        self.close.atexit = False
+        _end_idle_when_loader_closes(lifetime)
+        # The context in which batches are read. It watches other threads only if the reader may use random numbers.
+        self._watching = warning.watching if warning is not None and spec.may_use_random_numbers() else nullcontext
+        self._pin_memory = pin_memory
+        self._iteration: Iteration  # set by begin
+        self._task: ReaderTask = None  # kept until it is done, so that it isn't lost if Ctrl-C interrupts it
+
+    def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
+        """Run one task per copy of the Dataset. Without workers, there is only one copy."""
+        return [self._reader(task) for task in tasks]
+
+    def begin(self, iteration: Iteration) -> None:
+        """Take the tasks of an iteration from now on."""
+        self._iteration = iteration
+        self._task = None
+
+    def next(self) -> Result | None:
+        """Return the next batch or error, or None at the end."""
+        if not self._iteration.is_live(0):
+            return None
+        self._task = self._task or self._iteration.task()
+        task = self._task
+        if task is None:
+            return None
+        self._stopwatch.start()
+        with self._watching():
+            result = self._reader(task)
+        self._pacer.add_cost(self._stopwatch.stop())
+        self._task = None
+        should_deliver = self._iteration.note(task, 0, result)
+        return result if should_deliver else None  # nothing to deliver means that the data has ended
+
+    def batch(self, result: Result) -> Collated:
+        """Return the batch of a result, or raise its error."""
+        if result.failure is not None:
+            raise self.error(result.failure, 0)
+        return pin(result.batch) if self._pin_memory else result.batch
+
+    def error(self, failure: Failure, worker: int) -> BaseException:
+        """Return the exception that PyTorch would raise."""
+        return failure.error
+
+    def abort(self) -> None:
+        """Stop the reader's threads, and its Go process if it has one."""
+        self._reader.read_ahead.close()
+        self._reader.runner.close()
+
+    def wake(self) -> None:
+        """Do nothing, since the main process never waits for a worker."""
+
+
+Fetcher = Union[InLoopFetcher, WorkerFetcher]
+
+
+def _end_idle_when_loader_closes(lifetime: Lifetime) -> None:
+    """Arrange for closing the loader to stop the Go process that _leave_idle has kept."""
+    process_owner = lifetime  # end_idle finds the process by the owner that was passed to Engine.leave_idle
+    lifetime.own(process_owner, release=end_idle)
+
+
+def _leave_idle(engine: Engine, read_ahead: Scheduler, lifetime: Lifetime) -> None:
+    """Stop reading ahead, but keep the Go process for the next iteration unless the loader is closed."""
+    read_ahead.close()
+    engine.leave_idle(owner=lifetime)
+    if lifetime.closed:
+        end_idle(lifetime)

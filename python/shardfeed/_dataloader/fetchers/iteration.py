@@ -1,0 +1,26 @@
+"""The interface through which a fetcher takes tasks from an iteration. A task is a request for one batch.
+
+MapIteration (map_iteration.py) and IterableIteration (iterable_iteration.py) implement it.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from ..reading.reader_spec import ReaderTask, Result
+from ..state.record import Record
+
+
+class Iteration(Protocol):
+    """The source of tasks. Without workers, the main process counts as worker 0."""
+
+    record: Record
+
+    def is_live(self, worker: int) -> bool:
+        """Report whether a worker still accepts tasks. It stops when its IterableDataset is exhausted."""
+
+    def task(self) -> ReaderTask:
+        """Return the next task, or None at the end."""
+
+    def note(self, task: ReaderTask, worker: int, result: Result) -> bool:
+        """Record a task's result, and report whether it is a batch or error to deliver to the training loop."""

@@ -1,0 +1,275 @@
+"""The fetchers that run tasks in worker processes. A task is a request for one batch, and comes from an Iteration.
+
+A pool manages the worker processes. A task goes through three steps:
+
+ 1. pool.submit sends it to a worker, and returns a number for it, its ticket. The task is kept in _in_flight.
+ 2. Once the worker has finished, pool.take returns the result, which waits in _arrived for its turn.
+ 3. next() removes both entries and calls pool.deliver, which marks the result as used and returns its worker.
+
+Freed batch buffers normally go back to the workers along with a task. When no task is left, pool.return_loans sends
+them. The Pacer collects timings for stats(), and tunes num_workers="auto".
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import pickle
+import traceback
+import weakref
+from collections import deque
+from collections.abc import Collection, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import nullcontext
+from dataclasses import replace
+from typing import Any
+
+from torch._utils import ExceptionWrapper
+
+from ..._base.hints import Collated
+from ..._base.system import is_unix, spawn_by_default
+from ..._batches.device import pin, pin_thread
+from ..._imaging.report import SharedVerdicts
+from ..._pace.pacer import Pacer
+from ..._workers.errors import Failure
+from ..._workers.pool import Pool
+from ..reading.reader_spec import ReaderSpec, ReaderTask, Result
+from ..state.sampler_stack import TorchLoader
+from .iteration import Iteration
+from .torch_pool import TorchPool
+
+
+class WorkerFetcher:
+    """Sends tasks to the workers round-robin, keeping prefetch_factor tasks in flight for each."""
+
+    def __init__(self, loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, pacer: Pacer) -> None:
+        self._num_workers = loader.num_workers
+        self._in_order = getattr(loader, "in_order", True)
+        self._timeout = loader.timeout
+        self._pacer = pacer
+        self._settings = pacer.settings
+        self._iteration: Iteration  # set by begin
+        self._turn = 0  # the worker that gets the next task
+        self._last_worker = 0  # the worker that produced the last result
+        self._in_flight: dict[int, tuple[ReaderTask, int]] = {}  # submitted tasks and their workers, by ticket
+        self._arrived: dict[int, Result] = {}  # results not yet delivered, by ticket
+        context = loader.multiprocessing_context or multiprocessing
+        self._pool: Pool | TorchPool
+        if is_unix():
+            self._pool = _start_pool(context, spec, Pool(loader.timeout, pacer))
+        else:
+            self._pool = TorchPool(loader, spec, pacer)
+        self._processes = self._pool.processes()
+        self._pinning = pin_thread() if pin_memory else None
+        self.close = weakref.finalize(self, _stop_pool, self._pool, self._pinning)
+
+    @property
+    def processes(self) -> list[Any]:
+        """The running worker processes or, after shutdown, the last ones that were running."""
+        self._processes = self._pool.processes() or self._processes
+        return self._processes
+
+    def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
+        """Give each worker a task, and wait for all."""
+        self._discard_tasks()
+        tickets = [self._pool.submit(task, worker) for worker, task in enumerate(tasks)]
+        results = []
+        for ticket in tickets:
+            self._wait([ticket], oldest=ticket)
+            results.append(_as_result(self._pool.take(ticket)))
+            self._pool.deliver(ticket)
+        return results
+
+    def begin(self, iteration: Iteration) -> None:
+        """Give the workers the first tasks of an iteration."""
+        self._discard_tasks()
+        self._iteration = iteration
+        self._turn = iteration.record.progress.turn  # a resumed iteration continues the saved round-robin order
+        prefetched_batches = self._settings.sampler_ahead()
+        for _ in range(prefetched_batches):
+            self._submit()
+
+    def next(self) -> Result | None:
+        """Return the next batch or error, or None at the end."""
+        while self._in_flight:
+            ticket = self._next_ticket()
+            task, assigned_worker = self._in_flight.pop(ticket)
+            self._last_worker = self._pool.deliver(ticket)
+            result = self._arrived.pop(ticket)
+            # Record the progress. Some results have no batch to deliver, such as the end of an IterableDataset.
+            should_deliver = self._iteration.note(task, assigned_worker, result)
+            self._submit()
+            if should_deliver:
+                if self._iteration.record.iterable:
+                    # For stats(), count the workers whose copy of the Dataset is exhausted.
+                    live_workers = sum(map(self._iteration.is_live, range(self._num_workers)))
+                    self._pacer.latest.ended += self._num_workers - live_workers
+                return result
+        self._pool.return_loans()
+        return None
+
+    def batch(self, result: Result) -> Collated:
+        """Return the batch of the last result, or raise its error."""
+        if result.failure is not None:
+            raise self.error(result.failure, self._last_worker)
+        if self._pinning is None:
+            return result.batch
+        # With pinning, result.batch is a Future (see _pinned).
+        if (error := result.batch.exception()) is not None:
+            trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
+            # Raise a new exception, because raising `error` itself would create a reference cycle.
+            raise self.error(Failure(error, "the pin memory thread", trace), self._last_worker)
+        return result.batch.result()
+
+    def error(self, failure: Failure, worker: int) -> BaseException:
+        """Return the exception that PyTorch would raise."""
+        wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
+        # Errors raised by shardfeed itself have no traceback.
+        trace = failure.trace or f"{type(failure.error).__name__}: {failure.error}\n"
+        wrapper.exc_msg = trace + failure.note()
+        try:
+            wrapper.reraise()  # type: ignore[no-untyped-call]
+        except Exception as error:
+            return error.with_traceback(None)  # the traceback would make a cycle that keeps the workers alive
+        return failure.error  # not reached, since reraise always raises
+
+    def wake(self) -> None:
+        """Interrupt a thread that is waiting for the workers, making it raise. Any thread may call this."""
+        self._pool.wake()
+
+    def abort(self) -> None:
+        """End the workers without waiting for long tasks, and free their results."""
+        self._pool.abort()
+        self.close()
+        self._processes = []
+        self._arrived.clear()
+
+    def _submit(self) -> None:
+        """Submit the iteration's next task to the next worker in turn. With in_order=False, use the least busy one."""
+        # List the workers, starting with the one whose turn it is: for example [2, 3, 0, 1].
+        workers = [(self._turn + k) % self._num_workers for k in range(self._num_workers)]
+        # A worker is live until its copy of an IterableDataset is exhausted.
+        live = [worker for worker in workers if self._iteration.is_live(worker)]
+        task = self._iteration.task() if live else None
+        if task is None:
+            self._pool.return_loans()
+            return
+        worker = live[0] if self._in_order else min(live, key=self._count_in_flight)
+        ticket = self._pool.submit(task, worker)
+        self._in_flight[ticket] = task, worker
+        self._turn = worker + 1
+
+    def _count_in_flight(self, worker: int) -> int:
+        return sum(worker == other for _, other in self._in_flight.values())
+
+    def _next_ticket(self) -> int:
+        """Wait for the oldest task to finish, or for any task with in_order=False, and return its ticket."""
+        oldest = next(iter(self._in_flight))
+        wanted = [oldest] if self._in_order else list(self._in_flight)
+        has_wanted_result = not self._arrived.keys().isdisjoint(wanted)
+        if has_wanted_result:
+            self._wait([], oldest)  # polls the workers without blocking
+        else:
+            self._wait(wanted, oldest)
+        # Collect all finished results, so that they can be pinned before they are needed.
+        for ticket in self._in_flight:
+            if (answer := self._pool.take(ticket)) is not None:
+                self._arrived[ticket] = self._pinned(_as_result(answer))
+        return next(ticket for ticket in wanted if ticket in self._arrived)
+
+    def _pinned(self, result: Result) -> Result:
+        """Start pinning a batch in the background, and return the result with a Future in place of the batch."""
+        if self._pinning is None:
+            return result
+        pinned: Future[Collated] = self._pinning.submit(pin, result.batch)
+        return result._replace(batch=pinned)
+
+    def _wait(self, tickets: Collection[int], oldest: int) -> None:
+        """Wait until one of `tickets` has a result. With no tickets, do not block.
+
+        Raise RuntimeError if a worker has died, or on a timeout. The timeout message describes the ticket `oldest`.
+        """
+        try:
+            arrived = self._pool.wait(tickets)
+        except RuntimeError as error:
+            dead = ", ".join(str(process.pid) for process in self.processes if not process.is_alive())
+            self._pool.abort()
+            self.close()
+            if dead:
+                raise RuntimeError(f"DataLoader worker (pid(s) {dead}) exited unexpectedly. {error}") from None
+            raise
+        if not arrived:
+            raise RuntimeError(f"DataLoader timed out after {self._timeout} seconds. {self._pool.hanging(oldest)}")
+
+    def _discard_tasks(self) -> None:
+        """Discard all outstanding tasks and results."""
+        # Cancel the tasks only with num_workers="auto". A fixed set of workers finishes them, as in PyTorch, so that
+        # the state of their Datasets does not depend on timing.
+        self._pool.forget(self._in_flight, cancel=self._settings.auto)
+        self._in_flight.clear()
+        self._arrived.clear()
+
+
+class AutoWorkerFetcher(WorkerFetcher):
+    """The fetcher for num_workers="auto". Tasks wait in a queue, and the pacer decides how many are in flight.
+
+    The pool picks the worker. That choice depends on timing and must not affect the saved state, so all tasks count as
+    assigned to worker 0. The Dataset is always map-style, so any worker can run any task.
+    """
+
+    def __init__(self, loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, pacer: Pacer) -> None:
+        self._queued: deque[ReaderTask] = deque()  # tasks not yet submitted to the pool
+        super().__init__(loader, spec, pin_memory, pacer)
+
+    def next(self) -> Result | None:
+        """Add as many workers and tasks as the pacer now allows, and then return the next result."""
+        assert isinstance(self._pool, Pool)
+        self._pool.grow()
+        self._submit_queued()
+        return super().next()
+
+    def _submit(self) -> None:
+        """Queue the iteration's next task."""
+        task = self._iteration.task()
+        self._pacer.note_batches(self._iteration.record.drawn, is_all=task is None)
+        if task is None:
+            self._pool.return_loans()
+        else:
+            self._queued.append(pickle.loads(pickle.dumps(task, 5)))  # copy, since the sampler may reuse its list
+        self._submit_queued()
+
+    def _submit_queued(self) -> None:
+        """Move tasks from the queue to the pool, until as many are in flight as the pacer allows."""
+        while self._queued and len(self._in_flight) < max(1, self._pacer.depth()):
+            task = self._queued[0]
+            ticket = self._pool.submit(task, 0)
+            self._in_flight[ticket] = task, 0
+            self._queued.popleft()  # only now, so that the task is not lost if submit raises
+
+    def _discard_tasks(self) -> None:
+        super()._discard_tasks()
+        self._queued.clear()
+
+
+def _start_pool(context: Any, spec: ReaderSpec, pool: Pool) -> Pool:
+    """Start the pool's workers with a multiprocessing context, and return the pool."""
+    spawn_by_default()
+    try:
+        # Workers check that Go's image transforms match Python's. Forked workers can share those verdicts.
+        is_fork = context.get_start_method() == "fork"
+        with SharedVerdicts.for_forks() if is_fork else nullcontext() as shared:
+            spec = replace(spec, native=spec.native._replace(shared=shared))
+            pool.start(context, spec, pool.pacer.workers)
+    except BaseException:
+        pool.abort()
+        raise
+    return pool
+
+
+def _stop_pool(pool: Pool | TorchPool, pinning: ThreadPoolExecutor | None) -> None:
+    pool.close()
+    if pinning is not None:
+        pinning.shutdown(cancel_futures=True)
+
+
+def _as_result(answer: Result | Failure) -> Result:
+    return Result(failure=answer) if isinstance(answer, Failure) else answer

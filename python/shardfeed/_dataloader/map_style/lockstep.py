@@ -1,0 +1,171 @@
+"""Make all ranks call iter(sampler) equally often during a resume.
+
+To resume, a rank replays its sampler: it runs the saved iteration again, possibly several times. The number of attempts
+can differ between ranks. That would deadlock a sampler that makes a collective call in __iter__, for example to
+broadcast sample weights. The ranks cannot negotiate, because shardfeed makes no collective calls of its own. Instead,
+resume_rules.py assigns a fixed number of calls to each stage of resuming, and a rank that makes fewer adds dummy calls,
+which we call padding.
+
+A padding call repeats the start of the saved iteration, so the other ranks receive the same data from this rank as in
+the saved run. Its result is discarded, and its changes to the samplers are undone (sampler_backup.py).
+
+For example, if a stage allows two calls and this rank makes one, entering the next stage first makes one padding call.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+
+from ..._base.hints import Index
+from ..._random.seeds import keeping_seeds
+from ..._random.threads import owns_generators
+from ..state import rank_sharding, sampler_states
+from ..state.record import Record
+from ..state.sampler_stack import SamplerStack, remaining_items
+from ..tracking.position import Position
+from ..tracking.resume_rules import Stage, calls_of_each_stage
+from .sampler_backup import Backup
+
+_REPLAYS = Stage.REPLAY, Stage.REPLAY_FROM_STATES, Stage.REPLAY_AFTER_TRIAL
+_RELOADED = (
+    "To resume on multiple ranks, shardfeed had to rewind the sampler with its load_state_dict method. Rows may be "
+    "repeated or skipped if that method does not restore the state exactly. If the sampler keeps all of its state in "
+    "its instance attributes, shardfeed can rewind it without that method."
+)
+
+
+class Lockstep:
+    """Counts the calls to iter(sampler) while resuming, and pads them if the samplers might use collective calls.
+
+    `saved` is the record from the checkpoint, and `record` describes the new iteration on this rank. saved.start has
+    the states of the random number generators from before iter(sampler). saved.first has those from before the first
+    next(), or is None if the saved run had not called next() yet.
+    """
+
+    def __init__(self, samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
+        self._samplers = samplers
+        self._position = position
+        self._saved = saved
+        self._outer_sampler: Iterable[Index] = samplers.outer
+        # Padding is needed only with several ranks and a custom sampler.
+        self.is_active = record.world_size > 1 and not rank_sharding.has_only_known_samplers(
+            samplers, record.world_size
+        )
+        states = saved.sampler_states
+        # The state_dicts that a padding call loads. A rank may load only the ones that it saved itself.
+        self._start_states = states.start if states is not None and record.is_own(saved) else []
+        self._calls_left: dict[Stage, int] = {}  # the number of calls still to make in each stage
+        self._stage = Stage.ORDER  # the first stage
+        if not self.is_active:
+            return
+        self._calls_left = calls_of_each_stage(
+            is_stateful=states is not None,
+            stores_full_state=states is not None and states.latest is not None,
+            same_world_size=saved.world_size == record.world_size,
+            shares_differ=rank_sharding.saved_share(saved, record) is not None,
+        )
+        # Normally only the main thread may set the global generators. Elsewhere, each replay may need a second attempt.
+        if not owns_generators():
+            for stage in _REPLAYS:
+                if stage in self._calls_left:
+                    self._calls_left[stage] *= 2
+        self._initial = Backup(samplers)  # the samplers before any replay; every padding call starts from here
+
+    def enter(self, stage: Stage) -> None:
+        """Begin a stage, after padding the earlier ones."""
+        for earlier in Stage:
+            if earlier.value >= stage.value:
+                break
+            for _ in range(self._calls_left.pop(earlier, 0)):
+                self._pad(is_replay=earlier in _REPLAYS)
+        self._stage = stage
+
+    def count_call(self) -> None:
+        """Count a call of iter(sampler) in the current stage."""
+        if self._stage in self._calls_left:
+            self._calls_left[self._stage] -= 1
+
+    def new_iterator(self) -> Iterator[Index]:
+        """Return iter(sampler), and count the call."""
+        self.count_call()
+        return iter(self._outer_sampler)
+
+    def finish(self, indices: Iterator[Index], starts_now: bool) -> Iterator[Index]:
+        """Make all remaining padding calls, and return an iterator over `indices`, this rank's remaining batches.
+
+        The last stage, CONTINUE, needs at most one padding call, which consists of iter(sampler) and one next(). With
+        `starts_now`, both happen now. Otherwise the next() is delayed until the returned iterator is first advanced.
+        """
+        self.enter(Stage.CONTINUE)
+        needs_padding = self._calls_left.pop(Stage.CONTINUE, 0) > 0
+        if not needs_padding:
+            return indices
+        if starts_now:
+            self._pad(is_replay=False)
+            return indices
+        return self._pad_lazily(indices)
+
+    def _pad_lazily(self, indices: Iterator[Index]) -> Iterator[Index]:
+        """Call iter(sampler) now. Return an iterator that makes the first next() call, and then yields `indices`.
+
+        This matches a rank that makes the call for real, to continue the epoch. If __iter__ is a generator function,
+        that rank's collective call happens only when its first batch is requested.
+        """
+        with self.temporarily_reset():
+            padding_iterator = self._begin_padding()
+            # Keep the samplers' state from just after iter(sampler), for the delayed next().
+            after_iter = Backup(self._samplers, earlier=self._initial)  # also covers every object in _initial
+
+        def pad_then_yield() -> Iterator[Index]:
+            nonlocal padding_iterator
+            with self._switched_to(after_iter):
+                self._take_first(padding_iterator)
+                padding_iterator = iter(())  # close the generator here, where its side effects are undone
+            yield from remaining_items(indices)
+
+        return pad_then_yield()
+
+    def temporarily_reset(self) -> AbstractContextManager[None]:
+        """Return a context that temporarily resets the samplers to their state before resuming began."""
+        return self._switched_to(self._initial)
+
+    def _pad(self, is_replay: bool) -> None:
+        """Make one padding call. With `is_replay`, make the same calls to next() and len() that start a replay."""
+        with self.temporarily_reset():
+            padding_iterator = self._begin_padding()
+            # A replay calls next() only if the saved run had called it. All other stages always do.
+            calls_next = not is_replay or self._saved.first is not None
+            if calls_next:
+                self._take_first(padding_iterator)
+            del padding_iterator  # close the generator here, where its side effects are undone
+            if is_replay:  # a replay also calls len(sampler), which may be a collective call too
+                self._samplers.length(self._saved.start)
+
+    def _begin_padding(self) -> Iterator[Index]:
+        """Call iter(sampler) with the generators and sampler states from the start of the saved iteration."""
+        self._samplers.restore(self._saved.start)
+        sampler_states.load(self._samplers, self._start_states)
+        return iter(self._outer_sampler)
+
+    def _take_first(self, padding_iterator: Iterator[Index]) -> None:
+        """Take and discard one batch, with the generator states that the saved run had before its first batch."""
+        self._samplers.restore(self._saved.first or self._saved.start)
+        next(padding_iterator, None)
+
+    @contextmanager
+    def _switched_to(self, backup: Backup) -> Iterator[None]:
+        """Restore a backup for the duration of the context, then return the samplers to their current state."""
+        samplers = self._samplers
+        states = sampler_states.take(samplers)
+        present = Backup(samplers, earlier=backup)  # also covers every object that backup.restore() may overwrite
+        try:
+            with samplers.undoing_draws(), keeping_seeds():  # these restore the random number generators afterwards
+                backup.restore()
+                yield
+        finally:
+            present.restore()
+        if sampler_states.take(samplers) != states:
+            # The backup missed part of the state, which may be in a class attribute or a C extension.
+            sampler_states.load(samplers, states)
+            self._position.warn_once(_RELOADED)

@@ -1,0 +1,249 @@
+"""The main process's side of one iteration over a map-style Dataset.
+
+MapIteration draws (takes) batches of indices from the sampler, and turns each into a task for a worker. It tracks its
+progress in a Record, which is what state_dict saves: record.drawn counts the batches taken from the sampler, and
+record.given (short for record.progress.given) those delivered to the training loop. map_resume.py resumes from such a
+record by "replaying" the iteration: it draws the saved run's batches from the sampler again, without delivering them
+twice.
+
+Each task has a key, "ROOT EPOCH REPEAT SHARD BATCH", from which the batch's random seed is derived. ROOT is the run's
+seed, REPEAT counts the immediately preceding iterations with the same EPOCH, SHARD identifies this rank's data, and
+BATCH is the batch's number in the epoch. batch_seeds.py has the exact definitions.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import deque
+from collections.abc import Iterable, Iterator
+from time import perf_counter
+
+from torch.utils.data import DataLoader, Sampler, Subset
+
+from ..._base.hints import Index
+from ..._workers.copying import copy_row
+from ..fetchers.fetching import Fetcher
+from ..reading.reader_spec import Result
+from ..seeding.batch_seeds import BatchTask
+from ..seeding.run_seeds import count_repeat
+from ..state import sampler_states
+from ..state.fingerprint import extend, fingerprint, rows_in
+from ..state.record import Progress, Record
+from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
+from ..tracking.position import Position
+from ..tracking.rewind_log import max_rewind
+from ..tracking.torch_iterator import TorchIterator, indices_of
+from .compact_orders import LARGE, compact_orders
+
+END = object()  # returned in place of indices when the sampler is exhausted
+_AFTER_THE_END = (
+    "The sampler's iterator yielded more batches after it raised StopIteration. As in PyTorch, they are added to "
+    "this epoch, so rows may be repeated. If this is not intended, restart the iterator in __iter__ instead of "
+    "__next__."
+)
+# The attributes of PyTorch's samplers whose length is the number of rows.
+_ROW_ATTRIBUTES = "dataset", "data_source", "indices", "weights"
+
+
+class MapIteration:
+    """Creates a task for each batch that the sampler yields.
+
+    `unrestored_generators` names the global random number generators that the program did not restore from its
+    checkpoint. The sampler uses saved copies of them instead (shuffling.py).
+    """
+
+    def __init__(
+        self,
+        loader: TorchLoader,
+        samplers: SamplerStack,
+        position: Position,
+        record: Record,
+        unrestored_generators: list[str],
+    ) -> None:
+        self.record = record
+        self._samplers = samplers
+        self._position = position
+        self._unrestored_generators = unrestored_generators
+        self._shard = _shard(loader, samplers, record.rank)
+        self._indices: Iterator[Index] = iter(())  # yields batches of indices; set by a replay, and by begin()
+        self._pending: deque[BatchTask] = deque()  # tasks drawn while resuming, which are submitted first
+        self._is_large = _has_many_rows(samplers)
+        self._is_running = False  # False until begin(), and so while a saved iteration is being replayed
+        # For stateful samplers, record.recent keeps the indices of recent batches, so that state_dict can save them.
+        self._delivered: deque[int] = deque()  # the numbers of the delivered batches that are still in record.recent
+        self._last_epoch: int | None = None  # the sampler's epoch when the last batch was drawn
+        record.progress = Progress(given=samplers.skip)  # batches that Accelerate skips count as delivered
+        # A DataLoader subclass that overrides __len__ may split one infinite sampler into epochs of that length.
+        overrides_len = type(loader).__len__ is not DataLoader.__len__
+        self._batches_per_epoch = samplers.length(record.start, loader) if overrides_len else None
+
+    def begin(self, fetcher: Fetcher, owner: TorchIterator, is_resumed: bool) -> None:
+        """Send the first tasks to the fetcher, which runs them.
+
+        owner is the iterator that iter(loader) returned. From now on, indices come from its _next_index, as in PyTorch.
+        """
+        if is_resumed:  # self._indices is the sampler's iterator, which the replay has advanced; give it to the owner
+            owner._sampler_iter = iter(()) if self.record.exhausted else self._indices
+        elif self._samplers.skip:  # Accelerate's skip_first_batches is in use
+            owner._sampler_iter = _lazily(self._samplers.outer)
+        self._indices = indices_of(owner)  # calls owner._next_index, which reads from owner._sampler_iter
+        self._is_running = True
+        fetcher.begin(self)
+
+    def is_live(self, worker: int) -> bool:
+        """Report that the worker accepts tasks, which is always true for a map-style Dataset."""
+        return True
+
+    def task(self) -> BatchTask | None:
+        """Return the task for the next batch, or None at the end of the epoch."""
+        if self._pending:
+            return self._pending.popleft()
+        if not self._unrestored_generators:
+            return self._draw()
+        with self._position.shuffling.drawing(self._unrestored_generators):
+            return self._draw()
+
+    def note(self, task: BatchTask, worker: int, result: Result) -> bool:
+        """Record that a batch is being delivered to the training loop. Return True, which means "deliver it".
+
+        `given` counts the batches that were delivered without a gap, and `early` has the numbers of the other ones.
+        With in_order=False, batches may arrive out of order. After batches 0, 1 and 3, `given` is 2 and `early` is {3}.
+        When batch 2 arrives, `given` becomes 4 and `early` becomes empty.
+        """
+        given, early = self.record.progress[:2]
+        if task.number == given and not early:  # the usual case: the batches arrive in order
+            given += 1
+        else:
+            early |= {task.number}
+            while given in early:
+                early -= {given}
+                given += 1
+        self.record.progress = Progress(given, early, worker + 1)  # it is now the next worker's turn
+        if self.record.recent:  # drop the indices of batches that state_dict can no longer rewind to
+            self._delivered.append(task.number)
+            if len(self._delivered) > max_rewind(self.record):
+                self.record.recent.pop(self._delivered.popleft(), None)
+        return True
+
+    def _draw(self) -> BatchTask | None:
+        """Draw the next batch that isn't skipped."""
+        record = self.record
+        is_first_draw = record.first is None  # record.first is the snapshot that is taken here
+        if is_first_draw:
+            self._snapshot_before_first_batch()
+            self._last_epoch = record.epoch
+        # A replay stops once the sampler is exhausted. A running iteration still calls next(), as PyTorch does.
+        while self._is_running or not record.exhausted:
+            indices = self._next_indices()  # updates record.exhausted
+            if indices is END:
+                break
+            task = self._add_task(indices)
+            if task.number == 0:  # the first batch also serves to detect epochs that repeat the same order
+                self._position.history.note_first_batch()
+                self._position.repeated_epochs.add(record, task.checksum)
+            if task.number >= record.given:  # earlier batches count as delivered, so they are skipped
+                return task
+        return None
+
+    def _snapshot_before_first_batch(self) -> Snapshot:
+        """Record the generator and sampler states before the first batch. They may have changed since iter(sampler)."""
+        record = self.record
+        record.first = self._samplers.snapshot()
+        if record.sampler_states is not None:  # a sampler is stateful (has a state_dict)
+            states = sampler_states.take(self._samplers)
+            if states != record.sampler_states.start:  # to save space, store them only if they have changed
+                record.sampler_states = record.sampler_states._replace(first=states)
+        return record.first
+
+    def _next_indices(self) -> Index:
+        """Return the sampler's next batch of indices, or END. Record any change of epoch since the last batch."""
+        epoch = self._samplers.epoch()
+        is_new_epoch = epoch != self._last_epoch and not self.record.exhausted
+        if epoch is not None and is_new_epoch:
+            # A replay must set this epoch before the same batch.
+            self.record.epochs[self.record.drawn] = epoch
+            self._last_epoch = epoch
+
+        began = perf_counter()
+        if self._is_large:  # for small datasets, the memory saved is not worth the context's overhead
+            with compact_orders():
+                indices = next(self._indices, END)
+        else:
+            indices = next(self._indices, END)
+        self._position.times.pacer.latest.sampling += perf_counter() - began
+
+        is_after_the_end = self.record.exhausted and self._is_running
+        # Warn only if there are workers, because prefetching for them calls next() after the end on its own.
+        if is_after_the_end and indices is not END and self.record.workers:
+            self._position.warn_once(_AFTER_THE_END)
+        self.record.exhausted = indices is END
+        before_first_batch = self.record.first
+        if self.record.drawn == 0 and before_first_batch is not None:  # this was the first batch
+            used_random_numbers = self._samplers.snapshot().has_drawn_since(before_first_batch)
+            self.record.drew = used_random_numbers
+        return indices
+
+    def _add_task(self, indices: Index) -> BatchTask:
+        """Create the task for a batch of indices, and count the batch as drawn."""
+        record = self.record
+        if record.key is None:
+            record.key = self._new_key(indices)
+        root, epoch, repeat = record.key
+        if self._batches_per_epoch:  # with 100 batches per epoch, batch 250 is seeded as batch 50, two epochs later
+            extra_epochs, number_in_epoch = divmod(record.drawn, self._batches_per_epoch)
+        else:
+            extra_epochs, number_in_epoch = 0, record.drawn
+        key = f"{root} {epoch + extra_epochs} {repeat} {self._shard} {number_in_epoch}"
+        task = BatchTask(record.drawn, indices, fingerprint(indices), key)
+        if task.number == 0:
+            record.first_checksum = task.checksum
+        has_stateful_sampler = record.sampler_states is not None
+        if has_stateful_sampler and task.number >= record.given:
+            # Keep the indices of an undelivered batch for state_dict. Copy them, since the sampler may reuse its list.
+            record.recent[task.number] = list(indices) if type(indices) is list else copy_row(indices)
+        record.drawn += 1
+        record.checksum = extend(record.checksum, task.checksum)
+        return task
+
+    def _new_key(self, first_indices: Index) -> tuple[int, int, int]:
+        """Return the key's ROOT, EPOCH and REPEAT. If the sampler has set_epoch, earlier epochs do not affect them."""
+        if self._samplers.epoch_sampler is None:
+            # No sampler has set_epoch. PyTorch draws a new base seed for each iteration, unless it reuses persistent
+            # workers. `passes` counts those reuses, so the key changes either way.
+            return self.record.base_seed, self.record.passes, 0
+        epoch = self._epoch_for_seeds(first_indices)
+        return self._position.seeds.root(self._samplers), epoch, count_repeat(self._samplers, epoch)
+
+    def _epoch_for_seeds(self, first_indices: Index) -> int:
+        """Return the sampler's epoch. If it has no attribute for that, return the checksum of its first batch."""
+        return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
+
+
+def _has_many_rows(samplers: SamplerStack) -> bool:
+    """Report whether a sampler has so many rows that its indices should be stored compactly (compact_orders.py)."""
+    return any(
+        rows_in(vars(member).get(name)) >= LARGE
+        for member in samplers.members
+        if isinstance(member, Sampler)
+        for name in _ROW_ATTRIBUTES
+    )
+
+
+def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:
+    """Delay iter(sampler) until the first batch is requested, as Accelerate's SkipBatchSampler does."""
+    yield from sampler
+
+
+def _shard(loader: TorchLoader, samplers: SamplerStack, global_rank: int) -> str:
+    """Return the key's SHARD, which identifies this rank's data.
+
+    Ranks with the same data get the same seeds, as tensor parallelism requires.
+    """
+    rank = samplers.rank()
+    if rank is None:
+        # The sampler has no rank. If a worker_init_fn runs, use the global rank, because such a function commonly
+        # seeds each rank differently. Otherwise all ranks get the same seeds.
+        rank = global_rank if loader.num_workers and loader.worker_init_fn else 0
+    if isinstance(loader.dataset, Subset):  # each rank may have a different Subset; 4 indices identify it
+        return f"{rank}/{fingerprint(list(itertools.islice(loader.dataset.indices, 4)))}"
+    return str(rank)

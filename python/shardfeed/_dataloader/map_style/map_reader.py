@@ -1,0 +1,110 @@
+"""Run the tasks of a map-style Dataset, in a worker or in the main process. Each task asks for one batch.
+
+A batch of a plain TensorDataset is gathered by indexing each tensor once. For any other batch, MapReader seeds the
+random number generators (batch_seeds.py), has a builder read and collate the samples (batch_builders.py), and returns
+the batch or its error together with statistics.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from functools import partial
+from time import perf_counter
+
+from ..._data.holdout import Holdout
+from ..._deferred import Recorder
+from ..._imaging import NativeRunner, Report
+from ..._random.seeds import keeping_sample_seed, keeping_seeds
+from ..._workers.context import CURRENT_ROW, NO_ROW, WorkerContext
+from ..._workers.errors import Failure
+from ..._workers.generators import GeneratorWatch
+from ..._workers.read_ahead.scheduler import Scheduler
+from ..reading.batch_builders import builder_for, rows_of
+from ..reading.collating import collation_for
+from ..reading.reader_spec import ReaderSpec, Result
+from ..reading.tensor_dataset import gather
+from ..seeding import augmenters
+from ..seeding.batch_seeds import BatchTask, Seeder, batch_seed_text
+
+
+class MapReader:
+    """Turns each BatchTask into a Result."""
+
+    def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
+        self._spec = spec
+        self._context = context
+        self._generator_watch = generators  # detects generators that we do not seed
+        self.runner = NativeRunner(spec.native, context.memory, context.workers)  # owns the Go process for images
+        self._recorder = Recorder(self.runner)  # moves image operations in the user's code to Go
+        # When the Dataset replaces a bad row, the Holdout keeps it from choosing a row outside this loader's split.
+        self._holdout = Holdout(spec.dataset, spec.sampled)
+        self.read_ahead = Scheduler(spec.dataset, context, partial(rows_of, batched=spec.batched), self._holdout)
+
+        needs_seeds = spec.may_use_random_numbers()
+        collation = collation_for(spec.collate_fn, spec.batched, context, self._recorder)
+        self._seeder = Seeder(spec.torch_seeds, finds_first_batch=spec.compares and needs_seeds)
+        self._builder = builder_for(spec, context, self._seeder, collation, self.runner)
+        self._seeds_whole_batch = needs_seeds and not self._builder.seeds_samples
+
+        # Only a TensorDataset with default_collate needs no seeds, because it runs no user code.
+        is_plain_tensor_dataset = collation.may_bypass and not needs_seeds
+        are_fast_paths_disabled = bool(spec.native.obstacle)
+        self._may_gather = is_plain_tensor_dataset and not are_fast_paths_disabled
+
+        # Without workers, seeding a batch would disturb the training loop's random number generators. Each batch then
+        # runs inside this context manager, which restores their state afterward.
+        self._restoring_seeds: Callable[[], AbstractContextManager[None]] | None = None
+        if needs_seeds and not context.workers:
+            self._restoring_seeds = keeping_sample_seed if spec.torch_seeds else keeping_seeds
+
+    def __call__(self, task: BatchTask) -> Result:
+        if self._may_gather:
+            began = perf_counter()
+            batch = gather(self._spec.dataset, task.indices, self._context)
+            if batch is not None:  # None means that the rows must be read one by one after all
+                # The fields `failure`, `unseeded` and `mark` are empty. Positional arguments are faster than keywords.
+                return Result(batch, None, perf_counter() - began, "", None, Report(len(task.indices)))
+        if self._restoring_seeds is None:
+            return self._run_task(task)
+        with self._restoring_seeds():
+            return self._run_task(task)
+
+    def _run_task(self, task: BatchTask) -> Result:
+        """Seed the generators and build a batch. An error is returned in the Result."""
+        began = perf_counter()
+        context, generators = self._context, self._generator_watch
+        # task.key is the text from which seeds are derived. Without its last word (the batch), it identifies the epoch.
+        epoch_key = task.key.rpartition(" ")[0]
+        is_new_iteration = self.runner.note_batch(epoch_key, task.number)
+        if is_new_iteration:
+            self._builder.begin_iteration()
+        self._seeder.begin_batch(task)
+        try:
+            self.read_ahead.begin_batch(task)
+            if generators is not None:
+                generators.begin_batch()
+            if self._seeds_whole_batch:
+                self._seeder.seed(batch_seed_text(task))
+            with self._recorder.batch(self._size_of(task)), self._holdout:
+                batch = self._builder.build(task)
+            first_random_batch = self._seeder.end_batch(task, batch)
+        except Exception as error:
+            row = context.status[CURRENT_ROW]  # the row that was being read, if the builder has published one
+            where = task.describe() if row == NO_ROW else f"row {row}"
+            return Result(failure=Failure(error, where), native=self._recorder.report())
+        finally:
+            read_ahead = self.read_ahead.end_batch()  # goes into the Result below
+            augmenters.release()
+            context.status[CURRENT_ROW] = NO_ROW
+            context.stacker.partial_stacks.clear()
+        if generators is not None:
+            generators.look()  # sets generators.unseeded if the batch used a generator that we do not seed
+        unseeded = "" if generators is None else generators.unseeded
+        seconds = perf_counter() - began
+        # The two Nones are the fields `failure` and `mark`. Positional arguments are faster than keywords.
+        return Result(batch, None, seconds, unseeded, None, self._recorder.report(), first_random_batch, read_ahead)
+
+    def _size_of(self, task: BatchTask) -> int:
+        """Return the number of samples, for the statistics. A batch sampler may yield anything."""
+        return len(task.indices) if self._spec.batched and type(task.indices) in (list, tuple, range) else 1

@@ -1,0 +1,298 @@
+"""Resume an iteration over a map-style Dataset from a saved Record.
+
+A sampler's iterator cannot be saved, so we replay it: run it again with the saved random number generators (RNGs), up
+to the saved position (map_replay.py). The samplers' state_dicts, called "states", allow up to three attempts:
+
+ 1. Replay the samplers as the program created them.
+ 2. If the indices do not match, load the states from the start of the saved iteration, and replay again.
+ 3. If the training loop had modified the samplers, which no replay can repeat, load their states from the checkpoint.
+
+A sampler may communicate with other ranks in __iter__. A Lockstep therefore makes all ranks call iter(sampler) equally
+often, even if they need different numbers of attempts. lockstep.enter announces each stage to it.
+
+`saved` is the record from the checkpoint, and `record` is the one that a replay rebuilds. `problem` is the error
+message for a replay that does not match, or "". These fields of a record are used most:
+
+  - drawn, given: the numbers of batches taken from the sampler, and delivered to the training loop.
+  - checksum, first_checksum, data: checksums of all drawn indices, of the first batch, and of the Dataset's structure.
+  - recent: the indices of the most recently drawn batches, by batch number.
+  - now: a snapshot of the epoch and the RNGs at the checkpoint. now.own has the RNGs of the loader and its samplers.
+  - latest_states: the samplers' states at the checkpoint.
+  - exhausted: the sampler's iterator has ended.
+  - left: the training loop broke out early.
+  - over: no batches remain to be delivered, for whatever reason.
+  - record.is_own(saved): the checkpoint is from this rank, with the same world size.
+
+samplers.epoch_sampler is the sampler that has set_epoch, or None. From the base classes come _replay, which rebuilds
+the record, _indices, which is the sampler's iterator, and _pending, the tasks to submit first.
+"""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from dataclasses import replace
+
+from ..._base.warning import warn
+from ..._random.seeds import keeping_seeds
+from ..._random.threads import settable_torch_generator
+from ..._running import ranks
+from ..state import rank_sharding, sampler_states
+from ..state.record import Record, Share
+from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
+from ..tracking import resume_checks, resume_warnings
+from ..tracking.position import Position
+from ..tracking.resume_rules import Stage
+from . import sampler_trial
+from .compact_orders import compact_orders
+from .lockstep import Lockstep
+from .map_replay import ReplayedMapIteration
+
+
+class ResumedMapIteration(ReplayedMapIteration):
+    """A MapIteration that starts at a saved position. Call resume before begin."""
+
+    _attributes: sampler_states.Attributes  # the samplers' attributes before the first replay
+
+    @compact_orders()
+    def resume(self, saved: Record, may_be_empty: bool) -> bool:
+        """Replay a saved iteration. Return True to continue it, or False if the next epoch must start instead.
+
+        Raise ValueError if the replay does not match. With `may_be_empty`, continue even if no batches are left.
+        """
+        assert saved.now is not None
+        samplers = self._samplers
+        program_state = samplers.snapshot()  # the epoch and the RNGs as the program has set them
+        # Whether the saved RNG states apply to this rank, because it saved them or shares them with the rank that did.
+        has_generators = self._position.seeds.has_generators_of(saved, samplers)
+        try:
+            old_share = rank_sharding.saved_share(
+                saved, self.record
+            )  # the saved sharding, only if the world size has changed
+            problem = self._move_to(saved, old_share, has_generators, program_state)
+            is_over = self._find_out_if_over(saved, problem, is_resharded=old_share is not None)
+            can_continue = may_be_empty or not is_over
+            # Continue the saved iteration, unless the program has set a later epoch. check_epoch_is_later reports
+            # whether it has, and raises ValueError if it has set an earlier one.
+            if can_continue and not resume_checks.check_epoch_is_later(saved, program_state.epoch):
+                if problem:  # a mismatch is an error only if the saved iteration continues
+                    raise ValueError(problem)
+                return True
+            # The next epoch starts. A mismatch still deserves a warning if that epoch depends on the saved one.
+            depends_on_history = samplers.epoch_sampler is None or saved.has_sampler_states
+            if problem and is_over and depends_on_history:
+                resume_warnings.warn_of_sampler(saved, self.record)
+        except BaseException:
+            samplers.restore(program_state)
+            raise
+        self._reapply_program_changes(program_state, at_save=saved.now)
+        return False
+
+    def _reapply_program_changes(self, program_state: Snapshot, at_save: Snapshot) -> None:
+        """Give the next epoch any epoch number or RNG state that the program has set since load_state_dict."""
+        if program_state.epoch != at_save.epoch:
+            self._samplers.set_epoch(program_state.epoch)
+        if program_state.own != at_save.own:
+            self._samplers.set_own_states(program_state.own)
+
+    def _move_to(self, saved: Record, old_share: Share | None, has_generators: bool, program_state: Snapshot) -> str:
+        """Bring the samplers and their iterator to the saved position. Return the problem, if any."""
+        assert saved.now is not None
+        skips_rest = saved.left or resume_checks.is_later_epoch(saved, program_state.epoch)  # of the saved epoch
+        self._lockstep = Lockstep(self._samplers, self._position, saved, self.record)
+        # `openings` has checksums of the first batches of earlier epochs, which apply only to the rank that saved them.
+        self.record.openings = saved.openings if saved.rank == self.record.rank else ()
+        if old_share is None:
+            problem = self._replay_and_check(saved, has_generators, skips_rest)
+        else:
+            problem = self._replay_resharded(saved, old_share, has_generators)
+        needs_no_more_indices = saved.exhausted or saved.over or skips_rest
+        # Make the Lockstep's remaining calls. It defers the last one to the next batch, unless none will be drawn.
+        self._indices = self._lockstep.finish(self._indices, starts_now=needs_no_more_indices)
+        self._samplers.set_own_states(saved.now.own if has_generators else program_state.own)
+        return problem
+
+    def _find_out_if_over(self, saved: Record, problem: str, is_resharded: bool) -> bool:
+        """Report whether the saved iteration has no batches left. This may draw the next batch."""
+        if problem:  # a failed replay cannot show whether batches are left
+            return saved.over
+        has_more = not saved.left and self._queue_next_batch()
+        if is_resharded:
+            # A new world size may make the epoch a step longer or shorter. Trust the saved record over has_more, so
+            # that the training loop sees the end of this epoch exactly once.
+            return saved.over
+        return not has_more
+
+    def _queue_next_batch(self) -> bool:
+        """Report whether the epoch has another batch. To find out, draw that batch, and keep it as the next task."""
+        if self.record.first is None:  # the saved run had not started the epoch, so all of it is left
+            return True
+        task = self.task()
+        if task is not None:
+            self._pending.appendleft(task)
+        return task is not None
+
+    def _replay_and_check(self, saved: Record, has_generators: bool, skips_rest: bool) -> str:
+        """Make up to three attempts to reproduce the saved iteration. Return the problem, if any.
+
+        `has_generators` means that the saved RNG states apply to this rank. `skips_rest` means that the training loop
+        will skip the rest of the epoch.
+        """
+        samplers, record, lockstep = self._samplers, self.record, self._lockstep
+        self._attributes = sampler_states.Attributes(samplers)
+        may_load_states = saved.has_sampler_states and record.is_own(saved)
+        # The Lockstep is active if the sampler may communicate. Attempt 1 is then unreliable even if it matches, since
+        # the sampler may have received data from a rank whose state is not loaded yet. So undo it, and make attempt 2.
+        must_replay_from_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
+
+        # Attempt 1: replay the samplers as the program created them.
+        lockstep.enter(Stage.REPLAY)
+        with lockstep.temporarily_reset() if must_replay_from_states else nullcontext():
+            used_rng = self._replay(saved)  # rebuilds `record` in place
+            states_differed = may_load_states and sampler_states.differ(samplers, saved)
+            if must_replay_from_states:
+                self._indices = iter(())  # close the iterator here, where its side effects are undone
+        problem = resume_checks.sampler_mismatch(saved, record, with_other_generators=used_rng and not has_generators)
+
+        same_dataset = saved.data == record.data
+        if may_load_states and same_dataset:
+            # Attempt 2: replay from the samplers' states at the start of the saved iteration.
+            if must_replay_from_states or problem or sampler_states.may_agree_by_chance(saved, record, states_differed):
+                self._replay_from_states(saved, Stage.REPLAY_FROM_STATES)
+                problem = resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
+            # Attempt 3: continue from the samplers' states at the time of the checkpoint.
+            if self._needs_latest_states(saved, problem, states_differed):
+                return self._continue_from_latest(saved, problem, skips_rest)
+
+        is_other_ranks_finished_epoch = saved.over and not record.is_own(saved)
+        leave_to_caller = bool(problem) and not is_other_ranks_finished_epoch  # self.resume() may raise or warn
+        # In the other cases, warn here if the saved states were not reached.
+        if not leave_to_caller and sampler_states.differ(samplers, saved):
+            resume_warnings.warn_of_lost_states(saved, record)
+        return problem
+
+    def _replay_resharded(self, saved: Record, share: Share, has_generators: bool) -> str:
+        """Replay after the world size has changed (see rank_sharding.py). Return the problem, if any."""
+        record = self.record
+        self._lockstep.count_call()  # creating the Order calls iter(sampler)
+        with settable_torch_generator(), keeping_seeds():
+            order = rank_sharding.Order(self._samplers, saved, record.world_size)
+        # Convert the position to a new global batch size, unless a framework keeps its own count of steps.
+        resized = None if self._position.is_in_framework else rank_sharding.rescale_position(saved, record)
+        self._lockstep.enter(Stage.REPLAY)
+        used_rng = self._replay(resized or saved)
+        with_other_generators = used_rng and not has_generators
+        return resume_checks.resharding_mismatch(
+            saved, share, record, order, with_other_generators, is_resized=resized is not None
+        )
+
+    def _needs_latest_states(self, saved: Record, problem: str, states_differed: bool) -> bool:
+        """Report whether the training loop appears to have modified the samplers during the saved iteration.
+
+        `states_differed` means that after attempt 1, the samplers' states differed from those in the checkpoint.
+        """
+        if not saved.latest_states:
+            return False
+        if not problem:  # the indices match, so only the states can reveal a modification
+            return sampler_states.differ(self._samplers, saved)
+        if saved.share != self.record.share:  # different sharding or batching explains the mismatch
+            return False
+        # After a finished epoch, the training loop may have called set_epoch for the next one before it saved.
+        may_have_next_epoch = saved.over and self._samplers.epoch_sampler is not None
+        if states_differed or may_have_next_epoch:
+            return True
+        # If the states match but even the first batch does not, the cause is a different seed or sampler.
+        return saved.first_checksum == self.record.first_checksum
+
+    def _replay_from_states(self, saved: Record, stage: Stage) -> None:
+        """Replay with the samplers' states from before the saved iteration."""
+        self._indices = iter(())  # close the earlier attempt's iterator
+        self._lockstep.enter(stage)
+        if saved.latest_states:  # undo earlier replays' changes to counters that state_dict does not cover
+            self._attributes.restore()
+        self._replay(saved, saved.sampler_states)
+        if saved.first_checksum is not None and saved.first_checksum != self.record.first_checksum:
+            # The states may have contained a position in the previous epoch, so that the replay only finished that
+            # epoch. Replay once more, without loading them again.
+            self._replay(saved)
+
+    def _continue_from_latest(self, saved: Record, problem: str, skips_rest: bool) -> str:
+        """Continue from the samplers' latest states (see sampler_trial.py). Return the problem, if any."""
+        samplers, record = self._samplers, self.record
+        # The trial runs this iterator to its end. Use an empty one if the saved run had drawn nothing, because starting
+        # the real one could make a collective call that the other ranks do not make.
+        replayed = iter(()) if saved.first is None else self._indices
+        # The trial finds out whether the latest states include a position. It advances the samplers, so replay again.
+        trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
+        self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
+        is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
+        same_first_batch = saved.first_checksum == record.first_checksum
+        if samplers.epoch_sampler is None:
+            self._check_later_epochs(saved, same_first_batch)
+        if not is_exact:
+            # The replay produced different indices, so the prefetched batches must come from the saved record.
+            prefetched = self._undelivered_batches(saved)
+            if not all(number in saved.recent for number in prefetched):
+                return self._describe_failure(saved, problem)
+            # If even the first batch differs, the rest of the epoch can only come from a position in the states.
+            if not same_first_batch and not saved.over:
+                if not trial.findings.has_position:
+                    return self._describe_failure(saved, problem)
+                warn(sampler_trial.UNCHECKED)
+            self._take_saved_draws(saved, prefetched)
+        self._indices = trial.choose_iterator(self._indices, is_exact, skips_rest)
+        record.length = saved.length
+        return ""
+
+    def _describe_failure(self, saved: Record, earlier_problem: str) -> str:
+        """Return the problem of an earlier attempt, or else that of the latest replay."""
+        return earlier_problem or resume_checks.sampler_mismatch(saved, self.record, with_other_generators=False)
+
+    def _check_later_epochs(self, saved: Record, same_first_batch: bool) -> None:
+        """Decide whether to warn of repeated epochs. Without set_epoch, only the samplers' states distinguish them."""
+        if same_first_batch:  # the states restore the order
+            self._position.repeated_epochs.allow_repeats()
+        elif saved.over:
+            resume_warnings.warn_of_sampler(saved, self.record)
+
+    def _undelivered_batches(self, saved: Record) -> list[int]:
+        """Return the numbers of the batches that the saved run had drawn, but not delivered."""
+        delivered_early = self.record.progress.early  # with in_order=False
+        return [number for number in range(self.record.given, saved.drawn) if number not in delivered_early]
+
+
+def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position: Position) -> None:
+    """If a newly loaded state is from the end of an epoch, advance stateful samplers to that point immediately.
+
+    The program may modify the samplers before the next iteration, and those changes must apply on top of the restored
+    state.
+    """
+    saved = position.loaded
+    if saved is None or saved.sampler_states is None or saved.sampler_states.latest is None:
+        return
+    rank, world_size = ranks.rank_and_world_size()
+    record = replace(
+        saved,
+        rank=rank,
+        world_size=world_size,
+        share=rank_sharding.share_of(samplers, world_size),
+        epochs={},
+        recent={},
+    )
+    # Ranks may decide differently here, for example if their epochs differ in length. A rank that does not replay
+    # makes dummy calls to iter(sampler) instead ("padding"), in case the sampler makes collective calls.
+    can_finish = saved.over and bool(saved.latest_states) and record.is_own(saved)
+    if can_finish and position.history.may_finish(saved, samplers):
+        with keeping_seeds():
+            iteration = ResumedMapIteration(loader, samplers, position, record, unrestored_generators=[])
+            has_more = iteration.resume(saved, may_be_empty=False)
+            del iteration  # close the sampler's iterator here, where its effects on the seeds are undone
+        position.history.note_replay(saved, samplers, has_finished=not has_more)
+    else:
+        pad_whole_replay(samplers, position, saved, record)
+
+
+def pad_whole_replay(samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
+    """Call iter(sampler) as often as the other ranks may, on a rank that doesn't replay the saved iteration."""
+    if not saved.iterable:
+        with compact_orders():
+            Lockstep(samplers, position, saved, record).finish(iter(()), starts_now=True)

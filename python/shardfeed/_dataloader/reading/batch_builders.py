@@ -1,0 +1,228 @@
+"""Build one batch of a map-style Dataset: read its samples, and collate them.
+
+BatchBuilder does this in Python. Its two subclasses have Go produce the images of torchvision's Datasets, and fall back
+to Python for the rest. All three return the same batch as PyTorch would with the same seeds.
+
+A row is an index from the sampler, and its offset is its place in the batch: the batch [70, 3, 12] has row 3 at
+offset 1. spec.batched is False for batch_size=None, and task.indices is then a single row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from torch.utils.data import Subset
+from torch.utils.data._utils import fetch
+
+from ..._base.hints import Collated, Index, Sample, UserDataset
+from ..._imaging import NativeRunner
+from ..._random.seeds import torch_seed
+from ..._workers.context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, row_in_status
+from ..seeding.batch_seeds import TORCH_MASK, BatchTask, Seeder, batch_seed_text, sample_seed_text
+from .collating import Collation
+from .image_arrays import ImageArrayReader, uses_array_reader
+from .image_folder import FolderSamples, ImageFolderReader, has_image_folder
+from .reader_spec import ReaderSpec
+
+
+def builder_for(
+    spec: ReaderSpec, context: WorkerContext, seeder: Seeder, collation: Collation, runner: NativeRunner
+) -> BatchBuilder:
+    """Return the fastest builder that supports the Dataset."""
+    # Go requires a seed per sample to read an ImageFolder, and SHARDFEED_SEEDS=pytorch does not provide one.
+    if has_image_folder(spec.dataset) and not spec.torch_seeds:
+        return _FolderBatchBuilder(spec, context, seeder, collation, runner)
+    if uses_array_reader(spec.dataset):
+        return _ArrayBatchBuilder(spec, context, seeder, collation, runner)
+    return BatchBuilder(spec, context, seeder, collation)
+
+
+class BatchBuilder:
+    """Builds batches in Python, either with PyTorch's fetcher or with our own loop over the rows.
+
+    Our loop has two uses. For an ImageFolder, it seeds each sample. In a worker, it publishes the current row for error
+    messages, and copies large arrays into the batch as soon as they are read.
+    """
+
+    def __init__(self, spec: ReaderSpec, context: WorkerContext, seeder: Seeder, collation: Collation) -> None:
+        self._spec = spec
+        self._context = context
+        self._seeder = seeder
+        self._collation = collation
+        self._collate = collation.function
+        self._fetcher: Any = fetch._MapDatasetFetcher(spec.dataset, spec.batched, self._collate, spec.drop_last)
+        may_loop = spec.batched and _torch_reads_by_row(spec.dataset)  # our loop must call the Dataset as PyTorch does
+        self.seeds_samples = may_loop and has_image_folder(spec.dataset)  # if not, the caller seeds the whole batch
+        self._uses_own_loop = self.seeds_samples or (may_loop and context.workers > 0)
+
+    def begin_iteration(self) -> None:
+        """Prepare for an iteration. Only the subclasses have anything to do."""
+
+    def build(self, task: BatchTask) -> Collated:
+        """Read and collate a batch."""
+        if self._uses_own_loop:
+            return self._build_by_row(task, list(task.indices), from_go=None)
+        return self._fetcher.fetch(task.indices)
+
+    def _build_by_row(self, task: BatchTask, rows: list[Index], from_go: FolderSamples | None) -> Collated:
+        """Build a batch one sample at a time. The Dataset is called for the samples that are not in `from_go`."""
+        stacker = self._context.stacker
+        stacks_early = self._context.workers > 0 and self._collation.is_default
+        samples = []
+        for offset, row in enumerate(rows):
+            self._begin_sample(task, offset, row)
+            if from_go is not None and from_go.native.has(offset):
+                sample = from_go.sample(offset)
+            else:
+                sample = self._read_sample(row)
+            if stacks_early:  # copy the sample's large arrays into the batch now
+                sample = stacker.stack_early(sample, offset, len(rows))
+                stacks_early = bool(stacker.partial_stacks)  # stop trying if the sample had no large arrays
+            samples.append(sample)
+        self._end_samples(task)
+        return self._collate(samples)
+
+    def _begin_sample(self, task: BatchTask, offset: int, row: Index) -> None:
+        """Publish the row for error messages, and seed the sample if necessary. Exit if the worker was told to."""
+        status = self._context.status
+        if status[MUST_EXIT]:
+            raise SystemExit
+        status[CURRENT_ROW] = row_in_status(row)
+        if self.seeds_samples:
+            self._seeder.seed(sample_seed_text(task, offset, row))
+
+    def _read_sample(self, row: Index) -> Sample:
+        """Read one sample by calling the Dataset."""
+        dataset = self._spec.dataset
+        getitems = getattr(dataset, "__getitems__", None)  # PyTorch prefers this method, which Subset defines
+        return getitems([row])[0] if getitems else dataset[row]
+
+    def _end_samples(self, task: BatchTask) -> None:
+        """Prepare for collate_fn: no row is being read any more, and the batch's seed applies."""
+        self._context.status[CURRENT_ROW] = NO_ROW
+        if self.seeds_samples:
+            self._seeder.seed(batch_seed_text(task))
+
+
+def _torch_reads_by_row(dataset: UserDataset) -> bool:
+    """Report whether PyTorch would read the rows of a batch one by one, rather than all at once with __getitems__."""
+    subset_getitems = getattr(Subset, "__getitems__", None)  # None in old versions of PyTorch
+    if subset_getitems is not None and getattr(type(dataset), "__getitems__", None) is subset_getitems:
+        return _torch_reads_by_row(dataset.dataset)  # a Subset only forwards the rows to the Dataset that it wraps
+    return not getattr(dataset, "__getitems__", None)
+
+
+class _FolderBatchBuilder(BatchBuilder):
+    """Has Go decode and transform the files of an ImageFolder.
+
+    Go's results arrive as FolderSamples, in which native.has(offset) tells whether Go has produced that image.
+    """
+
+    def __init__(
+        self, spec: ReaderSpec, context: WorkerContext, seeder: Seeder, collation: Collation, runner: NativeRunner
+    ) -> None:
+        super().__init__(spec, context, seeder, collation)
+        self._images = ImageFolderReader(spec.dataset, runner)
+
+    def begin_iteration(self) -> None:
+        self._images.begin_iteration()
+
+    def build(self, task: BatchTask) -> Collated:
+        if not self._spec.batched:
+            return self._build_single_sample(task)
+        if not self.seeds_samples:  # the Dataset has its own __getitems__, which must get all rows at once
+            return self._fetcher.fetch(task.indices)
+        rows = list(task.indices)
+
+        def seed_of(offset: int) -> int:
+            return torch_seed(sample_seed_text(task, offset, rows[offset]), TORCH_MASK)
+
+        from_go = self._run_go(rows, seed_of)
+        # If Go has written the images into one tensor, use it, provided that collate_fn would only stack them anyway.
+        if self._collation.may_bypass and from_go.native.is_stacked:
+            return self._build_from_stack(task, rows, from_go)
+        return self._build_by_row(task, rows, from_go)
+
+    def _build_single_sample(self, task: BatchTask) -> Collated:
+        from_go = self._run_go([task.indices], lambda _: torch_seed(batch_seed_text(task), TORCH_MASK))
+        if from_go.native.has(0):
+            return self._collate(from_go.sample(0))
+        return self._fetcher.fetch(task.indices)
+
+    def _run_go(self, rows: list[Index], seed_of: Callable[[int], int]) -> FolderSamples:
+        """Have Go produce the images that it can. seed_of returns torch's seed for an offset."""
+        from_go = self._images.read(rows, seed_of)
+        # The finder, if set, looks for the first batch that uses random numbers. It sees only Python's generators, so
+        # tell it if Go has used random numbers for the batch's first image.
+        finder = self._seeder.finder
+        if finder is not None and rows:
+            go_used_rng = from_go.native.has(0) and from_go.native.drawn(0)
+            if go_used_rng:
+                finder.note_torch_used()
+        return from_go
+
+    def _build_from_stack(self, task: BatchTask, rows: list[Index], from_go: FolderSamples) -> Collated:
+        """Build default_collate's result from the images that Go has stacked. Python reads any rows that Go skipped."""
+        native = from_go.native
+        targets = []
+        unstackable = {}  # whole samples whose images don't fit into the stack, by their offsets in the batch
+
+        def begin(offset: int) -> None:
+            self._begin_sample(task, offset, rows[offset])
+
+        for offset, row in enumerate(rows):
+            if native.has(offset):
+                targets.append(from_go.target(offset, begin))
+                continue
+            begin(offset)
+            sample = self._read_sample(row)
+            # Copy the image now: the Dataset may use its memory again for the next row.
+            fits = type(sample) is tuple and len(sample) == 2 and native.put(offset, sample[0])
+            if fits:
+                targets.append(sample[1])
+            else:
+                targets.append(None)  # a placeholder, to keep the later targets at their offsets
+                unstackable[offset] = sample
+        self._end_samples(task)
+        if unstackable:  # let collate_fn combine these samples with the others, or raise its usual error
+            pairs = zip(native.stacked, targets)
+            return self._collate([unstackable.get(offset, pair) for offset, pair in enumerate(pairs)])
+        return [native.stacked, self._collate(tuple(targets))]
+
+
+class _ArrayBatchBuilder(BatchBuilder):
+    """Has Go transform the images of a torchvision Dataset that stores them in an array, such as CIFAR10."""
+
+    def __init__(
+        self, spec: ReaderSpec, context: WorkerContext, seeder: Seeder, collation: Collation, runner: NativeRunner
+    ) -> None:
+        super().__init__(spec, context, seeder, collation)
+        self._images = ImageArrayReader(spec.dataset, runner)
+
+    def begin_iteration(self) -> None:
+        self._images.begin_iteration()
+
+    def build(self, task: BatchTask) -> Collated:
+        batched = self._spec.batched
+        rows = rows_of(task, batched)
+
+        def begin_sample(offset: int) -> None:
+            self._begin_sample(task, offset, rows[offset])
+
+        def read_in_python(offset: int) -> Sample:
+            return self._read_sample(rows[offset]) if batched else self._spec.dataset[rows[offset]]
+
+        may_stack = self._collation.may_bypass  # whether Go may stack the images in place of collate_fn
+        samples = self._images.read(rows, may_stack, begin_sample, read_in_python)
+        if samples is None:  # Go cannot read this batch
+            return super().build(task)
+        self._end_samples(task)
+        if samples.stacked is not None:  # the images are one tensor already, and samples.values has only the targets
+            return [samples.stacked, self._collate(tuple(samples.values))]
+        return self._collate(samples.values if batched else samples.values[0])
+
+
+def rows_of(task: BatchTask, batched: bool) -> Index:
+    """Return the indices with which a task calls the Dataset."""
+    return task.indices if batched else [task.indices]

@@ -1,0 +1,166 @@
+"""Set up a DataLoader's readers, in worker processes or in the main process.
+
+A reader (MapReader or IterableReader) is the object that calls the user's Dataset and collate_fn. It receives tasks,
+usually requests for one batch, and returns a Result for each. A ReaderSpec has the settings for creating a reader.
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, NamedTuple, Protocol
+
+import numpy
+import torch
+from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, default_collate, graph_settings
+from torch.utils.data._utils import collate, worker
+
+from ..._base.hints import Collated, Collator, UserDataset, WorkerInit
+from ..._data.bad_rows import ALL
+from ..._imaging import NativeRunner, Report, Settings
+from ..._workers.context import WorkerContext, prepare_worker
+from ..._workers.errors import Failure
+from ..._workers.generators import GeneratorWatch
+from ..._workers.init_generators import InitGenerators, Reseeding
+from ..._workers.read_ahead.report import ReadAheadReport
+from ..._workers.read_ahead.scheduler import Scheduler
+from ..seeding.first_batch import FirstBatch
+from ..state.record import Mark
+from .collating import stacking
+from .tensor_dataset import is_tensor_dataset
+
+ReaderTask = Any  # a BatchTask for a map-style Dataset, and a BeginTask or ReadTask for an IterableDataset
+
+
+class Result(NamedTuple):
+    """A reader's answer to a task."""
+
+    batch: Collated = None
+    failure: Failure | None = None  # the error, if the task failed
+    seconds: float = 0  # the time spent on the task
+    unseeded: str = ""  # names a random number generator that the user's code used and we do not seed
+    mark: Mark | None = None  # the position of an IterableDataset; if mark.ended is set, there is no batch
+    native: Report | None = None  # statistics of the fast paths
+    first: FirstBatch | None = None  # describes an iteration's first random batch, to detect repeated augmentation
+    read_ahead: ReadAheadReport | None = None
+    used_new_seeds: bool = False  # whether the batch used a generator from worker_init_fn that we reseeded
+
+
+class Reader(Protocol):
+    """Runs tasks in a worker or in the main process."""
+
+    runner: NativeRunner  # runs image transforms in Go
+    read_ahead: Scheduler  # calls the Dataset's @read_ahead methods in threads
+
+    def __call__(self, task: ReaderTask) -> Result:
+        """Do a task."""
+
+
+@dataclass
+class ReaderSpec:
+    """The user's code and the settings for creating a reader. It is pickled for workers that are not forked."""
+
+    reader: Callable[[ReaderSpec, WorkerContext, GeneratorWatch | None], Reader]  # MapReader or IterableReader
+    dataset: UserDataset
+    collate_fn: Collator
+    batched: bool  # False if the loader yields single samples
+    drop_last: bool
+    init: WorkerInit | None  # the user's worker_init_fn
+    base_seed: int  # the seed from which the workers' seeds are derived
+    shared_seed: int | None  # PyTorch's seed for DataPipes, shared by all ranks
+    rank: int
+    world_size: int
+    watches: bool  # whether to look for generators that we don't seed, which takes time
+    native: Settings  # the settings for image transforms in Go
+    sampled: bytes = ALL  # the set of rows that the sampler may yield, if the Dataset replaces bad rows
+    torch_seeds: bool = False  # whether to seed only as PyTorch does
+    compares: bool = False  # whether to fill in Result.first, which seed_warnings.py compares between iterations
+    reseeding: Reseeding = Reseeding()  # when to reseed the generators that worker_init_fn has seeded
+
+    def start(self, context: WorkerContext) -> Callable[[ReaderTask], Result]:
+        """Prepare a worker as PyTorch does, and return the function that does its tasks."""
+        # Seed the global generators. context.serial is a number that is different for each worker process.
+        seed = self.base_seed + context.serial
+        random.seed(seed)
+        _seed_all_devices(seed)
+        numpy.random.seed(worker._generate_state(self.base_seed, context.serial))  # type: ignore[no-untyped-call]
+
+        # Stack tensors in shared memory, unless the program has registered its own collate function for them.
+        registered = collate.default_collate_fn_map[torch.Tensor]
+        stack = stacking(context) if registered is collate.collate_tensor_fn else registered
+
+        # The user's code may have its own generators. Watch for those that we don't seed, in order to warn about them.
+        generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
+        # to_reseed tracks the generators that worker_init_fn seeds. It is None if this run does not reseed them.
+        to_reseed = self.reseeding.generators_of(self.init, [self.dataset, self.collate_fn])
+        # Finish setting up the process, which includes calling _initialize.
+        prepare_worker(
+            context,
+            seed,
+            self.dataset,
+            self._initialize,
+            generator_watch,
+            needs_torch=True,
+            stack=stack,
+            to_reseed=to_reseed,
+        )
+        reader = self._create_reader(context, generator_watch)
+        return reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
+
+    def start_in_loop(self) -> Reader:
+        """Return a reader that runs in the main process, as part of the training loop."""
+        if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
+            graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
+        context = WorkerContext.without_pool()
+        generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None
+        return self._create_reader(context, generator_watch)
+
+    def _create_reader(self, context: WorkerContext, generator_watch: GeneratorWatch | None) -> Reader:
+        reader_class = self.reader  # MapReader or IterableReader
+        return reader_class(self, context, generator_watch)
+
+    def may_use_random_numbers(self) -> bool:
+        """Report whether reading a batch may use random numbers, which is the case if it runs any user code."""
+        runs_only_torch_code = self.collate_fn is default_collate and is_tensor_dataset(self.dataset)
+        return not runs_only_torch_code
+
+    def seed_datapipe(self, seed: int | None) -> None:
+        """Give a DataPipe the seed that all ranks share."""
+        if seed is not None:
+            graph_settings.apply_random_seed(self.dataset, torch.Generator().manual_seed(seed))
+
+    def _initialize(self, number: int) -> None:
+        """Call worker_init_fn for worker `number`. A DataPipe is seeded and sharded first."""
+        self.seed_datapipe(self.shared_seed)
+        if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
+            dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, number)
+        elif self.init is not None:
+            self.init(number)
+
+
+def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: ReaderTask) -> Result:
+    """Run a map-style task, after reseeding the generators that worker_init_fn had seeded."""
+    to_reseed.begin_batch(f"{task.key} {task.checksum}")  # identifies the batch, whichever worker reads it
+    result = reader(task)
+    used_new_seeds = to_reseed.end_batch()
+    return result._replace(used_new_seeds=True) if used_new_seeds else result
+
+
+def _seed_all_devices(seed: int) -> None:
+    """Call torch.manual_seed with tracebacks disabled.
+
+    torch.manual_seed records a traceback for each type of GPU, which would take a tenth of a worker's startup time.
+    """
+    sys_attributes = vars(sys)
+    old_limit = sys_attributes.get("tracebacklimit")
+    sys_attributes["tracebacklimit"] = 0
+    try:
+        torch.manual_seed(seed)
+    finally:
+        if old_limit is None:
+            del sys_attributes["tracebacklimit"]
+        else:
+            sys_attributes["tracebacklimit"] = old_limit

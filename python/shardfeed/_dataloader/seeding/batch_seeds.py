@@ -1,0 +1,120 @@
+"""Seed the random number generators for each batch of a map-style Dataset.
+
+A batch's seed depends only on its place in the run, so it is the same in any worker and after resuming. The derivation
+is a stored format. A seed is the 24-byte BLAKE2b hash of one of these strings:
+
+    ROOT EPOCH REPEAT SHARD BATCH batch CHECKSUM
+    ROOT EPOCH REPEAT SHARD BATCH POSITION ROW
+
+Normally, the first string seeds the whole batch. For an ImageFolder, even inside a Subset or ConcatDataset, the second
+string seeds each sample, and the first seeds only collate_fn. In little-endian order, the hash provides 64 bits for
+random, 64 for torch (with the highest cleared), 32 for numpy, and 32 for sample_seed() and albumentations.
+
+The first three parts depend on the sampler. If a sampler has set_epoch:
+
+  - ROOT is initial_seed() of the loader's generator, or else of torch.
+  - EPOCH is the sampler's `epoch` attribute, or else the checksum of the first batch.
+  - REPEAT is the number of immediately preceding iterations with the same epoch.
+
+Otherwise, ROOT is the base seed that PyTorch draws, EPOCH is the number of earlier iterations of the same persistent
+workers, and REPEAT is 0. The other parts are:
+
+  - SHARD is a sampler's process_index or rank. Failing that, it is the global rank if there are workers and a
+    worker_init_fn, or else 0. For a Subset, "/" and the checksum of its first four indices follow.
+  - BATCH counts from 0 in the epoch. If a subclass of the loader has its own __len__, BATCH wraps around at that
+    length, and EPOCH increases instead.
+  - CHECKSUM is the CRC-32 of the batch's indices as int64. fingerprint.py has the rule for other indices.
+  - POSITION counts from 0 in the batch.
+  - ROW is the index that the sampler yielded, or -1 if that index is neither an integer nor a tensor.
+"""
+
+from __future__ import annotations
+
+from numbers import Integral
+from typing import NamedTuple
+
+import torch
+
+from ..._base.hints import Collated, Index
+from ..._random.seeds import sample_seed, seed_from, set_sample_seed
+from ..._random.threads import owns_generators
+from . import augmenters
+from .first_batch import FirstBatch, FirstBatchFinder
+
+TORCH_MASK = 2**63 - 1  # keeps seeds within int64, since programs store torch.initial_seed() in tensors
+
+
+class BatchTask(NamedTuple):
+    """The task of making one batch."""
+
+    number: int  # the batch's number in the iteration, from 0
+    indices: Index  # the indices that the sampler yielded
+    checksum: int  # the checksum of the indices
+    key: str  # "ROOT EPOCH REPEAT SHARD BATCH", from which the seeds are derived
+
+    def describe(self) -> str:
+        """Name the batch, for an error."""
+        return f"batch {self.number}"
+
+
+def batch_seed_text(task: BatchTask) -> bytes:
+    """Return the string that seeds a whole batch."""
+    return f"{task.key} batch {task.checksum}".encode()
+
+
+def sample_seed_text(task: BatchTask, offset: int, row: Index) -> bytes:
+    """Return the string that seeds one sample. `offset` is its POSITION in the batch."""
+    if type(row) is int:
+        number = row
+    elif isinstance(row, (Integral, torch.Tensor)):
+        number = int(row)
+    else:
+        number = -1
+    return f"{task.key} {offset} {number}".encode()
+
+
+class Seeder:
+    """Seeds the generators for one reader. With `torch_seeds` (SHARDFEED_SEEDS=pytorch), it sets only sample_seed().
+
+    With `finds_first_batch`, it also searches for the first batch that uses random numbers, which seed_warnings.py
+    compares between iterations. A generator was used if its state has changed since it was seeded, so the search must
+    look at the states before each new seeding.
+    """
+
+    def __init__(self, torch_seeds: bool, finds_first_batch: bool) -> None:
+        self._torch_seeds = torch_seeds
+        self._finds_first_batch = finds_first_batch
+        self._last_number: int | None = None  # the number of the last batch, or None before the first
+        self.finder: FirstBatchFinder | None = None  # set only during the search
+
+    def begin_batch(self, task: BatchTask) -> None:
+        """Start or end the search. A reader searches only once, and only if its first task is batch 0."""
+        if self._last_number is None:
+            should_search = self._finds_first_batch and task.number == 0
+            if should_search and owns_generators():  # only the main thread seeds the generators
+                self.finder = FirstBatchFinder()
+        elif self.finder is not None:
+            is_new_iteration = task.number <= self._last_number  # batch numbers restart in each iteration
+            is_search_over = self.finder.is_done or is_new_iteration
+            if is_search_over or not owns_generators():
+                self.finder = None
+        self._last_number = task.number
+
+    def seed(self, text: bytes) -> None:
+        """Seed the generators from the result of batch_seed_text or sample_seed_text."""
+        if self._torch_seeds:
+            set_sample_seed(text)
+            return
+        if self.finder is not None:
+            self.finder.note_used_generators()
+        seed_from(text, TORCH_MASK)
+        if augmenters.is_imported():
+            augmenters.seed(sample_seed())
+        if self.finder is not None:
+            self.finder.note_seeded_states()
+
+    def end_batch(self, task: BatchTask, batch: Collated) -> FirstBatch | None:
+        """Return a description of the batch if the search has just found it, or else None."""
+        if self.finder is None:
+            return None
+        return self.finder.end_batch(task.checksum, batch_seed_text(task), batch)

@@ -1,0 +1,187 @@
+"""Find and control what determines a loader's order: its nested samplers, and their epoch, rank and generators.
+
+"Generator" means a random number generator. The global generators are those of random, numpy and torch. "Own"
+generators are the separate ones that the loader or a sampler has as attributes.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sized
+from contextlib import contextmanager, suppress
+from itertools import repeat
+from numbers import Integral
+from typing import Any, NamedTuple, TypeVar
+
+import torch
+from torch.utils.data import DataLoader, IterableDataset, Sampler
+
+from ..._base.hints import RandomGenerator, Sample, UserDataset
+from ..._random.states import States, generator_state, get_states, set_generator_state, set_states
+from ..._random.threads import settable_torch_generator
+from ..._running.samplers import nested_samplers
+from ..._workers.generators import is_non_global_generator
+
+TorchLoader = DataLoader[Sample]  # PyTorch's class or ours
+_GeneratorState = Any  # the format depends on the type of generator
+_Item = TypeVar("_Item")
+
+
+class Snapshot(NamedTuple):
+    """The generator states and the epoch at one moment. The class and field names are stored in checkpoints."""
+
+    states: States  # the states of the global generators
+    own: list[tuple[str, _GeneratorState]]  # the type name and state of each generator in SamplerStack.generators()
+    epoch: int | None
+
+    def has_drawn_since(self, earlier: Snapshot) -> bool:
+        """Report whether a generator has changed."""
+        return self.states != earlier.states or self.own != earlier.own
+
+
+class SamplerStack:
+    """A sampler or IterableDataset (`outer`) and all samplers nested in it, which together are its members.
+
+    For example, a BatchSampler around a DistributedSampler has two members, and the inner one has the epoch and the
+    rank. `generator` and `dataset` are the loader's attributes of the same names.
+    """
+
+    def __init__(self, outer: Any, generator: torch.Generator | None = None, dataset: UserDataset = None) -> None:
+        self.dataset = dataset
+        self.skip = 0  # the number of batches that Accelerate's SkipBatchSampler leaves out
+        # Unwrap any SkipBatchSamplers, without importing Accelerate.
+        while type(outer) is getattr(sys.modules.get("accelerate.data_loader"), "SkipBatchSampler", None):
+            self.skip += outer.skip_batches
+            outer = outer.batch_sampler
+        self.outer = outer
+        self.generator = generator
+        self.members = nested_samplers(outer, _wrapped_samplers)
+        self.epoch_sampler: Any = _find_epoch_sampler(self.members)  # the member that has set_epoch, or None
+        self._has_epoch_attribute = _integer(self.epoch_sampler, "epoch") is not None
+
+    @staticmethod
+    def of(loader: TorchLoader) -> SamplerStack:
+        """Return the stack of a DataLoader."""
+        return SamplerStack(
+            loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler,
+            loader.generator,
+            loader.dataset,
+        )
+
+    def epoch(self) -> int | None:
+        """Return the epoch that was set, or None if no member has an attribute for it."""
+        return int(self.epoch_sampler.epoch) if self._has_epoch_attribute else None
+
+    def set_epoch(self, epoch: int | None) -> None:
+        """Call set_epoch if the epoch differs. Do nothing if `epoch` is None, or no member has an epoch attribute."""
+        if self._has_epoch_attribute and epoch not in (None, self.epoch()):
+            self.epoch_sampler.set_epoch(epoch)
+
+    def length(self, start: Snapshot, sized: Sized | None = None) -> int | None:
+        """Return len(sized), by default the length of the outer sampler, or None if it has no length.
+
+        Some samplers shuffle to compute their length, so the generators are temporarily set to the snapshot `start`.
+        """
+        with self.undoing_draws(), suppress(Exception):
+            self.restore(start._replace(epoch=None))  # None leaves the current epoch unchanged
+            return len(self.outer if sized is None else sized)
+        return None  # len raised an exception
+
+    def rank(self) -> int | None:
+        """Return the data-parallel rank for which a member shards, or None."""
+        ranks = (_integer(member, name) for member in self.members for name in ("process_index", "rank"))
+        return next((rank for rank in ranks if rank is not None), None)
+
+    def is_synchronized(self) -> bool:
+        """Report whether Accelerate shards the batches, in which case it copies rank 0's generator to all ranks."""
+        return any(_integer(member, "process_index") is not None for member in self.members)
+
+    def attribute_values(self) -> list[Any]:
+        """Return the values of all members' instance attributes."""
+        return [value for member in self.members for value in _instance_dict(member).values()]
+
+    def generators(self) -> list[RandomGenerator]:
+        """Return the own generators, each once: the loader's self.generator, and those that the members have."""
+        held = [self.generator, *self.attribute_values()]
+        by_id = {id(value): value for value in held if is_non_global_generator(value)}
+        return list(by_id.values())
+
+    def own_states(self) -> list[tuple[str, _GeneratorState]]:
+        """Return the type name and state of each own generator."""
+        return [(_kind(generator), generator_state(generator)) for generator in self.generators()]
+
+    def set_own_states(self, states: list[tuple[str, _GeneratorState]]) -> None:
+        """Restore the own generators from a result of own_states.
+
+        The two lists may not match, because some samplers create their generator only in __iter__. A state is ignored
+        unless a generator of the saved type exists at its index.
+        """
+        for generator, (kind, state) in zip(self.generators(), states):
+            if _kind(generator) == kind:
+                set_generator_state(generator, state)
+
+    def snapshot(self) -> Snapshot:
+        """Return the generators' states and the epoch."""
+        return Snapshot(get_states(), self.own_states(), self.epoch())
+
+    def restore(self, snapshot: Snapshot) -> None:
+        """Set the epoch, and then the generators, which set_epoch may seed."""
+        self.set_epoch(snapshot.epoch)
+        self.set_own_states(snapshot.own)
+        set_states(snapshot.states)
+
+    @contextmanager
+    def undoing_draws(self) -> Iterator[None]:
+        """Return a context that restores all generators and the epoch on exit."""
+        with settable_torch_generator():
+            snapshot = self.snapshot()
+            try:
+                yield
+            finally:
+                self.restore(snapshot)
+
+
+def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
+    """Wrap a sampler's iterator so that only __next__ is called. Its __iter__ may be missing, or may restart it."""
+    return map(next, repeat(iterator))  # calls next(iterator) until that raises StopIteration
+
+
+def _find_epoch_sampler(members: list[Any]) -> Any:
+    """Return the first member that has set_epoch, or None. Prefer one that also has an `epoch` attribute."""
+    candidates = [member for member in members if callable(_getattr_or_none(member, "set_epoch"))]
+    for member in candidates:
+        if _integer(member, "epoch") is not None:
+            return member
+    return candidates[0] if candidates else None
+
+
+def _wrapped_samplers(member: object) -> list[object]:
+    """Return an object's attributes that are samplers, judging by name or class. The list may include None."""
+    attributes = _instance_dict(member)
+    inner = [
+        value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)
+    ]
+    # To shard a custom sampler, Lightning wraps it in a Dataset.
+    inner.append(_instance_dict(attributes.get("dataset")).get("_sampler"))
+    return inner
+
+
+def _instance_dict(value: object) -> dict[str, Any]:
+    return getattr(value, "__dict__", {})
+
+
+def _getattr_or_none(member: object, name: str) -> object:
+    with suppress(Exception):  # a custom __getattr__ may raise anything
+        return getattr(member, name)
+    return None
+
+
+def _integer(member: object, name: str) -> int | None:
+    """Return an attribute's value if it is an integer, or else None."""
+    value = _getattr_or_none(member, name)
+    return int(value) if isinstance(value, Integral) else None
+
+
+def _kind(generator: RandomGenerator) -> str:
+    """Return a generator's type name. For a numpy Generator, that is the name of its algorithm, such as PCG64."""
+    return type(getattr(generator, "bit_generator", generator)).__name__

@@ -1,0 +1,359 @@
+"""Track a DataLoader's position across iterations, and implement state_dict and load_state_dict.
+
+An iteration is one `for batch in loader`, and is described by a Record (record.py). record.given counts the batches
+that its iterator has returned. The training loop has received all of those, except any that Accelerate has prefetched.
+A peek is an iteration from which the program takes only one step, as in next(iter(loader)).
+
+A Position sees these calls, in this order:
+
+ 1. load, if the program calls load_state_dict.
+ 2. leave and then begin, when an iteration starts.
+ 3. use_loaded, before the iteration's first batch.
+ 4. count, for each next(). It logs the earlier progress, so that state_dict(back=...) can return to it.
+
+`samplers` is the loader's SamplerStack, which reads and sets its samplers' epoch and random number generators.
+record.now is a snapshot of those from when the record was saved, and record.over means that no batches were left.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from ..._base.warning import warn
+from ..._frameworks import resumes
+from ..._random.seeds import ThreadWarning
+from ..._running import ranks
+from ..._running.lifetime import Lifetime
+from ..._running.stats import Times
+from ..seeding.run_seeds import RunSeeds, restore_repeats
+from ..seeding.seed_warnings import SeedComparer
+from ..seeding.shuffling import Shuffling
+from ..state import sampler_states, typed_json
+from ..state.dataset_state import DatasetState
+from ..state.fingerprint import dataset_checksum
+from ..state.huggingface_states import SHUFFLE_BUFFER
+from ..state.record import Progress, Record, from_state, to_state
+from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
+from .repeated_epochs import RepeatedEpochs
+from .rewind_log import RewindLog
+from .sampler_history import History
+from .torchdata_format import is_of_torchdata
+from .torchdata_states import TorchdataState
+
+_STATE_PROBLEM = "state problem"  # the warn_once key shared by all warnings about states that cannot be saved
+_SHUFFLE_ADVICE = " If this is too slow, shuffle the data before you store it, and remove the call to shuffle()."
+
+
+class _PreviousIteration(NamedTuple):
+    """The iteration that was current before the newest one began."""
+
+    iterator: Callable[[], object]  # a weak reference
+    record: Record
+    prefetched: int  # the number of its batches that Accelerate has read, but the training loop has not received
+
+
+class Position:
+    """Everything that shardfeed stores for one DataLoader: its records, statistics and issued warnings.
+
+    A state is pending from load_state_dict until the resumed iteration's first batch. state_dict returns the pending
+    state while there is one, and otherwise the current record.
+    """
+
+    def __init__(self) -> None:
+        # A pending TorchdataState is converted to a Record when the next iteration starts.
+        self.pending: Record | TorchdataState | None = None
+        self.current: Record | None = None  # the record of the most recently active iteration
+        self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
+        self._rewind_log = RewindLog()
+        self._previous: _PreviousIteration | None = None  # becomes current again if the newest iteration is only a peek
+        self._resumed: tuple[Record, int] | None = None  # a record that resumed mid-epoch, and its `given` at that time
+        self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
+
+        # These are set from outside: by the hooks in _frameworks, and by torch_iterator.py.
+        self.is_in_framework = False  # whether a framework keeps its own count of steps
+        self.ahead = 0  # the number of next() calls that Accelerate has made to prefetch
+        self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
+        self.tracking_advice = ""  # while the loader falls back to PyTorch's iterator, advice on avoiding that
+
+        # These objects are kept here because they must outlive each iteration.
+        self.times = Times()  # for stats()
+        self.lifetime = Lifetime("DataLoader")  # for close()
+        self.seeds = RunSeeds()
+        self.shuffling = Shuffling()  # lends the sampler the saved global generators, if the program didn't load them
+        self.history = History()  # decides whether resuming must run the sampler again
+        self.repeated_epochs = RepeatedEpochs()  # warns if epochs are repeated after resuming
+        self.thread_warning = ThreadWarning()  # warns if other threads use the global generators
+        self.comparer = SeedComparer()  # warns if our seeding changes the meaning of the program
+
+    def has_loaded(self) -> bool:
+        """Report whether a state is pending, as either a Record or a TorchdataState."""
+        return self.pending is not None
+
+    @property
+    def loaded(self) -> Record | None:
+        """The pending state as a Record. This is None if no state is pending, or if it is still a TorchdataState."""
+        return self.pending if isinstance(self.pending, Record) else None
+
+    @property
+    def is_untracked(self) -> bool:
+        """Whether the last iteration used PyTorch's iterator, which keeps no record."""
+        return bool(self.tracking_advice)
+
+    def warn_once(self, message: str, key: str = "") -> None:
+        """Warn, unless this loader has already issued a warning with the same key, which defaults to the message."""
+        key = key or message
+        if key not in self._warnings:
+            self._warnings.add(key)
+            warn(message)
+
+    def begin(self, record: Record, iterator: object) -> None:
+        """Make a new iteration the current one."""
+        if self.current is None:
+            self._previous = None
+        else:
+            # self.ahead may include a call that raised StopIteration. begin_iteration drops that call from the log,
+            # so count the batches first. Afterwards, the log has one call for each of them.
+            prefetched = self.current.given - self._batches_received()
+            self._previous = _PreviousIteration(self.iterator, self.current, prefetched)
+        self._rewind_log.begin_iteration(record)
+        self.current = record
+        self.iterator = weakref.ref(iterator)
+        self.ahead = 0
+        resumed_at = record.given if self.loaded is not None else 0
+        resumes.note_start(self.times, record.epoch, resumed_at)  # informs the framework hooks
+
+    def leave(self, samplers: SamplerStack, iterator: object) -> None:
+        """Save the generator and sampler states in the current record, before `iterator` starts the next iteration."""
+        self.forget_peek()
+        record = self.current
+        if record is None:
+            return
+        record.now = self._snapshot(samplers)
+        sampler_states.note_now(samplers, record)  # any problem is reported only when state_dict is called
+        self._warn_if_peek_used_state(record, iterator)
+
+    def _warn_if_peek_used_state(self, record: Record, next_iterator: object) -> None:
+        """Warn if `record` describes a peek that consumed a loaded state."""
+        if self._resumed is None:
+            return
+        resumed_record, resumed_at = self._resumed
+        is_abandoned = self.iterator() in (None, next_iterator)  # its iterator is gone, or is being reused
+        if resumed_record is record and is_abandoned and self._is_peek(began_at=resumed_at):
+            warn(
+                f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because an earlier "
+                "iterator used up the loaded state and stopped after one batch. If you call next(iter(loader)) to "
+                "inspect a batch, move that call before load_state_dict."
+            )
+
+    def _is_peek(self, began_at: int = 0) -> bool:
+        """Report whether the program took at most one step from the current iteration, and left batches in it."""
+        assert self.current is not None
+        received = self._batches_received()
+        has_batches_left = received < self.current.given or not self.current.over
+        return has_batches_left and not _is_several_steps(received - began_at, self.ahead)
+
+    def _batches_received(self) -> int:
+        """Return the current iteration's `given`, without the batches that Accelerate has prefetched."""
+        assert self.current is not None
+        _, progress = self._rewind_log.rewound(self.current, back=0, prefetched=self.ahead)
+        return progress.given
+
+    def use_loaded(self, record: Record) -> None:
+        """Consume the pending state, when the resumed iteration is about to deliver its first batch."""
+        if self.loaded is not None and record.given:
+            self._resumed = record, record.given
+        self.pending = None
+
+    def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
+        """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
+        if record is not self.current:  # the program alternates between several iterators
+            if self.current is not None and self.iterator() is None and self._is_peek():
+                self._rewind_log.drop_last_calls_of(self.current)  # so that `back` cannot rewind into the peek
+            self.current = record
+            self.iterator = weakref.ref(iterator)
+        self._rewind_log.add(record, before, at_end)
+
+    def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
+        """Return the state_dict, rewound by `back` calls to next() and by any batches that a framework prefetched."""
+        self.forget_peek()
+        if self.is_untracked and self.pending is None:
+            self.warn_once(
+                "This DataLoader uses PyTorch's iterator, so its state_dict does not record a position. Resuming "
+                f"from it will start a new epoch. {self.tracking_advice}"
+            )
+            return to_state(None)
+        if isinstance(self.pending, TorchdataState):
+            return self.pending.state
+        if self.pending is not None:
+            return to_state(self.pending)
+        if self.current is None:  # no iteration has begun
+            return to_state(None)
+        record, progress = self._rewind_log.rewound(self.current, back, prefetched=self.ahead)
+        return to_state(self._record_to_save(record, progress, samplers))
+
+    def _record_to_save(self, record: Record, progress: Progress, samplers: SamplerStack) -> Record:
+        """Return a copy of a record at `progress`, with the fields that are filled in only for saving.
+
+        Usually `record` is self.current, and the samplers' states are read now. If state_dict has rewound into an
+        earlier iteration, `record` belongs to that one, and already has the states that leave() stored in it.
+        """
+        _measure(record, samplers)
+        sampler_problem = sampler_states.note_now(samplers, record) if record is self.current else ""
+        self._warn_of_unsaved_states(record, progress, sampler_problem)
+        # Save the indices of prefetched batches. Any that cannot be serialized are omitted, and resuming raises an
+        # error if it turns out to require them.
+        prefetched = {
+            number: indices
+            for number, indices in record.recent.items()
+            if number >= progress.given and typed_json.can_store(indices)
+        }
+        now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
+        return replace(record, progress=progress, now=now, recent=prefetched, origins=self.shuffling.origins)
+
+    def _warn_of_unsaved_states(self, record: Record, progress: Progress, sampler_problem: str) -> None:
+        """Warn if the state_dict of a sampler or of an IterableDataset cannot be saved."""
+        if sampler_problem and record.drawn:  # the sampler has produced batches
+            self.warn_once(
+                "Changes that the training loop made to the sampler will be lost on resume, because "
+                f"{sampler_problem}.",
+                key=_STATE_PROBLEM,
+            )
+        for mark in progress.marks:  # each worker's position in an IterableDataset
+            if mark is not None and mark.problem:
+                advice = _SHUFFLE_ADVICE if mark.problem == SHUFFLE_BUFFER else ""
+                self.warn_once(
+                    f"Resuming will read the epoch's earlier batches again, because {mark.problem}.{advice}",
+                    key=_STATE_PROBLEM,
+                )
+
+    def measure(self, loader: TorchLoader) -> None:
+        """Record the epoch length from `loader`, so that state_dict doesn't measure it on a different loader.
+
+        The loaders before and after Accelerate's prepare() share a Position, but can have different lengths.
+        """
+        if self.current is not None:
+            _measure(self.current, SamplerStack.of(loader))
+
+    def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
+        """Keep a state for the next iteration, and restore the sampler's epoch and generators from it immediately."""
+        rank, world_size = ranks.rank_and_world_size()
+        if is_of_torchdata(state):
+            self.pending = TorchdataState(state, samplers)
+        else:
+            self.pending = from_state(state, rank)  # a Record, or None if it was saved before the first iteration
+        resumes.positioned.add(self.times)  # tells the framework hooks that this loader has been given a state
+        if isinstance(self.pending, TorchdataState):
+            self.pending.advance_epoch(samplers)
+        if state.get("_iterator_finished"):  # as in torchdata, a program may add this key to start the next epoch
+            self.end_loaded()
+        if not isinstance(self.pending, Record):
+            self._warn_if_dataset_continues(samplers)
+
+        # Forget the current iteration.
+        self.current = None
+        self.ahead = 0
+        self._rewind_log.clear()
+
+        if isinstance(self.pending, Record):
+            self._restore_from(self.pending, samplers, rank, world_size)
+
+    def _warn_if_dataset_continues(self, samplers: SamplerStack) -> None:
+        """Warn if the next iteration will reuse an IterableDataset that has already been advanced."""
+        if self._reuses_advanced_dataset(samplers):
+            warn(
+                "The state was saved before the loader's first iteration and does not record a position, so the "
+                "IterableDataset continues from its current position. Load the state into a loader with a new "
+                "Dataset, or save the state after calling iter(loader)."
+            )
+
+    def _restore_from(self, saved: Record, samplers: SamplerStack, rank: int, world_size: int) -> None:
+        """Restore what cannot wait for the next iteration: the epoch, the samplers' generators, and the seeds."""
+        assert saved.now is not None
+        samplers.set_epoch(_epoch_after(saved, samplers.epoch()))
+        if self.seeds.has_generators_of(saved, samplers):  # false if they belong to a rank with a different seed
+            samplers.set_own_states(saved.now.own)
+        restore_repeats(saved, samplers)  # the count of iterations with the same epoch, which affects the seeds
+        self.shuffling.load(saved, world_size)
+        self.history.load(saved, samplers, rank)
+        self.repeated_epochs.load(saved, rank)
+        self.seeds.restore_root(saved, samplers, rank)
+
+    def drop_loaded(self) -> None:
+        """Forget the pending state."""
+        self.pending = None
+
+    def end_loaded(self) -> None:
+        """Skip the rest of the loaded epoch, because the saved run had broken out of it after at least one batch."""
+        if self.pending is not None and self.pending.given:
+            self.pending.left = True  # "left" as in "the training loop left the iteration early"
+
+    def _reuses_advanced_dataset(self, samplers: SamplerStack) -> bool:
+        """Report whether the next iteration will reuse a stateful IterableDataset that has already been advanced."""
+        record = self.current
+        if record is None or not record.iterable or not record.given:
+            return False
+        keeps_dataset = record.persistent or not record.workers  # new workers would get new copies of it
+        return keeps_dataset and DatasetState(samplers.outer).is_usable
+
+    def forget_peek(self) -> None:
+        """If the newest iteration was a peek inside another running iteration, make the outer one current again."""
+        if self._previous is None or self.current is None:
+            return
+        if self.iterator() is not None:  # the newest iterator still exists, so it may read more batches
+            return
+        outer = self._previous
+        # A live iterator alone doesn't prove a running loop: `it = iter(loader); next(it)` leaves one behind too.
+        outer_took_several_steps = _is_several_steps(outer.record.given - outer.prefetched, outer.prefetched)
+        outer_is_running = outer.iterator() is not None and outer_took_several_steps
+        if outer_is_running and self._is_peek():
+            self._rewind_log.drop_last_calls_of(self.current)
+            self.iterator, self.current, self.ahead = outer.iterator, outer.record, outer.prefetched
+            self._previous = None
+
+    def _snapshot(self, samplers: SamplerStack) -> Snapshot:
+        """Return the epoch and the generator states that the samplers would use now."""
+        # After a resume, the samplers use saved copies of any global generators that the program has not restored.
+        with self.shuffling.drawing(self.shuffling.unrestored_generators()):
+            return samplers.snapshot()
+
+
+def _is_several_steps(batches: int, prefetched: int) -> bool:
+    """Report whether a number of batches is more than one training step takes.
+
+    A step takes one batch, unless Accelerate's dispatcher reads one for each rank. Accelerate prefetches a whole step,
+    so `prefetched` is the size of a step if it is not 0.
+    """
+    return batches > max(1, prefetched)
+
+
+def _measure(record: Record, samplers: SamplerStack) -> None:
+    """Fill in the epoch length and the Dataset checksum of a map-style record, if they are missing."""
+    if record.data is None and not record.iterable:
+        record.length = samplers.length(record.start)
+        record.data = dataset_checksum(samplers.dataset)
+
+
+def _epoch_after(saved: Record, epoch: int | None) -> int | None:
+    """Return the epoch that load_state_dict should set on a sampler whose current epoch is `epoch`.
+
+    For example, if the state was saved in epoch 3:
+
+      - In the middle of that epoch, the result is 3.
+      - At its end, a sampler that is already at epoch 3 or later keeps its epoch.
+      - At its end, a sampler at an earlier epoch gets 4 if the saved run set a new epoch for each iteration.
+        Otherwise it gets 3.
+    """
+    assert saved.now is not None
+    if epoch is None or saved.now.epoch is None or not saved.over:
+        return saved.now.epoch
+    if epoch >= saved.now.epoch:
+        return epoch
+    # saved.key, which the batches' seeds derive from, says whether earlier iterations had the same epoch.
+    if saved.key is None:
+        return saved.now.epoch
+    _, _, earlier_iterations_of_epoch = saved.key
+    sets_each_epoch = earlier_iterations_of_epoch == 0 and saved.epoch == saved.now.epoch
+    return saved.now.epoch + 1 if sets_each_epoch else saved.now.epoch
