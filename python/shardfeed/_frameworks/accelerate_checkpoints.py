@@ -12,10 +12,9 @@ import json
 import pickletools
 import sys
 import zipfile
-from dataclasses import replace
 from itertools import chain, repeat
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 from weakref import WeakKeyDictionary, ref
 
 from .._base.importing import ACCELERATE
@@ -338,9 +337,7 @@ def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
     if loaded.epoch is None and next_epoch(loaded) is not None:
         adapter.set_epoch(next_epoch(loaded))
     if skipped < loaded.given:
-        position.pending = replace(
-            cast(Any, loaded), progress=loaded.progress._replace(given=skipped, early=frozenset())
-        )
+        position.rewind_loaded(skipped)
     try:
         iter(adapter.base_dataloader)  # the state stays loaded until a batch is taken
     except ValueError as error:

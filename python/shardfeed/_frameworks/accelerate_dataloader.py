@@ -97,7 +97,7 @@ def _keep_iterator(source: Any, built: Any) -> bool:
 
 
 def _share_position(old: DataLoaderLike, new: DataLoaderLike) -> None:
-    new._position(shared=old._position()).is_in_framework = True
+    new._position(shared=old._position()).note_framework()
 
 
 @around
@@ -149,17 +149,18 @@ def counting_ahead(original: Function, self: Adapter, *args: object, **kwargs: o
     if dataloader_class(self.base_dataloader) is None:
         original(self, *args, **kwargs)
     else:
-        self.base_dataloader._position().ahead += 1
+        iterations = self.base_dataloader._position().iterations
+        iterations.note_calls_ahead(iterations.calls_ahead + 1)
 
 
 @around
 def fetching(original: Function, self: Adapter, *args: object, **kwargs: object) -> object:
     if dataloader_class(self.base_dataloader) is None:
         return original(self, *args, **kwargs)
-    position = self.base_dataloader._position()
-    before = position.ahead
+    iterations = self.base_dataloader._position().iterations
+    before = iterations.calls_ahead
     batches = original(self, *args, **kwargs)
-    _notes[self].fetched = position.ahead - before
+    _notes[self].fetched = iterations.calls_ahead - before
     return batches
 
 
@@ -186,17 +187,19 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
     notes.running = True
     try:
         for number, batch in enumerate(original(adapter)):
-            position.ahead = _calls_ahead(adapter)
-            resumes.note_read_ahead(position.times, 0 if adapter.end_of_dataloader else position.ahead)
+            calls_ahead = _calls_ahead(adapter)
+            position.iterations.note_calls_ahead(calls_ahead)
+            resumes.note_read_ahead(position.times, 0 if adapter.end_of_dataloader else calls_ahead)
             if number == 0:  # the loader before prepare would get the epoch's length wrong
                 position.measure(adapter.base_dataloader)
                 note_epoch(position.current, vars(adapter).get("iteration"))
             yield batch
-            position.forget_peek()  # after the last step, no further next() would make this iteration current again
+            # After the last step, no further next() would make this iteration current again.
+            position.iterations.forget_peek()
     finally:
         adapter.skip_batches = discarded
         notes.running = False
-    position.ahead = 0
+    position.iterations.note_calls_ahead(0)
     if notes.source is not None:
         notes.source.iteration = adapter.iteration  # or the next epoch would repeat this one
 

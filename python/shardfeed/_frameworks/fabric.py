@@ -42,7 +42,7 @@ def following_loaded_epoch(original: Function, self: Any) -> Iterator[object]:
         yield from original(self)
         return
     position = loader._position()
-    position.is_in_framework = True
+    position.note_framework()
     if next_epoch(position.loaded) is not None:
         self._num_iter_calls = next_epoch(position.loaded)
     epoch = self._num_iter_calls

@@ -70,7 +70,7 @@ def link(original: object, rebuilt: object, with_state: bool) -> None:
         return
     ours = class_of(original)
     position = original._position()
-    rebuilt._position().times = position.times
+    rebuilt._position().share_statistics(position)
     if not with_state:
         return
     # A loader may be rebuilt many times.
@@ -78,7 +78,7 @@ def link(original: object, rebuilt: object, with_state: bool) -> None:
     if running._position().has_loaded():
         ours.load_state_dict(rebuilt, ours.state_dict(running))
         running._position().drop_loaded()
-    position.rebuilt = rebuilt
+    position.note_rebuilt(rebuilt)
 
 
 def is_ours(loader: object) -> TypeGuard[DataLoaderLike]:
@@ -235,7 +235,7 @@ def _note_checkpoint(loop: Any, state: dict[str, Any]) -> None:
 def catching_up(original: Function, self: Any, *args: object, **kwargs: object) -> None:
     ours = list(filter(is_dataloader, _loaders(self)))
     for loader in ours:
-        loader._position().is_in_framework = True
+        loader._position().note_framework()
     if ours and self not in _seen and _has_dropped_checkpoint(self):
         _seen.add(self)
         _read_again(self)

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakSet
 
+from .._base.peeks import is_peek
 from .._base.warning import warn
 from .._running import ranks
 from .protocols import LoaderTimes
@@ -228,8 +229,7 @@ def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
     # A loop that skips more batches than are left has its first training step in a later iteration.
     # Count the batches of the iterations before that one.
     untrained = _iterations[times].batches_before - resumed.batches_before
-    was_only_a_peek = untrained == 1 and not resumed.is_finished  # next(iter(loader))
-    has_run_out = untrained > 0 and not was_only_a_peek
+    has_run_out = untrained > 0 and not is_peek(untrained, has_batches_left=not resumed.is_finished)
     if taken <= resumed.skipped and not has_run_out:
         return ""
     return (

@@ -1,15 +1,14 @@
-"""Track a DataLoader's position across iterations, and implement state_dict and load_state_dict.
+"""Implement a DataLoader's state_dict and load_state_dict.
 
 An iteration is one `for batch in loader`, and is described by a Record (record.py). record.given counts the batches
-that its iterator has returned. The training loop has received all of those, except any that Accelerate has prefetched.
-A peek is an iteration from which the program takes only one step, as in next(iter(loader)).
+that its iterator has returned. An IterationTracker (iteration_tracker.py) decides which iteration is the current one.
 
 A Position sees these calls, in this order:
 
  1. load, if the program calls load_state_dict.
  2. leave and then begin, when an iteration starts.
  3. use_loaded, before the iteration's first batch.
- 4. count, for each next(). It logs the earlier progress, so that state_dict(back=...) can return to it.
+ 4. iterations.count, for each next(). It logs the earlier progress, so that state_dict(back=...) can return to it.
 
 `samplers` is the loader's SamplerStack, which reads and sets its samplers' epoch and random number generators.
 record.now is a snapshot of those from when the record was saved, and record.over means that no batches were left.
@@ -17,10 +16,9 @@ record.now is a snapshot of those from when the record was saved, and record.ove
 
 from __future__ import annotations
 
-import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import Any
 
 from ..._base.warning import warn
 from ..._frameworks import resumes
@@ -37,22 +35,14 @@ from ..state.fingerprint import dataset_checksum
 from ..state.huggingface_states import SHUFFLE_BUFFER
 from ..state.record import Progress, Record, from_state, to_state
 from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
+from .iteration_tracker import IterationTracker
 from .repeated_epochs import RepeatedEpochs
-from .rewind_log import RewindLog
 from .sampler_history import History
 from .torchdata_format import is_of_torchdata
 from .torchdata_states import TorchdataState
 
 _STATE_PROBLEM = "state problem"  # the warn_once key shared by all warnings about states that cannot be saved
 _SHUFFLE_ADVICE = " If this is too slow, shuffle the data before you store it, and remove the call to shuffle()."
-
-
-class _PreviousIteration(NamedTuple):
-    """The iteration that was current before the newest one began."""
-
-    iterator: Callable[[], object]  # a weak reference
-    record: Record
-    prefetched: int  # the number of its batches that Accelerate has read, but the training loop has not received
 
 
 class Position:
@@ -65,16 +55,10 @@ class Position:
     def __init__(self) -> None:
         # A pending TorchdataState is converted to a Record when the next iteration starts.
         self.pending: Record | TorchdataState | None = None
-        self.current: Record | None = None  # the record of the most recently active iteration
-        self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
-        self._rewind_log = RewindLog()
-        self._previous: _PreviousIteration | None = None  # becomes current again if the newest iteration is only a peek
-        self._resumed: tuple[Record, int] | None = None  # a record that resumed mid-epoch, and its `given` at that time
+        self.iterations = IterationTracker()
         self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
 
-        # These are set from outside: by the hooks in _frameworks, and by torch_iterator.py.
         self.is_in_framework = False  # whether a framework keeps its own count of steps
-        self.ahead = 0  # the number of next() calls that Accelerate has made to prefetch
         self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
         self.tracking_advice = ""  # while the loader falls back to PyTorch's iterator, advice on avoiding that
 
@@ -98,9 +82,26 @@ class Position:
         return self.pending if isinstance(self.pending, Record) else None
 
     @property
+    def current(self) -> Record | None:
+        """The record of the current iteration, or None if none has begun since the last load_state_dict."""
+        return self.iterations.current
+
+    @property
     def is_untracked(self) -> bool:
         """Whether the last iteration used PyTorch's iterator, which keeps no record."""
         return bool(self.tracking_advice)
+
+    def note_framework(self) -> None:
+        """Record that a framework runs this loader, and keeps its own count of steps."""
+        self.is_in_framework = True
+
+    def note_rebuilt(self, rebuilt: TorchLoader) -> None:
+        """Record that a framework runs a copy of this loader, which has the state from now on."""
+        self.rebuilt = rebuilt
+
+    def share_statistics(self, original: Position) -> None:
+        """Count this loader's iterations in the statistics of the loader that it is a copy of."""
+        self.times = original.times
 
     def warn_once(self, message: str, key: str = "") -> None:
         """Warn, unless this loader has already issued a warning with the same key, which defaults to the message."""
@@ -111,74 +112,35 @@ class Position:
 
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""
-        if self.current is None:
-            self._previous = None
-        else:
-            # self.ahead may include a call that raised StopIteration. begin_iteration drops that call from the log,
-            # so count the batches first. Afterwards, the log has one call for each of them.
-            prefetched = self.current.given - self._batches_received()
-            self._previous = _PreviousIteration(self.iterator, self.current, prefetched)
-        self._rewind_log.begin_iteration(record)
-        self.current = record
-        self.iterator = weakref.ref(iterator)
-        self.ahead = 0
+        self.iterations.begin(record, iterator)
         resumed_at = record.given if self.loaded is not None else 0
         resumes.note_start(self.times, record.epoch, resumed_at)  # informs the framework hooks
 
     def leave(self, samplers: SamplerStack, iterator: object) -> None:
         """Save the generator and sampler states in the current record, before `iterator` starts the next iteration."""
-        self.forget_peek()
+        self.iterations.forget_peek()
         record = self.current
         if record is None:
             return
         record.now = self._snapshot(samplers)
         sampler_states.note_now(samplers, record)  # any problem is reported only when state_dict is called
-        self._warn_if_peek_used_state(record, iterator)
-
-    def _warn_if_peek_used_state(self, record: Record, next_iterator: object) -> None:
-        """Warn if `record` describes a peek that consumed a loaded state."""
-        if self._resumed is None:
-            return
-        resumed_record, resumed_at = self._resumed
-        is_abandoned = self.iterator() in (None, next_iterator)  # its iterator is gone, or is being reused
-        if resumed_record is record and is_abandoned and self._is_peek(began_at=resumed_at):
+        resumed_at = self.iterations.position_lost_to_peek(iterator)
+        if resumed_at is not None:
             warn(
                 f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because an earlier "
                 "iterator used up the loaded state and stopped after one batch. If you call next(iter(loader)) to "
                 "inspect a batch, move that call before load_state_dict."
             )
 
-    def _is_peek(self, began_at: int = 0) -> bool:
-        """Report whether the program took at most one step from the current iteration, and left batches in it."""
-        assert self.current is not None
-        received = self._batches_received()
-        has_batches_left = received < self.current.given or not self.current.over
-        return has_batches_left and not _is_several_steps(received - began_at, self.ahead)
-
-    def _batches_received(self) -> int:
-        """Return the current iteration's `given`, without the batches that Accelerate has prefetched."""
-        assert self.current is not None
-        _, progress = self._rewind_log.rewound(self.current, back=0, prefetched=self.ahead)
-        return progress.given
-
     def use_loaded(self, record: Record) -> None:
         """Consume the pending state, when the resumed iteration is about to deliver its first batch."""
         if self.loaded is not None and record.given:
-            self._resumed = record, record.given
+            self.iterations.note_resume(record)
         self.pending = None
-
-    def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
-        """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
-        if record is not self.current:  # the program alternates between several iterators
-            if self.current is not None and self.iterator() is None and self._is_peek():
-                self._rewind_log.drop_last_calls_of(self.current)  # so that `back` cannot rewind into the peek
-            self.current = record
-            self.iterator = weakref.ref(iterator)
-        self._rewind_log.add(record, before, at_end)
 
     def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
         """Return the state_dict, rewound by `back` calls to next() and by any batches that a framework prefetched."""
-        self.forget_peek()
+        self.iterations.forget_peek()
         if self.is_untracked and self.pending is None:
             self.warn_once(
                 "This DataLoader uses PyTorch's iterator, so its state_dict does not record a position. Resuming "
@@ -191,7 +153,7 @@ class Position:
             return to_state(self.pending)
         if self.current is None:  # no iteration has begun
             return to_state(None)
-        record, progress = self._rewind_log.rewound(self.current, back, prefetched=self.ahead)
+        record, progress = self.iterations.rewound(back)
         return to_state(self._record_to_save(record, progress, samplers))
 
     def _record_to_save(self, record: Record, progress: Progress, samplers: SamplerStack) -> Record:
@@ -251,12 +213,7 @@ class Position:
             self.end_loaded()
         if not isinstance(self.pending, Record):
             self._warn_if_dataset_continues(samplers)
-
-        # Forget the current iteration.
-        self.current = None
-        self.ahead = 0
-        self._rewind_log.clear()
-
+        self.iterations.clear()
         if isinstance(self.pending, Record):
             self._restore_from(self.pending, samplers, rank, world_size)
 
@@ -285,6 +242,12 @@ class Position:
         """Forget the pending state."""
         self.pending = None
 
+    def rewind_loaded(self, batch: int) -> None:
+        """Make the pending state resume at an earlier batch of its epoch."""
+        loaded = self.loaded
+        assert loaded is not None
+        self.pending = replace(loaded, progress=loaded.progress._replace(given=batch, early=frozenset()))
+
     def end_loaded(self) -> None:
         """Skip the rest of the loaded epoch, because the saved run had broken out of it after at least one batch."""
         if self.pending is not None and self.pending.given:
@@ -298,35 +261,11 @@ class Position:
         keeps_dataset = record.persistent or not record.workers  # new workers would get new copies of it
         return keeps_dataset and DatasetState(samplers.outer).is_usable
 
-    def forget_peek(self) -> None:
-        """If the newest iteration was a peek inside another running iteration, make the outer one current again."""
-        if self._previous is None or self.current is None:
-            return
-        if self.iterator() is not None:  # the newest iterator still exists, so it may read more batches
-            return
-        outer = self._previous
-        # A live iterator alone doesn't prove a running loop: `it = iter(loader); next(it)` leaves one behind too.
-        outer_took_several_steps = _is_several_steps(outer.record.given - outer.prefetched, outer.prefetched)
-        outer_is_running = outer.iterator() is not None and outer_took_several_steps
-        if outer_is_running and self._is_peek():
-            self._rewind_log.drop_last_calls_of(self.current)
-            self.iterator, self.current, self.ahead = outer.iterator, outer.record, outer.prefetched
-            self._previous = None
-
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:
         """Return the epoch and the generator states that the samplers would use now."""
         # After a resume, the samplers use saved copies of any global generators that the program has not restored.
         with self.shuffling.drawing(self.shuffling.unrestored_generators()):
             return samplers.snapshot()
-
-
-def _is_several_steps(batches: int, prefetched: int) -> bool:
-    """Report whether a number of batches is more than one training step takes.
-
-    A step takes one batch, unless Accelerate's dispatcher reads one for each rank. Accelerate prefetches a whole step,
-    so `prefetched` is the size of a step if it is not 0.
-    """
-    return batches > max(1, prefetched)
 
 
 def _measure(record: Record, samplers: SamplerStack) -> None:

@@ -51,7 +51,7 @@ def main():
 
     prepared = accelerate.Accelerator(cpu=True).prepare(loader)
     next(iter(prepared))
-    assert prepared.base_dataloader._position().ahead == 1
+    assert prepared.base_dataloader._position().iterations.calls_ahead == 1
     print("rank 0 passed", flush=True)
 
 
