@@ -31,7 +31,7 @@
 //
 // Measures of start-up, memory and several ranks need new processes. They start Config.Program, which
 // must call [Rank], and pass it a task in an environment variable (rank.go). child.go starts and stops
-// such processes, and family.go reads their resource usage, including descendants, from /proc.
+// such processes, and process_tree.go reads their resource usage, including descendants, from /proc.
 //
 // Measures of remote data read from an HTTP server on loopback, and count the bytes that it sends
 // (shares_store.go). It keeps one file in memory, and serves it as any number of different shards.

@@ -71,7 +71,7 @@
 // If a sample cannot be read and Options.SkipBad allows it, badsamples.go counts it (failures.go), chooses a
 // replacement (replacements.go), and reads the step again.
 //
-// With streams, counter.go counts the rows and tokens that the training loop receives. The counts are saved
+// With streams, consumption_counter.go counts the rows and tokens that the training loop receives. The counts are saved
 // in cursors, where [Consumed] (consumption.go) reads them.
 //
 // # How a run resumes

@@ -22,6 +22,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/footprint"
@@ -212,4 +213,21 @@ func (t *Table) Close() error {
 		return errors.Join(t.exact.close(), t.rows.Close())
 	}
 	return t.rows.Close()
+}
+
+// Footprint describes the disk space that the table's chunks use in the cache. Package pipeline uses it to check
+// that a sampling order stays within the cache size limit. It returns nil unless chunks are fetched and evicted
+// while the table is read.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
+func (t *Table) Footprint() footprint.Table { return t.footprint }
+
+// ValueFile returns the name of the media file that a column contains in the given row, for error messages.
+// It returns "" unless the table is a media directory that is read in place. See also [Table.File].
+func (t *Table) ValueFile(column string, row int) string {
+	i := slices.IndexFunc(t.columns, func(c Column) bool { return c.Name == column })
+	if i < 0 || row < 0 || row >= t.Len() {
+		return ""
+	}
+	return cache.ValueFile(t.rows, i, row)
 }

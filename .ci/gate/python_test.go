@@ -125,7 +125,7 @@ func TestQuickRunsTheTestsOfAChangedPackage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for file, want := range map[string]bool{"batch/scanfind.go": true, "loader/loader.go": false} {
+	for file, want := range map[string]bool{"batch/scan_find.go": true, "loader/loader.go": false} {
 		plain, _ := quickPackages(packages, []string{file})
 		if got := slices.Contains(plain, "./pipeline/internal/structtest"); got != want {
 			t.Errorf("a change to %s runs structtest: %v, want %v", file, got, want)

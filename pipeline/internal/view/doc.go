@@ -16,7 +16,7 @@
 // which mirrors the operations of a pipeline.Dataset. There are four kinds of node:
 //
 //   - A leaf has a table (table.go): counted files, a stream, or custom data (custom.go).
-//   - A selection maps each sample to one sample of its child (select.go, split.go, splitshards.go,
+//   - A selection maps each sample to one sample of its child (select.go, split.go, split_shards.go,
 //     weighted.go).
 //   - A join numbers the samples of several children end to end (concat.go, mix.go).
 //   - A grouping has a groups.Plan, which maps each sample to several documents of its child. Its
@@ -55,15 +55,17 @@
 // Reader.merge (merge.go) then copies the rows into one batch, in the order of the step, and pads them.
 // A selection from a single table of files needs no merge, because that table's batch is already final.
 //
-// For packed rows, Reader.readPacked (packedbatch.go) asks the plan for the pieces of each row, gathers their
-// documents (segments.go), and writes the tokens, labels, positions and the columns of Packing.Keep (keptvalues.go).
+// For packed rows, Reader.readPacked (pack_batch.go) asks the plan for the pieces of each row, gathers their
+// documents (pack_segments.go), and writes the tokens, labels, positions and the columns of Packing.Keep
+// (pack_kept_values.go).
 //
 // Buckets require two calls: [Reader.Resolve] expands them into rows, and [Reader.Read] reads those rows. A
 // Reader therefore has two numberings: Reader.set numbers the buckets, and Reader.rows numbers their rows.
 //
 // The tables must agree on their columns. [NewReader] checks that (columns.go), and reconciles the
-// differences that come only from the file formats (adapt.go): units of time (times.go), flattened
-// structs (nested.go), fixed-size lists (tensors.go) and lists that are always empty (emptylists.go).
+// differences that come only from the file formats (adapt.go): units of time (adapt_times.go), flattened
+// structs (adapt_nested.go), fixed-size lists (adapt_tensors.go) and lists that are always empty
+// (adapt_empty_lists.go).
 //
 // [Reader.Follow] (forecast.go) translates the coming steps into the rows of each table, so that each
 // table can fetch and evict its shards. If a shard is lost, [Losses] (lost.go) tells which samples

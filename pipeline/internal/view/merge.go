@@ -6,7 +6,7 @@ import (
 )
 
 // This file builds unpacked batches: it copies the rows that were read from several tables into one batch, and
-// pads them. For packed batches, see packedbatch.go.
+// pads them. For packed batches, see pack_batch.go.
 //
 // A gather holds the rows that were read for one step, and each of its rowRefs locates one row by table and index. A
 // cells value is one table's data for one column. Each row of a column is a list of items, such as tokens. In a ragged

@@ -11,7 +11,7 @@ import (
 )
 
 // This file sets up packing, which joins documents into rows of a fixed length. It validates the options, and plans
-// which documents go in each row. packinputs.go chooses the columns to read, and packedbatch.go builds the batches.
+// which documents go in each row. pack_inputs.go chooses the columns to read, and pack_batch.go builds the batches.
 
 // Packing has the options of Pack. It mirrors pipeline.Packing, which documents the fields.
 type Packing struct {

@@ -16,7 +16,7 @@ import (
 
 // This file integrates streams into the tree of sets. A stream reads files sequentially without counting their
 // rows. It does so in several lanes, each of which is a sequence of files. A sample number encodes a lane and a
-// row within it. streampack.go packs streams, and streamreader.go reads them.
+// row within it. pack_stream.go packs streams, and streamreader.go reads them.
 
 // endlessLength is the epoch length of a stream whose epoch has no end. It is larger than any real length.
 const endlessLength = sampler.LaneRows

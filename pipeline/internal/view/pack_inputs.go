@@ -14,11 +14,11 @@ type packingState struct {
 	keep          []string           // Packing.Keep; the table may not have all of these columns
 	lossMask      string             // Packing.LossMask
 	storedColumns []shards.Column    // all columns of the table, before packing reopens it with fewer
-	fills         map[string]float64 // the fill value of each column that documents may omit: see optional.go
+	fills         map[string]float64 // the fill value of each column that documents may omit: see pack_optional_columns.go
 	masks         []maskColumn       // Packing.LossMask or, without one, the columns that look like loss masks
 	padding       *paddingCheck      // detects documents that are already padded; may be nil
 
-	// These fields are for the warnings in packwarnings.go.
+	// These fields are for the warnings in pack_warnings.go.
 	leftOut           []string // the array columns that packing omits
 	leftOutImages     []string // the image columns that packing omits
 	reportedOmissions []string // the omitted columns that have had a warning already

@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// This file decodes maps and structs for the parser in scanjson.go. The parser's tokenizer provides Peek, which returns
-// the first byte of the next value, and Raw, which consumes that value. Enter consumes an opening bracket,
+// This file decodes maps and structs for the parser in scan_json.go. The parser's tokenizer provides Peek, which
+// returns the first byte of the next value, and Raw, which consumes that value. Enter consumes an opening bracket,
 // More(closer, n) reports whether an item follows the n already read, and Key consumes the key of an object.
 
 // decodeStruct decodes a JSON object into a struct. A missing key is an error unless its field is optional.

@@ -13,10 +13,10 @@ import (
 )
 
 // This file builds batches of packed rows. Each row is a sequence of segments, where a segment is all or part of a
-// document, or the padding at the end of the row (segments.go).
+// document, or the padding at the end of the row (pack_segments.go).
 //
 // A batch has per-token columns such as input_ids, then boundary columns such as cu_seq_lens_q, and then the "kept"
-// columns that Packing.Keep names (packedcolumns.go).
+// columns that Packing.Keep names (pack_columns.go).
 
 // readPacked returns a batch of packed rows.
 func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch, error) {

@@ -10,7 +10,7 @@ import (
 )
 
 // This file rebuilds the values of a nested column, such as messages, from the flat columns of a batch, such as
-// messages.role and messages.content. nested.go explains when that is necessary.
+// messages.role and messages.content. adapt_nested.go explains when that is necessary.
 //
 // Each row is built as an encoded value: bytes in the format of package value, which records the type with the data.
 

@@ -13,7 +13,7 @@ import (
 // It is embedded in scanner, next to the member that describes the field: its Go type (typ), its
 // name for error messages (path), and its tag options, such as omitsEmpty and isQuoted.
 //
-// Decoding has three phases: leafScanner chooses a conversion function (a setter, see scansetters.go) once,
+// Decoding has three phases: leafScanner chooses a conversion function (a setter, see scan_setters.go) once,
 // bind attaches each new batch, and scanColumn calls the setter for each row.
 type columnScanner struct {
 	position      int              // column index in the batch's layout

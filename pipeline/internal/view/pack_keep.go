@@ -14,7 +14,7 @@ import (
 
 // This file validates Packing.Keep when a set is packed. That option names "kept" columns, such as pixel_values,
 // which do not have one value per token. A packed batch concatenates the items that its documents have in such a
-// column. keptcolumns.go determines their types, and keptvalues.go copies their values.
+// column. pack_kept_columns.go determines their types, and pack_kept_values.go copies their values.
 
 // checkKeep validates Packing.Keep against the other options.
 func (s *Set) checkKeep(p Packing, strategy groups.Strategy) error {

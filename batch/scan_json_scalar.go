@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// This file decodes JSON strings, numbers and bools for the parser in scanjson.go.
+// This file decodes JSON strings, numbers and bools for the parser in scan_json.go.
 //
 // Nested Parquet and Arrow values are converted to JSON when a file is read. Binary data then becomes a base64 string,
 // and a decimal becomes a number. The "encoding" of such a value records its original type: Base64, Decimal, or Mixed

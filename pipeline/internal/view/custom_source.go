@@ -30,7 +30,7 @@ type customSource struct {
 	traits    rowtraits.Traits // facts about the origin of the rows, such as their file format
 	firstRows []int            // the first selected rows, which are read to inspect the columns
 
-	// Packing and bucketing set these fields (customlengths.go).
+	// Packing and bucketing set these fields (custom_lengths.go).
 	bucketedBy string       // the column of lists or numbers that Bucket has measured, or ""
 	mu         sync.Mutex   // guards unmeasured
 	unmeasured map[int]bool // the rows that failed while their length was measured

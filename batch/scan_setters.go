@@ -9,7 +9,7 @@ import (
 )
 
 // This file has the setters of Scan. A setter decodes one row of a column into a struct field. Each scanner (see
-// scancolumn.go) chooses its setter once, from the Go type of its field (s.typ) and the type of its column.
+// scan_column.go) chooses its setter once, from the Go type of its field (s.typ) and the type of its column.
 //
 // A column contains either numbers or byte strings. s.columnKind says what they represent, such as "string", "json",
 // "binary" or "bool". A Go type has its "own encoding" if it is stored as text or JSON, as time.Time is.

@@ -16,7 +16,8 @@ import (
 //
 // Not every step that is prefetched reaches the training loop, so counting has two phases. count records a step's
 // counts when the step is read, and delivering marks the step when the training loop receives it. From these two,
-// tally.History computes the totals. counterresume.go restores the totals from a cursor (a saved position).
+// tally.History computes the totals. consumption_counter_resume.go restores the totals from a cursor (a saved
+// position).
 //
 // A step is one batch of this rank, so with gradient accumulation, an optimizer step has several. The plan says
 // which samples each step has.

@@ -11,7 +11,7 @@ import (
 )
 
 // This file guesses from a table's first rows whether a list column has one value per token, and can therefore be
-// packed with the tokens. An optional column is one that documents may omit: see optional.go.
+// packed with the tokens. An optional column is one that documents may omit: see pack_optional_columns.go.
 
 // maxInspectedRows limits how many rows are read to inspect a column.
 const maxInspectedRows = 1 << 16

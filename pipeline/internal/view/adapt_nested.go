@@ -5,7 +5,7 @@ import "strings"
 // This file reconciles sources whose formats flatten nested values differently. For example, a chat dataset has
 // the columns messages.role and messages.content in Parquet, but a single column messages in JSON. If the flat
 // columns of the sources do not match, each source rebuilds the nested column from them. This file decides which
-// columns to rebuild, nestedpaths.go finds their fields, and nestedrows.go builds their values.
+// columns to rebuild, adapt_nested_paths.go finds their fields, and adapt_nested_rows.go builds their values.
 //
 // In these files, top is the name of a top-level column, such as messages for the flat column messages.role.
 
