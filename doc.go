@@ -5,6 +5,18 @@
 // (training process) computes its own sampling order, so an interrupted run resumes exactly where it
 // stopped, even with a different number of ranks.
 //
+// # Which packages to import
+//
+// Most programs import only a few of the module's packages:
+//
+//   - To read files, import pipeline, with batch for the batches and sampler for the cursor that resumes a run.
+//     Add shards to set reading options or to write a dataset.
+//   - To load custom data without the file formats, import sampler, batch and loader.
+//   - To copy batches to a GPU, add pinned and pinned/cuda.
+//   - To train in Go, add trainer, trainer/backend, trainer/loop, trainer/nn and trainer/optim.
+//
+// The other packages support these, or serve special purposes such as benchmarks.
+//
 // # Core packages
 //
 // Data passes through five packages. The last column shows their PyTorch counterparts:

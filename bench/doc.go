@@ -17,24 +17,17 @@
 // Absolute speeds are unreliable on a shared machine, so a measure usually compares an operation with
 // a baseline, such as memcpy of the same bytes, or training on one fixed batch. The two alternate
 // for up to 25 short rounds, so that background load affects both equally. Result.Ratio is the median
-// of the per-round ratios (comparison.go).
+// of the per-round ratios.
 //
 // For example, with the default Config.Time of 600 ms, each side runs for about 12 ms per round. If
 // reading rows reaches 4.0 million samples per second and memcpy 5.0 million, that round's ratio is 0.8.
 // If another program then halves both speeds, the ratio is still 0.8. [Worse] therefore ignores a
 // slowdown that leaves the ratio unchanged, unless the baseline also runs shardfeed's code.
 //
-// If [Config.Peers] is set, the baselines are other systems, which run in Python (peer.go). They
+// If [Config.Peers] is set, the baselines are other systems, which run in Python. They
 // must deliver the same samples in the same order and batches. A checksum verifies that.
 //
-// # Other processes, and remote data
-//
-// Measures of start-up, memory and several ranks need new processes. They start Config.Program, which
-// must call [Rank], and pass it a task in an environment variable (rank.go). child.go starts and stops
-// such processes, and process_tree.go reads their resource usage, including descendants, from /proc.
-//
-// Measures of remote data read from an HTTP server on loopback, and count the bytes that it sends
-// (shares_store.go). It keeps one file in memory, and serves it as any number of different shards.
+// Measures that need new processes start Config.Program, which must call [Rank].
 //
 // # Running
 //
@@ -45,3 +38,14 @@
 //
 // The recipes directory is not part of this package. It contains the Python programs for "shardfeed bench --recipes".
 package bench
+
+// comparison.go alternates an operation with its baseline, and peer.go runs the baselines that are in Python.
+//
+// # Other processes, and remote data
+//
+// Measures of start-up, memory and several ranks need new processes. They start Config.Program, which
+// must call [Rank], and pass it a task in an environment variable (rank.go). child.go starts and stops
+// such processes, and process_tree.go reads their resource usage, including descendants, from /proc.
+//
+// Measures of remote data read from an HTTP server on loopback, and count the bytes that it sends
+// (shares_store.go). It keeps one file in memory, and serves it as any number of different shards.

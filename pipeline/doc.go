@@ -41,9 +41,23 @@
 // The names that are marked as deprecated exist to support Python's Loader and trainer/loop. They will keep
 // working. They are marked only so that documentation tools hide them.
 //
+// # How a run resumes
+//
+// A cursor has no list of samples. It has the epoch, the number of finished steps, the global batch,
+// the seed, Config.Tail, and a text that describes the order and the data. Step s has the positions from
+// s×G to (s+1)×G-1 of the epoch's order, where G is the global batch. That holds on any number of
+// ranks, which only divide those positions among themselves. So resuming is arithmetic.
+//
+// Take a shuffled run with a global batch of 64 on 2 ranks that stops after 10 steps, at position 640.
+// On 4 ranks with the same global batch, Resume returns step 10, and rank 1 reads positions 641, 645,
+// and so on. With a global batch of 128, it returns step 5. With 96 it fails, since no step begins at
+// 640. Note that Config.BatchSize makes the global batch grow with the ranks, and Config.GlobalBatch
+// doesn't.
+package pipeline
+
 // # How a batch is made
 //
-// The rest of this comment is for readers of the code. Start with open.go, which creates a Pipeline, and
+// Start with open.go, which creates a Pipeline, and
 // pipeline.go, which has its main methods. The types that do the work share the opened data (opendata.go), and
 // have no reference to the Pipeline.
 //
@@ -74,18 +88,7 @@
 // With streams, consumption_counter.go counts the rows and tokens that the training loop receives. The counts are saved
 // in cursors, where [Consumed] (consumption.go) reads them.
 //
-// # How a run resumes
-//
-// A cursor has no list of samples. It has the epoch, the number of finished steps, the global batch,
-// the seed, Config.Tail, and a text that describes the order and the data. Step s has the positions from
-// s×G to (s+1)×G-1 of the epoch's order, where G is the global batch. That holds on any number of
-// ranks, which only divide those positions among themselves. So resuming is arithmetic.
-//
-// Take a shuffled run with a global batch of 64 on 2 ranks that stops after 10 steps, at position 640.
-// On 4 ranks with the same global batch, Resume returns step 10, and rank 1 reads positions 641, 645,
-// and so on. With a global batch of 128, it returns step 5. With 96 it fails, since no step begins at
-// 640. Note that Config.BatchSize makes the global batch grow with the ranks, and Config.GlobalBatch
-// doesn't.
+// # How Resume is implemented
 //
 // resumer (resume.go) compares the cursor with the opened data, and returns a plan and a step. In the
 // simple case, that is the plan that Open has made, and sampler.Distributed.Resume does the arithmetic.
@@ -95,4 +98,3 @@
 // internal/runstate rebuilds the order from it. With streams, internal/streamstate does so instead.
 //
 // Once all checks have passed, Pipeline.adopt replaces the plan, and passes it to the tables and the streams.
-package pipeline

@@ -11,12 +11,12 @@
 // booleans are columns of uint8; [Table.Columns] tells them apart. The fields of a
 // struct are columns of their own, such as "position.x".
 //
+// The format is https://arrow.apache.org/docs/format/Columnar.html#ipc-file-format.
+package shards
+
 // Open has two steps. Package internal/discover finds the files and their format. Then package
 // internal/mapped maps them, or package internal/cache decodes them first. The comments of these
 // packages explain the rest.
-//
-// The format is https://arrow.apache.org/docs/format/Columnar.html#ipc-file-format.
-package shards
 
 import (
 	"context"

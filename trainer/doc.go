@@ -7,10 +7,11 @@
 // of a batch, and an [Optimizer] applies the gradients. [DDP] drives the three.
 // It averages gradients in buckets while the backward pass is still running.
 // [Floats], [Device] and [Update] matter only if you write one of the three.
-//
+package trainer
+
 // # How an update is made
 //
-// The rest of this comment describes the implementation. Its invariant is that parameters are
+// The invariant is that parameters are
 // bitwise identical on all ranks. [New] (ddp.go) establishes this. It compares
 // the ranks' settings, puts all values into one vector and all gradients into another,
 // and broadcasts the values of rank 0. From then on, every rank applies the same sum of
@@ -34,4 +35,3 @@
 // Config.GlobalBatch of 8, and an epoch's last step with 3 rows on rank 0 and 2 on rank 1.
 // The ranks scale their mean gradients by 3/8 and 2/8. The reports then count 5 rows, so
 // Update.Scale is 8/5, and each row weighs 1/5.
-package trainer

@@ -5,7 +5,8 @@
 // The output is a directory, or a prefix in object storage. Readers see it only when it is complete.
 // To share the work, run Write in several processes with the same Options.Parts, and give each its own
 // Options.Part. They need no coordinator. If one fails, run that part again.
-//
+package convert
+
 // # How it works
 //
 // Which rows a shard has depends only on the table and the options. So every process can compute the
@@ -26,4 +27,3 @@
 // layout. Each later part computes its own, and is rejected if they differ. For local files, the hash
 // covers their contents (checksum.go), since copies on several machines have different modification
 // times.
-package convert

@@ -33,7 +33,8 @@
 //   - Truncated and corrupt files return an error. Pillow decodes some of them, and fills the missing
 //     part with gray.
 //   - A few BMP and TIFF variants, such as CMYK, return an error.
-//
+package images
+
 // # How decoding works
 //
 // Decoding is the most expensive step, so each entry point first determines which region of the image
@@ -58,4 +59,3 @@
 //
 // Replay either matches Pillow bit for bit or rejects the image, for example if the file is unusual or
 // corrupt. Python then runs the recorded operations in Pillow, so a rejection only costs time.
-package images

@@ -1,6 +1,6 @@
 package images
 
-// This file computes deferred images, which the package comment introduces. It avoids repeated work if
+// This file computes deferred images, which doc.go introduces. It avoids repeated work if
 // several results come from one input, such as the two views of a photo in contrastive training.
 //
 // The results are sorted by their operations, so those that begin alike are neighbors. They form a

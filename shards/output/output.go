@@ -13,18 +13,18 @@
 // it is done, it joins both parts. If a scheduler then runs part 0 again, that attempt finds the receipt and
 // does nothing.
 //
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
+package output
+
 // A [Target] stores the segments and records. A directory target (folder.go, folderattempt.go) keeps them in a
 // hidden directory next to the output, which it publishes with a single rename. Each part has a lock, so a second
 // attempt at the same part waits. A Repeatable job requires no lock, because all its attempts write the same data.
 //
 // Object storage has neither locks nor renames, so two attempts at a part both run. store.go delegates to package
-// [upload], whose documentation explains which attempt wins and which objects are removed. Each segment is one shard
+// upload, whose doc.go explains which attempt wins and which objects are removed. Each segment is one shard
 // passed to upload.Attempt.Add, and its note is stored in that shard's record. The receipt is a hidden file written by
 // upload.Attempt.Join. An attempt fails with upload.ErrOvertaken if another has recorded different rows for the same
 // segment. [Job.Run] returns that error, unless the job is finished by then and Writer.Accept accepts its receipt.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-package output
 
 import (
 	"context"

@@ -10,6 +10,9 @@
 // A [Piece] is either a batch column or a series of values encoded by package value, which preserves numeric types,
 // units and precision. Package coltype infers a common type for the values and determines how it is stored.
 //
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
+package typed
+
 // # Shards
 //
 // A [Writer] has a fixed set of stored fields. It passes plain keys to package mapped as batch columns. It passes
@@ -21,6 +24,3 @@
 // same mechanism resumes a killed run: [Save] records how much of the open file is complete, and stores the few
 // buffered rows that are not yet in a record batch. [Saved.CopyTo] reads them all back (saved.go). The shard thus
 // serves as its own recovery log, and its bytes are written only once.
-//
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-package typed

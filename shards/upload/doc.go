@@ -11,7 +11,8 @@
 //   - A part never mixes the rows of attempts that disagree.
 //   - A finished table never changes.
 //   - Objects that were not created by an attempt are never changed or removed.
-//
+package upload
+
 // # Objects
 //
 // Object storage has no locks and no renames. The protocol builds on a conditional write instead,
@@ -77,4 +78,3 @@
 // An attempt with Config.Temporary stores no plan and no records. It keeps its steps in memory, and
 // finishes in the same way. shards.Create makes such attempts, and so do a conversion with one part,
 // and a Python write that keeps no progress.
-package upload

@@ -21,7 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/target"
 )
 
-// planName and the functions below name the hidden objects that the package comment lists.
+// planName and the functions below name the hidden objects that doc.go lists.
 const planName = manifest.UploadDir + "plan.json"
 
 func attemptName(token string) string { return manifest.UploadDir + "attempt-" + token }

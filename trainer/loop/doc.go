@@ -4,10 +4,11 @@
 // for their own samples, and [Run.Updates] for the length of a schedule.
 //
 // To write a custom training loop, use [trainer.DDP], as this package does.
-//
+package loop
+
 // # How a run resumes after it is killed
 //
-// The rest of this comment is for readers of the code. Train checks the Run (prepare.go),
+// Train checks the Run (prepare.go),
 // finds the newest checkpoint (start.go), and makes the remaining steps (training.go). All
 // ranks make the same number of steps, since each update needs them all. A rank that has no samples
 // in a step takes part with an empty batch (steps.go).
@@ -26,4 +27,3 @@
 // "pending". So the resumed run first evaluates and calls OnEpoch for epoch 0, then adds
 // the metric to step-100, and only then continues training. If it had been killed at update
 // 101, it would find the metric and continue training immediately.
-package loop

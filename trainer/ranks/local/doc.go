@@ -6,10 +6,11 @@
 // reach the memory of every rank. In an all-reduce each rank adds up one part
 // of the vector, in the order of the ranks, and writes the sum to all of them.
 // So nothing is copied in between, and the result doesn't depend on timing.
-//
+package local
+
 // # How a collective runs
 //
-// The rest of this comment is for readers of the code. The ranks share a barrier (package
+// The ranks share a barrier (package
 // internal/barrier), and an arena for each rank (internal/arena). All ranks make the same
 // calls of Alloc, so a vector has the same offset in every arena, and a rank finds the
 // others' vectors from its own.
@@ -28,4 +29,3 @@
 // the error's text, so the backend sends that: directly between goroutines (spawn.go), and
 // through package rendezvous between processes (join_linux.go). That package also reports
 // a process that has died.
-package local
