@@ -15,9 +15,9 @@ import pytest
 psutil = pytest.importorskip("psutil")
 sys.path.append(str(Path(__file__).parents[3] / "bench"))
 
-from recipes import contest, drop_in, meter, photos, report, runner, store, tables, tokens, unchanged  # noqa: E402
-from recipes.images import natively  # noqa: E402
-from recipes.recipe import Figure, Job, Recipe, System, ours  # noqa: E402
+from recipes import contest, drop_in, meter, photos, report, runner, store, tables, tokens, unchanged
+from recipes.images import natively
+from recipes.recipe import Figure, Job, Recipe, System, ours
 
 
 @pytest.fixture

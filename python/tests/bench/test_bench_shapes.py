@@ -12,8 +12,8 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 sys.path.append(str(Path(__file__).parents[3] / "bench"))
 
-from recipes import contest, report, shape_datasets, shapes  # noqa: E402
-from recipes.recipe import COST, NATIVE, Figure, Job  # noqa: E402
+from recipes import contest, report, shape_datasets, shapes
+from recipes.recipe import COST, NATIVE, Figure, Job
 
 
 @pytest.fixture(scope="module")

@@ -13,8 +13,8 @@ pytest.importorskip("psutil")
 pytest.importorskip("pyarrow")
 sys.path.append(str(Path(__file__).parents[3] / "bench"))
 
-from recipes import contest, packed_images, remote_streams, streams, texts, tokens  # noqa: E402
-from recipes.recipe import Job  # noqa: E402
+from recipes import contest, packed_images, remote_streams, streams, texts, tokens
+from recipes.recipe import Job
 
 FREE = texts.Free()
 

@@ -20,8 +20,8 @@ pytest.importorskip("datasets")
 pytest.importorskip("torchvision")
 sys.path.append(str(Path(__file__).parents[3] / "bench"))
 
-from recipes import contest, meter, mount, pace, runner, s3, wait_data, waits  # noqa: E402
-from recipes.recipe import Job  # noqa: E402
+from recipes import contest, meter, mount, pace, runner, s3, wait_data, waits
+from recipes.recipe import Job
 
 
 @pytest.fixture

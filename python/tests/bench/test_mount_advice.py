@@ -15,8 +15,8 @@ from shardfeed import Loader
 pytest.importorskip("psutil")
 sys.path.append(str(Path(__file__).parents[3] / "bench"))
 
-from recipes import mount  # noqa: E402
-from recipes.recipe import Job  # noqa: E402
+from recipes import mount
+from recipes.recipe import Job
 
 
 @pytest.fixture(scope="module")

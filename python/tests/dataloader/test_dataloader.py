@@ -15,11 +15,11 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, Stream, lists, seed_all  # noqa: E402
-from torch.utils.data import Subset, default_collate  # noqa: E402
+from noisy import Noisy, Stream, lists, seed_all
+from torch.utils.data import Subset, default_collate
 
-import shardfeed  # noqa: E402
-from shardfeed import DataLoader  # noqa: E402
+import shardfeed
+from shardfeed import DataLoader
 
 STOCK = torch.utils.data.DataLoader
 

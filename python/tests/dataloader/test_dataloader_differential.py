@@ -22,11 +22,11 @@ import pytest
 import shardfeed
 
 torch = pytest.importorskip("torch")
-from noisy import generators as get_generators  # noqa: E402
-from noisy import seed_all, set_generators  # noqa: E402
-from torch.utils import data  # noqa: E402
-from torch.utils.data.datapipes.iter import IterableWrapper  # noqa: E402
-from torch.utils.data.datapipes.map import SequenceWrapper  # noqa: E402
+from noisy import generators as get_generators
+from noisy import seed_all, set_generators
+from torch.utils import data
+from torch.utils.data.datapipes.iter import IterableWrapper
+from torch.utils.data.datapipes.map import SequenceWrapper
 
 CASES = int(os.environ.get("SHARDFEED_DATALOADERS", "50"))
 EPOCHS = 3

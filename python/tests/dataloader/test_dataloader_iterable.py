@@ -10,14 +10,14 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Stream, draws, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
-from test_dataloader_resume import as_rank, state_after, stored, with_state  # noqa: E402
-from torch.utils.data import IterableDataset, get_worker_info  # noqa: E402
-from torch.utils.data.datapipes.iter import IterableWrapper  # noqa: E402
+from noisy import Stream, draws, generators, lists, rows_of, seed_all, set_generators
+from test_dataloader_resume import as_rank, state_after, stored, with_state
+from torch.utils.data import IterableDataset, get_worker_info
+from torch.utils.data.datapipes.iter import IterableWrapper
 
-from shardfeed import DataLoader  # noqa: E402
-from shardfeed._dataloader import typed_json  # noqa: E402
-from shardfeed._dataloader.state.dataset_state import DatasetState  # noqa: E402
+from shardfeed import DataLoader
+from shardfeed._dataloader import typed_json
+from shardfeed._dataloader.state.dataset_state import DatasetState
 
 
 class Stateful(IterableDataset):

@@ -14,8 +14,8 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, Repeating, Stream, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
-from torch.utils.data import (  # noqa: E402
+from noisy import Noisy, Repeating, Stream, generators, lists, rows_of, seed_all, set_generators
+from torch.utils.data import (
     BatchSampler,
     ConcatDataset,
     DistributedSampler,
@@ -24,7 +24,7 @@ from torch.utils.data import (  # noqa: E402
     WeightedRandomSampler,
 )
 
-from shardfeed import DataLoader  # noqa: E402
+from shardfeed import DataLoader
 
 
 class Eager:

@@ -10,13 +10,13 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, Repeating, draws, generators, lists, noise_of, rows_of, seed_all  # noqa: E402
-from test_dataloader_resume import as_rank  # noqa: E402
-from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, Subset  # noqa: E402
+from noisy import Noisy, Repeating, draws, generators, lists, noise_of, rows_of, seed_all
+from test_dataloader_resume import as_rank
+from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, Subset
 
-import shardfeed  # noqa: E402
-from shardfeed import DataLoader  # noqa: E402
-from shardfeed._random.states import get_states, keep_states, set_states  # noqa: E402
+import shardfeed
+from shardfeed import DataLoader
+from shardfeed._random.states import get_states, keep_states, set_states
 
 
 def epochs(first=0, seed=0, rank=0, sampler=DistributedSampler, data=None, **options):

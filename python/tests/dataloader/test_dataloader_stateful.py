@@ -9,11 +9,11 @@ import pytest
 torch = pytest.importorskip("torch")
 theirs = pytest.importorskip("torchdata.stateful_dataloader")
 
-from torch.utils.data import DistributedSampler, RandomSampler  # noqa: E402
-from torchdata.stateful_dataloader import sampler as their_samplers  # noqa: E402
+from torch.utils.data import DistributedSampler, RandomSampler
+from torchdata.stateful_dataloader import sampler as their_samplers
 
-import shardfeed  # noqa: E402
-from shardfeed import StatefulDataLoader  # noqa: E402
+import shardfeed
+from shardfeed import StatefulDataLoader
 
 pytestmark = pytest.mark.filterwarnings("error:.*sampler")
 ROWS = list(range(18))

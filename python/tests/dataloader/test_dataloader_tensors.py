@@ -6,10 +6,10 @@ import numpy
 import pytest
 
 torch = pytest.importorskip("torch")
-from torch.utils.data import DataLoader, Subset, TensorDataset  # noqa: E402
+from torch.utils.data import DataLoader, Subset, TensorDataset
 
-import shardfeed  # noqa: E402
-from shardfeed._dataloader import map_reader  # noqa: E402
+import shardfeed
+from shardfeed._dataloader import map_reader
 
 ROWS = 40
 

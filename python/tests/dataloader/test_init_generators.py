@@ -8,10 +8,10 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from warned import warns_once  # noqa: E402
+from warned import warns_once
 
-from shardfeed import DataLoader, Loader, sample_seed  # noqa: E402
-from shardfeed._workers import init_generators  # noqa: E402
+from shardfeed import DataLoader, Loader, sample_seed
+from shardfeed._workers import init_generators
 
 BOTH = pytest.mark.parametrize("kind", [DataLoader, Loader])
 

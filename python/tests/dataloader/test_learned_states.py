@@ -14,11 +14,11 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from torch.utils.data import DistributedSampler, IterableDataset  # noqa: E402
-from warned import warns_once  # noqa: E402
+from torch.utils.data import DistributedSampler, IterableDataset
+from warned import warns_once
 
-from shardfeed import DataLoader, StatefulDataLoader  # noqa: E402
-from shardfeed._dataloader.state.record import from_state, to_state  # noqa: E402
+from shardfeed import DataLoader, StatefulDataLoader
+from shardfeed._dataloader.state.record import from_state, to_state
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
 

@@ -16,10 +16,10 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-import torch.distributed as dist  # noqa: E402
-from warned import warns_once  # noqa: E402
+import torch.distributed as dist
+from warned import warns_once
 
-from shardfeed import DataLoader  # noqa: E402
+from shardfeed import DataLoader
 
 ROWS, WORLD, BATCH, STEPS, EPOCHS = 32, 2, 4, 4, 3
 

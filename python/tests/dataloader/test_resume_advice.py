@@ -16,17 +16,17 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from torch.utils.data import (  # noqa: E402
+from torch.utils.data import (
     DistributedSampler,
     IterableDataset,
     RandomSampler,
     SubsetRandomSampler,
     WeightedRandomSampler,
 )
-from warned import warns_once  # noqa: E402
+from warned import warns_once
 
-from shardfeed import AllRanks, DataLoader, StatefulDataLoader, sample_seed  # noqa: E402
-from shardfeed._dataloader.state.record import from_state, to_state  # noqa: E402
+from shardfeed import AllRanks, DataLoader, StatefulDataLoader, sample_seed
+from shardfeed._dataloader.state.record import from_state, to_state
 
 ROWS, BATCH, STEPS, EPOCHS = 12, 4, 3, 4  # of each rank
 DATA = range(2 * ROWS)

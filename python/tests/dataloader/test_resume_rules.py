@@ -15,12 +15,12 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from torch.utils.data import BatchSampler  # noqa: E402
-from warned import warns_once  # noqa: E402
+from torch.utils.data import BatchSampler
+from warned import warns_once
 
-from shardfeed import DataLoader  # noqa: E402
-from shardfeed._dataloader.tracking import resume_rules, sampler_history  # noqa: E402
-from shardfeed._dataloader.state.record import from_state, to_state  # noqa: E402
+from shardfeed import DataLoader
+from shardfeed._dataloader.tracking import resume_rules, sampler_history
+from shardfeed._dataloader.state.record import from_state, to_state
 
 ROWS, BATCH, STEPS = 12, 4, 3
 calls = []  # of iter(sampler). The list is outside the samplers, whose attributes a resume may set back.

@@ -17,13 +17,13 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, Stream, draws, generators, lists, noise_of, rows_of, seed_all, set_generators  # noqa: E402
-from torch.utils.data import DistributedSampler, TensorDataset  # noqa: E402
+from noisy import Noisy, Stream, draws, generators, lists, noise_of, rows_of, seed_all, set_generators
+from torch.utils.data import DistributedSampler, TensorDataset
 
-import shardfeed  # noqa: E402
-from shardfeed import DataLoader, Loader  # noqa: E402
-from shardfeed._feed import launch  # noqa: E402
-from shardfeed._random.states import get_states  # noqa: E402
+import shardfeed
+from shardfeed import DataLoader, Loader
+from shardfeed._feed import launch
+from shardfeed._random.states import get_states
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:This DataLoader will create")
 

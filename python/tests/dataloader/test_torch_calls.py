@@ -9,11 +9,11 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from torch.utils.data import IterableDataset, dataloader  # noqa: E402
-from torch.utils.data._utils import fetch  # noqa: E402
-from warned import warns_once  # noqa: E402
+from torch.utils.data import IterableDataset, dataloader
+from torch.utils.data._utils import fetch
+from warned import warns_once
 
-from shardfeed import DataLoader  # noqa: E402
+from shardfeed import DataLoader
 
 BASE = dataloader._BaseDataLoaderIter
 TorchLoader = torch.utils.data.DataLoader

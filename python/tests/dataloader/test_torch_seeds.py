@@ -18,13 +18,13 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, Stream, draws, generators, lists, noise_of, rows_of, seed_all, set_generators  # noqa: E402
-from test_dataloader_differential import describe  # noqa: E402
-from torch.utils import data  # noqa: E402
+from noisy import Noisy, Stream, draws, generators, lists, noise_of, rows_of, seed_all, set_generators
+from test_dataloader_differential import describe
+from torch.utils import data
 
-import shardfeed  # noqa: E402
-from shardfeed import DataLoader  # noqa: E402
-from shardfeed._dataloader.seeding import seed_warnings  # noqa: E402
+import shardfeed
+from shardfeed import DataLoader
+from shardfeed._dataloader.seeding import seed_warnings
 
 PROGRAMS = int(os.environ.get("SHARDFEED_DATALOADERS", "30"))
 DRAWS = {

@@ -10,15 +10,15 @@ import pytest
 pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
-from chain_files import encode, picture  # noqa: E402
-from PIL import Image  # noqa: E402
-from test_guarantees import Rows, compare, needs_pending_tensors, photo, thumbnail  # noqa: E402
-from torchvision.transforms import functional  # noqa: E402
+from chain_files import encode, picture
+from PIL import Image
+from test_guarantees import Rows, compare, needs_pending_tensors, photo, thumbnail
+from torchvision.transforms import functional
 
-from shardfeed import DataLoader  # noqa: E402
-from shardfeed._deferred.recorder import cpu_time  # noqa: E402
-from shardfeed._deferred.trials import Trials  # noqa: E402
-from shardfeed._imaging.interception import thread  # noqa: E402
+from shardfeed import DataLoader
+from shardfeed._deferred.recorder import cpu_time
+from shardfeed._deferred.trials import Trials
+from shardfeed._imaging.interception import thread
 
 
 def simulate(ratio, batches, rows=32, spread=0.0, seed=0):

@@ -12,12 +12,12 @@ import pytest
 torch = pytest.importorskip("torch")
 torchvision = pytest.importorskip("torchvision")
 
-from chain_files import encode, picture  # noqa: E402
-from chains import always_recording, failure, outline, pixels  # noqa: E402, F401
-from test_guarantees import Rows, compare, needs_pending_tensors  # noqa: E402
+from chain_files import encode, picture
+from chains import always_recording, failure, outline, pixels  # noqa: F401
+from test_guarantees import Rows, compare, needs_pending_tensors
 
-from shardfeed import DataLoader  # noqa: E402
-from shardfeed._deferred import is_pending  # noqa: E402
+from shardfeed import DataLoader
+from shardfeed._deferred import is_pending
 
 pytestmark = [needs_pending_tensors, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 

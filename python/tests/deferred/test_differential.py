@@ -12,10 +12,10 @@ import pytest
 torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
-from chain_files import Files  # noqa: E402
-from chains import PADDING, Chain, add_axis, always_recording, collate_by_type, outline, pixels, script  # noqa: E402, F401
+from chain_files import Files
+from chains import PADDING, Chain, add_axis, always_recording, collate_by_type, outline, pixels, script  # noqa: F401
 
-import shardfeed  # noqa: E402
+import shardfeed
 
 BATCH = 4
 ROWS = 16  # of one loader. A loader stops deferring for a while if that doesn't pay, so each one gets few batches.

@@ -24,8 +24,8 @@ import pytest
 torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
-from chain_files import encode, picture  # noqa: E402
-from chains import (  # noqa: E402, F401
+from chain_files import encode, picture
+from chains import (  # noqa: F401
     add_axis,
     always_recording,
     failure,
@@ -37,17 +37,17 @@ from chains import (  # noqa: E402, F401
     repickle,
     scripted,
 )
-from PIL import Image, ImageDraw, ImageFilter, ImageOps  # noqa: E402
-from image_folders import engines, no_warnings  # noqa: E402, F401
-from torch.utils import data  # noqa: E402
-from torch.utils.dlpack import to_dlpack  # noqa: E402
-from torchvision import datasets, transforms, tv_tensors  # noqa: E402
-from torchvision.transforms import functional, v2  # noqa: E402
+from PIL import Image, ImageDraw, ImageFilter, ImageOps
+from image_folders import engines, no_warnings  # noqa: F401
+from torch.utils import data
+from torch.utils.dlpack import to_dlpack
+from torchvision import datasets, transforms, tv_tensors
+from torchvision.transforms import functional, v2
 
-from shardfeed import DataLoader  # noqa: E402
-from shardfeed._deferred import check, images, is_pending, specs, recording, tensors  # noqa: E402
-from shardfeed._imaging.interception import thread  # noqa: E402
-from shardfeed._imaging.runner import NativeRunner  # noqa: E402
+from shardfeed import DataLoader
+from shardfeed._deferred import check, images, is_pending, specs, recording, tensors
+from shardfeed._imaging.interception import thread
+from shardfeed._imaging.runner import NativeRunner
 
 ROWS, BATCH = 12, 4
 SIZE = 64, 56

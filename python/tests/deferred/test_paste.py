@@ -5,11 +5,11 @@ import pytest
 pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
-from chains import always_recording, failure  # noqa: E402, F401
-from PIL import Image, ImageDraw  # noqa: E402
-from test_guarantees import compare_rows, is_deferred, photo  # noqa: E402
+from chains import always_recording, failure  # noqa: F401
+from PIL import Image, ImageDraw
+from test_guarantees import compare_rows, is_deferred, photo
 
-from shardfeed._imaging.interception import thread  # noqa: E402
+from shardfeed._imaging.interception import thread
 
 BOXES = [None, (0, 30), (7, 9, 207, 169), (-20, -10), (100, 150), (-199, 219)]
 FILLS = [("RGB", (122, 116, 104)), ("RGB", 0), ("RGB", "white"), ("L", 77), ("L", "teal")]

@@ -13,15 +13,15 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 transformers = pytest.importorskip("transformers")
 
-from chains import always_recording, failure, outline, pixels  # noqa: E402, F401
-from PIL import Image  # noqa: E402
-from test_guarantees import Rows, compare, needs_pending_tensors, photo  # noqa: E402
-from torchvision.transforms import functional  # noqa: E402
-from transformers import image_transforms  # noqa: E402
+from chains import always_recording, failure, outline, pixels  # noqa: F401
+from PIL import Image
+from test_guarantees import Rows, compare, needs_pending_tensors, photo
+from torchvision.transforms import functional
+from transformers import image_transforms
 
-from shardfeed._deferred import arrays, handlers, is_pending, processors, tensors  # noqa: E402
-from shardfeed._frameworks import patches  # noqa: E402
-from shardfeed._imaging.interception import thread  # noqa: E402
+from shardfeed._deferred import arrays, handlers, is_pending, processors, tensors
+from shardfeed._frameworks import patches
+from shardfeed._imaging.interception import thread
 
 HAS_BACKENDS = hasattr(transformers, "CLIPImageProcessorPil")
 ON_ARRAYS = "Pil" if HAS_BACKENDS else ""  # the end of the name of a processor that works on arrays

@@ -17,15 +17,15 @@ import pytest
 torch = pytest.importorskip("torch")
 torchvision = pytest.importorskip("torchvision")
 
-from chain_files import encode, picture  # noqa: E402
-from chains import always_recording, failure, outline, pixels  # noqa: E402, F401
-from PIL import Image  # noqa: E402
-from test_guarantees import ROWS, Rows, compare, compare_rows, needs_pending_tensors  # noqa: E402
-from torchvision.transforms import v2  # noqa: E402
+from chain_files import encode, picture
+from chains import always_recording, failure, outline, pixels  # noqa: F401
+from PIL import Image
+from test_guarantees import ROWS, Rows, compare, compare_rows, needs_pending_tensors
+from torchvision.transforms import v2
 
-from shardfeed import DataLoader  # noqa: E402
-from shardfeed._deferred import is_pending, request, specs  # noqa: E402
-from shardfeed._imaging.runner import NativeRunner  # noqa: E402
+from shardfeed import DataLoader
+from shardfeed._deferred import is_pending, request, specs
+from shardfeed._imaging.runner import NativeRunner
 
 pytestmark = [needs_pending_tensors, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 

@@ -8,15 +8,15 @@ import pytest
 torch = pytest.importorskip("torch")
 torchvision = pytest.importorskip("torchvision")
 
-import PIL  # noqa: E402
-from chains import always_recording  # noqa: E402, F401
-from PIL import Image  # noqa: E402
-from image_folders import build  # noqa: E402
-from test_guarantees import ROWS, SIZE, Rows, exact, file_of, tensor  # noqa: E402
-from torchvision import datasets, transforms  # noqa: E402
-from torchvision.transforms import functional, v2  # noqa: E402
+import PIL
+from chains import always_recording  # noqa: F401
+from PIL import Image
+from image_folders import build
+from test_guarantees import ROWS, SIZE, Rows, exact, file_of, tensor
+from torchvision import datasets, transforms
+from torchvision.transforms import functional, v2
 
-from shardfeed import DataLoader  # noqa: E402
+from shardfeed import DataLoader
 
 WRAPPER = "def wrap(function):\n    return lambda *args, **kwargs: function(*args, **kwargs)\n"
 

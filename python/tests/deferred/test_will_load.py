@@ -12,11 +12,11 @@ import pytest
 pytest.importorskip("torch")
 pytest.importorskip("PIL")
 
-from chain_files import damage, encode, picture  # noqa: E402
-from PIL import Image  # noqa: E402
+from chain_files import damage, encode, picture
+from PIL import Image
 
-import shardfeed  # noqa: E402
-from shardfeed._deferred import images, jpeg  # noqa: E402
+import shardfeed
+from shardfeed._deferred import images, jpeg
 
 pytestmark = pytest.mark.filterwarnings("ignore::PIL.Image.DecompressionBombWarning")
 

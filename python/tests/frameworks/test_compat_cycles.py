@@ -19,7 +19,7 @@ torch = pytest.importorskip("torch")
 lightning = pytest.importorskip("lightning")
 
 sys.path.append(str(pathlib.Path(__file__).parents[1] / "compat"))
-from test_compat import RELEASES, record, released_case, since  # noqa: E402
+from test_compat import RELEASES, record, released_case, since
 
 STEPS = 21  # three epochs of the longer loader, each with three cycles of the shorter one
 

@@ -11,10 +11,10 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from torch.utils.data import BatchSampler, DistributedSampler  # noqa: E402
+from torch.utils.data import BatchSampler, DistributedSampler
 
-from shardfeed import AllRanks, DataLoader  # noqa: E402
-from shardfeed._dataloader.state.record import from_state, to_state  # noqa: E402
+from shardfeed import AllRanks, DataLoader
+from shardfeed._dataloader.state.record import from_state, to_state
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
 

@@ -18,13 +18,13 @@ import pytest
 torch = pytest.importorskip("torch")
 torchvision = pytest.importorskip("torchvision")
 
-from PIL import Image  # noqa: E402
-from torch.utils.data import ConcatDataset, Subset, TensorDataset  # noqa: E402
-from torchvision import transforms as v1  # noqa: E402
-from torchvision.datasets import ImageFolder  # noqa: E402
-from torchvision.transforms import v2  # noqa: E402
+from PIL import Image
+from torch.utils.data import ConcatDataset, Subset, TensorDataset
+from torchvision import transforms as v1
+from torchvision.datasets import ImageFolder
+from torchvision.transforms import v2
 
-from image_folders import (  # noqa: E402
+from image_folders import (
     NORMALIZE,
     ROWS,
     engines,
@@ -36,11 +36,11 @@ from image_folders import (  # noqa: E402
     training,
     write_folder,
 )
-from image_folders import no_warnings  # noqa: E402, F401
-from shardfeed import DataLoader, sample_seed  # noqa: E402
-from shardfeed._imaging import NativeRunner, Settings, stock  # noqa: E402
-from shardfeed._native import check  # noqa: E402
-from shardfeed._random.states import get_states  # noqa: E402
+from image_folders import no_warnings  # noqa: F401
+from shardfeed import DataLoader, sample_seed
+from shardfeed._imaging import NativeRunner, Settings, stock
+from shardfeed._native import check
+from shardfeed._random.states import get_states
 
 
 @pytest.fixture(scope="module")

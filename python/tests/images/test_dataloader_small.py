@@ -10,15 +10,15 @@ import pytest
 torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
-from native_cases import Recipes  # noqa: E402
-from image_folders import ROWS_IN_MEMORY as ROWS  # noqa: E402
-from image_folders import build, exact, in_python, make, no_warnings, same_as_python  # noqa: E402, F401
-from torch.utils.data import ConcatDataset, Subset, random_split  # noqa: E402
-from torchvision import datasets  # noqa: E402
-from torchvision import transforms as v1  # noqa: E402
-from torchvision.transforms import v2  # noqa: E402
+from native_cases import Recipes
+from image_folders import ROWS_IN_MEMORY as ROWS
+from image_folders import build, exact, in_python, make, no_warnings, same_as_python  # noqa: F401
+from torch.utils.data import ConcatDataset, Subset, random_split
+from torchvision import datasets
+from torchvision import transforms as v1
+from torchvision.transforms import v2
 
-from shardfeed import DataLoader  # noqa: E402
+from shardfeed import DataLoader
 
 
 def augment(*rest):

@@ -13,15 +13,15 @@ import pytest
 torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
-from PIL import Image, ImageOps  # noqa: E402
-from torchvision.io import decode_image  # noqa: E402
-from torchvision.transforms import functional  # noqa: E402
+from PIL import Image, ImageOps
+from torchvision.io import decode_image
+from torchvision.transforms import functional
 
-from shardfeed import DataLoader  # noqa: E402
-from shardfeed._deferred import check, recorder  # noqa: E402
-from shardfeed._feed import launch  # noqa: E402
-from shardfeed._imaging import engine, stock  # noqa: E402
-from shardfeed._imaging.report import SharedVerdicts, Verdict  # noqa: E402
+from shardfeed import DataLoader
+from shardfeed._deferred import check, recorder
+from shardfeed._feed import launch
+from shardfeed._imaging import engine, stock
+from shardfeed._imaging.report import SharedVerdicts, Verdict
 
 pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create")
 

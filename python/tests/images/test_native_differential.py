@@ -18,8 +18,8 @@ import shardfeed
 
 torchvision = pytest.importorskip("torchvision")
 
-import torch  # noqa: E402
-from native_cases import (  # noqa: E402
+import torch
+from native_cases import (
     FILTERS,
     Recipes,
     Witness,
@@ -30,14 +30,14 @@ from native_cases import (  # noqa: E402
     unusual_files,
     write_folder,
 )
-from PIL import Image, ImageFile  # noqa: E402
-from torch.utils.data import ConcatDataset, Subset  # noqa: E402
-from torchvision import transforms as v1  # noqa: E402
-from torchvision.datasets import ImageFolder  # noqa: E402
-from torchvision.transforms import v2  # noqa: E402
+from PIL import Image, ImageFile
+from torch.utils.data import ConcatDataset, Subset
+from torchvision import transforms as v1
+from torchvision.datasets import ImageFolder
+from torchvision.transforms import v2
 
-from shardfeed._native import check  # noqa: E402
-from shardfeed._native.transforms import translate  # noqa: E402
+from shardfeed._native import check
+from shardfeed._native.transforms import translate
 
 FIRST = int(os.environ.get("SHARDFEED_SEED", 0))
 CASES = int(os.environ.get("SHARDFEED_CASES", 16))

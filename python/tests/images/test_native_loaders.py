@@ -10,11 +10,11 @@ import pytest
 torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
-from torchvision import io  # noqa: E402
-from torchvision.datasets import ImageFolder  # noqa: E402
-from torchvision.transforms import v2  # noqa: E402
+from torchvision import io
+from torchvision.datasets import ImageFolder
+from torchvision.transforms import v2
 
-from image_folders import NORMALIZE, ROWS, make, no_warnings, picture, same_as_python, write_folder  # noqa: E402, F401
+from image_folders import NORMALIZE, ROWS, make, no_warnings, picture, same_as_python, write_folder  # noqa: F401
 
 pytestmark = pytest.mark.filterwarnings("ignore:The image decoding:DeprecationWarning")
 AS_RGB = functools.partial(io.read_image, mode=io.ImageReadMode.RGB)

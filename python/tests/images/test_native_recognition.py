@@ -13,17 +13,17 @@ import pytest
 
 torchvision = pytest.importorskip("torchvision")
 
-import torch  # noqa: E402
-from native_cases import Recipes, Witness, describe, ordinary_files, unusual_files, write_folder  # noqa: E402
-from PIL import Image, ImageEnhance, ImageFile, ImageOps, JpegImagePlugin  # noqa: E402
-from torch.utils.data import ConcatDataset, Dataset, Subset  # noqa: E402
-from torchvision import transforms as v1  # noqa: E402
-from torchvision.datasets import DatasetFolder, ImageFolder, ImageNet, folder  # noqa: E402
-from torchvision.transforms import InterpolationMode, v2  # noqa: E402
+import torch
+from native_cases import Recipes, Witness, describe, ordinary_files, unusual_files, write_folder
+from PIL import Image, ImageEnhance, ImageFile, ImageOps, JpegImagePlugin
+from torch.utils.data import ConcatDataset, Dataset, Subset
+from torchvision import transforms as v1
+from torchvision.datasets import DatasetFolder, ImageFolder, ImageNet, folder
+from torchvision.transforms import InterpolationMode, v2
 
-from shardfeed._imaging import stock  # noqa: E402
-from shardfeed._native import folders, metadata  # noqa: E402
-from shardfeed._native.transforms import translate  # noqa: E402
+from shardfeed._imaging import stock
+from shardfeed._native import folders, metadata
+from shardfeed._native.transforms import translate
 
 CASES = int(os.environ.get("SHARDFEED_CASES", 100))
 MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)

@@ -11,13 +11,13 @@ import pytest
 
 pytest.importorskip("torchvision")
 
-from PIL import Image, ImageEnhance, ImageFilter, ImageOps  # noqa: E402
-from image_folders import ROWS, no_warnings, same_as_python, write_folder  # noqa: E402, F401
-from torchvision import transforms as v1  # noqa: E402
-from torchvision.datasets import ImageFolder  # noqa: E402
+from PIL import Image, ImageEnhance, ImageFilter, ImageOps
+from image_folders import ROWS, no_warnings, same_as_python, write_folder  # noqa: F401
+from torchvision import transforms as v1
+from torchvision.datasets import ImageFolder
 
-from shardfeed._deferred import rounding, specs  # noqa: E402
-from shardfeed._imaging import NativeRunner, stock  # noqa: E402
+from shardfeed._deferred import rounding, specs
+from shardfeed._imaging import NativeRunner, stock
 
 SIZE = 150, 140  # of the photos
 # A call for each name that is compared.

@@ -7,9 +7,9 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from torch.utils.data import DistributedSampler, IterableDataset  # noqa: E402
+from torch.utils.data import DistributedSampler, IterableDataset
 
-from shardfeed import DataLoader, Loader, Stream  # noqa: E402
+from shardfeed import DataLoader, Loader, Stream
 
 ROWS = [{"n": n} for n in range(48)]
 

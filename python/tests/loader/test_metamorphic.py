@@ -24,7 +24,7 @@ import shardfeed
 from file_server import Files, Server
 
 pytest.importorskip("pyarrow")
-from table_formats import FORMATS  # noqa: E402
+from table_formats import FORMATS
 
 DIMENSIONS = {
     "format": list(FORMATS),

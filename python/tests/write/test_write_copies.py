@@ -22,7 +22,7 @@ pq = pytest.importorskip("pyarrow.parquet")
 datasets = pytest.importorskip("datasets")
 Image = pytest.importorskip("PIL.Image")
 
-from random_schemas import draw_kind  # noqa: E402
+from random_schemas import draw_kind
 
 pytestmark = pytest.mark.filterwarnings("ignore:Nanoseconds are truncated", "ignore:.*decimals are rounded")
 

@@ -14,8 +14,8 @@ datasets = pytest.importorskip("datasets")
 pd = pytest.importorskip("pandas")
 pl = pytest.importorskip("polars")
 
-from random_tables import WRITERS, Kind, arrow_table, draw_files, kinds_in, several, text  # noqa: E402
-from test_write_properties import batched_pieces, described, identity, in_plain_python, some  # noqa: E402
+from random_tables import WRITERS, Kind, arrow_table, draw_files, kinds_in, several, text
+from test_write_properties import batched_pieces, described, identity, in_plain_python, some
 
 SEEDS = seeds("SHARDFEED_TEST_WRITES", "0:1")
 

@@ -20,7 +20,7 @@ import shardfeed
 pa = pytest.importorskip("pyarrow")
 Image = pytest.importorskip("PIL.Image")
 
-from random_tables import CLASSES, FORMATS, TYPED, WRITERS, Photo, arrow_table, draw_files, kinds_in  # noqa: E402
+from random_tables import CLASSES, FORMATS, TYPED, WRITERS, Photo, arrow_table, draw_files, kinds_in
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
