@@ -9,7 +9,7 @@ import pytest
 import shardfeed
 from shardfeed import Loader
 from test_loader import make
-from test_traps import warns_once
+from warned import does_not_warn, warns_once
 
 datasets = pytest.importorskip("datasets")
 
@@ -190,7 +190,7 @@ def test_collate_rows_warns_of_a_format():
     data = datasets.Dataset.from_dict({"ids": [[1, 2]]}).with_format("torch")
     with warns_once('with_format("torch")', "Subset(dataset, range(len(dataset)))"):
         assert list(Loader(data, collate_rows=list, num_workers=0)) == [[{"ids": [1, 2]}]]
-    with warns_once():
+    with does_not_warn():
         [[row]] = Loader(torch.utils.data.Subset(data, range(len(data))), collate_rows=list, num_workers=0)
         Loader(data.with_format(None), collate_rows=list)
         Loader(data, pad={"ids": 0})
@@ -206,7 +206,7 @@ def test_collate_rows_warns_of_audio(in_list):
 
     with warns_once("'sound'", "Audio(decode=False)", "shardfeed.DataLoader"):
         Loader(with_audio(), collate_rows=list)
-    with warns_once():
+    with does_not_warn():
         Loader(with_audio(decode=False), collate_rows=list)
         Loader(with_audio(), collate_rows=list, columns=["id"])
 

@@ -8,7 +8,7 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from warned import warns_once
+from warned import does_not_warn, warns_once
 
 from shardfeed import DataLoader, Loader, sample_seed
 from shardfeed._workers import init_generators
@@ -79,7 +79,7 @@ def test_an_uninterrupted_run_has_the_numbers_of_pytorch(persistent):
         loader = loader_of(kind, persistent_workers=persistent)
         return rows(loader), rows(loader)
 
-    with warns_once():
+    with does_not_warn():
         assert two_epochs(DataLoader) == two_epochs(torch.utils.data.DataLoader)
 
 
@@ -100,7 +100,7 @@ def test_persistent_workers_repeat_no_numbers_after_a_resume_between_epochs(kind
 
 
 def test_new_workers_for_each_epoch_resume_exactly_between_epochs():
-    with warns_once():
+    with does_not_warn():
         first = loader_of(DataLoader)
         rows(first)
         state, right = first.state_dict(), rows(first)
@@ -116,7 +116,7 @@ def test_new_workers_for_each_epoch_resume_exactly_between_epochs():
     ids=["auto", "sample_seed", "unused"],
 )
 def test_the_advice_of_that_warning_makes_a_resume_exact(kind, options):
-    with warns_once():
+    with does_not_warn():
         _, after, resumed = run_and_resume(lambda: loader_of(kind, **options), 6)
     assert resumed == after
 
@@ -138,7 +138,7 @@ def test_a_second_resume_repeats_no_numbers_either():
         loader = loader_of(DataLoader, init=from_worker_id)
         if state is not None:
             loader.load_state_dict(state)
-        with warns_once(*["Augmentation after this resume will differ"] * (state is not None)):
+        with warns_once("Augmentation after this resume will differ") if state is not None else does_not_warn():
             seen += rows(loader, steps)
         state = loader.state_dict()
     assert len(noise(seen)) == 4 * 24

@@ -17,7 +17,7 @@ import pytest
 torch = pytest.importorskip("torch")
 
 import torch.distributed as dist
-from warned import warns_once
+from warned import does_not_warn, warns_once
 
 from shardfeed import DataLoader
 
@@ -235,7 +235,7 @@ def test_a_state_that_no_backup_reaches_gets_a_warning_and_its_advice_works():
 
     with warns_once("in its instance attributes"):
         resume(type)
-    with warns_once():
+    with does_not_warn():
         resume(lambda sampler: sampler)
 
 

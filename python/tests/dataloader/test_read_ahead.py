@@ -24,7 +24,7 @@ import torch
 from marked_datasets import InThreads, Plain, with_decorator
 from test_pace import BOTH, FORK, PATIENCE, eventually, outgrow, steer
 from torch.utils.data import ConcatDataset, Subset
-from warned import warns_once
+from warned import does_not_warn, warns_once
 
 import shardfeed
 from shardfeed import DataLoader, Loader, read_ahead
@@ -126,7 +126,7 @@ def test_batches_and_states_are_those_without_the_decorator(seed):
 def test_all_calls_but_the_first_run_in_threads(kind, workers, method):
     options = {"multiprocessing_context": method, "persistent_workers": True} if workers else {}
     dataset = Subset(ConcatDataset([InThreads(4), InThreads(8)]), [-1, *range(11)])
-    with warns_once(), load(kind, dataset, workers=workers, **options) as loader:
+    with does_not_warn(), load(kind, dataset, workers=workers, **options) as loader:
         rows = rows_of(loader)
         stats = loader.stats()
         if workers:
@@ -287,7 +287,7 @@ def test_two_marked_methods_and_other_decorators():
         def __getitem__(self, index):
             return *self.read(index), *self.label(index)
 
-    with warns_once():
+    with does_not_warn():
         rows = rows_of(load(DataLoader, Pairs()))
     assert rows == [(index, index > 0, -index, index > 0) for index in range(32)]
 
@@ -581,7 +581,7 @@ def test_wrong_uses_are_errors():
 
 
 def test_write_reads_ahead(tmp_path):
-    with warns_once():
+    with does_not_warn():
         shardfeed.write(
             tmp_path / "out",
             dataset_with(lambda self, index: {"name": threading.current_thread().name}, length=8),

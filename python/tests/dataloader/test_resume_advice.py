@@ -23,7 +23,7 @@ from torch.utils.data import (
     SubsetRandomSampler,
     WeightedRandomSampler,
 )
-from warned import warns_once
+from warned import does_not_warn, warns_once
 
 from shardfeed import AllRanks, DataLoader, StatefulDataLoader, sample_seed
 from shardfeed._dataloader.state.record import from_state, to_state
@@ -145,7 +145,7 @@ def test_a_later_epoch_leaves_out_the_rest():
     right = Run(distributed())
     with warns_once("the rest of epoch 1 is skipped", "start the training loop at epoch 1", NO_SKIP):
         Run(distributed(), right.states[4], epoch=2, skips=1)
-    with warns_once():
+    with does_not_warn():
         assert Run(distributed(), right.states[4], epoch=1, skips=0).batches == right.batches[4:]
 
 
@@ -154,7 +154,7 @@ def test_the_finished_epoch_is_set_again(skips):
     right = Run(distributed())
     with warns_once("the epoch will be repeated", "Start the training loop at epoch 2", NO_SKIP):
         Run(distributed(), right.states[6], epoch=1, skips=skips)
-    with warns_once():
+    with does_not_warn():
         assert Run(distributed(), right.states[6], epoch=2, skips=0).batches == right.batches[6:]
 
 
@@ -164,7 +164,7 @@ def test_the_loop_counts_its_epochs_from_zero():
         "same first batch as in an earlier epoch", "save the epoch number with the checkpoint and continue"
     ):
         Run(loader_of(Settable()), right.ended[6], epoch=0)
-    with warns_once():
+    with does_not_warn():
         assert Run(loader_of(Settable()), right.ended[6], epoch=2).batches == right.batches[6:]
 
 
@@ -173,7 +173,7 @@ def test_an_epoch_that_is_set_before_the_load():
     sampler.set_epoch(2)
     with warns_once("neither the saved state", "set its epoch after you call load_state_dict"):
         Run(loader_of(sampler), right.ended[6], epoch=2)
-    with warns_once():
+    with does_not_warn():
         assert Run(loader_of(Settable()), right.ended[6], epoch=2).batches == right.batches[6:]
 
 
@@ -187,7 +187,7 @@ def test_a_peek_uses_the_state_up():
     with warns_once("an earlier iterator used up the loaded state", "move that call before load_state_dict"):
         Run(loader, epoch=1)
     loader = make()
-    with warns_once():
+    with does_not_warn():
         next(iter(loader))
         assert Run(loader, right.states[4], epoch=1).batches == right.batches[4:]
 
@@ -204,7 +204,7 @@ def test_a_sampler_hides_its_epoch(checkpoint, words, fixed):
     state = getattr(Run(loader_of(Hidden())), checkpoint)[6]
     with warns(words, "stores self.epoch", "call set_epoch before each epoch", "state_dict and load_state_dict"):
         Run(loader_of(Hidden()), state, epoch=2)
-    with warns_once():
+    with does_not_warn():
         right = Run(loader_of(fixed()))
         assert Run(loader_of(fixed()), getattr(right, checkpoint)[6], epoch=2).batches == right.batches[6:]
 
@@ -216,7 +216,7 @@ def test_a_samplers_state_cannot_be_saved():
 
     with warns_once("made to the sampler will be lost", "only numbers, strings, arrays and containers"):
         Run(loader_of(Unstorable()), learns=True)
-    with warns_once():
+    with does_not_warn():
         right = Run(loader_of(WithState()), learns=True)
         assert Run(loader_of(WithState()), right.states[4], epoch=1, learns=True).batches == right.batches[4:]
 
@@ -227,7 +227,7 @@ def test_a_state_of_v050_lacks_the_scores():
     record.sampler_states = record.sampler_states._replace(latest=None)
     with warns_once("are lost", "a checkpoint saved by a later version"):
         Run(loader_of(WithState()), to_state(record), learns=True)
-    with warns_once():
+    with does_not_warn():
         assert Run(loader_of(WithState()), right.states[1], learns=True).batches == right.batches[1:]
 
 
@@ -252,7 +252,7 @@ def test_a_samplers_state_lacks_its_position():
     state = Run(loader_of(Adapting()), learns=True).states[5]
     with warns_once("position could not be verified", "including the position in the epoch"):
         Run(loader_of(Adapting()), state, epoch=1, learns=True)
-    with warns_once():
+    with does_not_warn():
         right = Run(loader_of(WithPosition()), learns=True)
         assert Run(loader_of(WithPosition()), right.states[5], epoch=1, learns=True).batches == right.batches[5:]
 
@@ -308,7 +308,7 @@ def test_the_state_of_another_rank(make, steps, learns, words):
     with as_rank(1):
         with warns(words, OWN_STATE):
             Run(make(1), states[0], steps // STEPS, learns=learns)
-        with warns_once():
+        with does_not_warn():
             assert Run(make(1), states, steps // STEPS, learns=learns).batches == runs[1].batches[steps:]
 
 
@@ -337,7 +337,7 @@ def test_a_new_rank_has_no_state_of_its_own(make, fixed, words):
     with as_rank(1), warns("If the world size must change", words):
         Run(make(1), state, epoch=2)
     state = on_ranks(fixed, 1)[0].ended[6]
-    with as_rank(1), warns_once():
+    with as_rank(1), does_not_warn():
         assert Run(fixed(1), state, epoch=2).batches == Run(fixed(1)).batches[6:]
 
 
@@ -345,7 +345,7 @@ def test_another_global_batch_size():
     state = on_ranks(distributed)[0].states[4]
     with warns_once("6 steps instead of 3", "set batch_size so that the global batch size is 8"):
         Run(distributed(0, 1), state, epoch=1)
-    with warns_once():
+    with does_not_warn():
         assert Run(distributed(0, 1, 8), state, epoch=1).batches == Run(distributed(0, 1, 8)).batches[4:]
 
 
@@ -389,7 +389,7 @@ class Stamped(Endless):
 def test_an_iterable_dataset_with_a_faulty_state(kind, words):
     with warns_once(*words):
         resumed_and_unbroken(kind)
-    with warns_once():
+    with does_not_warn():
         got, right = resumed_and_unbroken(Endless)
     assert got == right
 
@@ -424,7 +424,7 @@ def test_a_wrapped_stream_loses_its_epoch():
 
     with warns_once("batches are read again", "call that dataset's set_epoch in load_state_dict"):
         resumed_and_unbroken(Cycling, 5)
-    with warns_once():
+    with does_not_warn():
         got, right = resumed_and_unbroken(Fixed, 5)
     assert got == right
 
@@ -442,7 +442,7 @@ def test_a_stream_with_a_shuffle_buffer():
 
     with warns_once("shuffle buffer", "shuffle the data before you store it"):
         resume(lambda: stream(DATA).shuffle(seed=0, buffer_size=4))
-    with warns_once():
+    with does_not_warn():
         resume(lambda: stream(random.Random(0).sample(DATA, len(DATA))))
 
 
@@ -456,7 +456,7 @@ def test_a_rollback_to_before_the_first_iteration():
         "save the state after calling iter(loader)",
     ):
         loader.load_state_dict(state)
-    with warns_once():
+    with does_not_warn():
         loader = DataLoader(Endless(), BATCH)
         loader.load_state_dict(state)
         assert take(loader) == right
@@ -481,7 +481,7 @@ def test_a_rollback_of_a_dataset_that_cannot_rewind():
     with warns_once("before the first batch of an epoch", "a loader with a new Dataset"):
         loader.load_state_dict(state)
         take(loader)
-    with warns_once():
+    with does_not_warn():
         loader = DataLoader(ForwardOnly(), BATCH)
         loader.load_state_dict(state)
         assert take(loader) == right
@@ -525,7 +525,7 @@ def test_a_dataset_with_a_generator_of_its_own():
 
     with warns_once("its own random number generator", "numpy.random.default_rng(random.getrandbits(32))"):
         run(Noisy)
-    with warns_once():
+    with does_not_warn():
         right = run(SeededFromRandom)
         assert run(SeededFromRandom, right.states[4], 1).batches == right.batches[4:]
     assert not repeats_noise(right.batches)
@@ -549,7 +549,7 @@ def test_a_generator_that_worker_init_fn_seeds(kind, workers):
         "Augmentation after this resume will differ", 'num_workers="auto"', "default_rng([sample_seed(), index])"
     ):
         resume(Noisy, 1)
-    with warns_once():
+    with does_not_warn():
         right, got = resume(kind, workers)
     assert got == right
     assert not repeats_noise(got)
@@ -575,7 +575,7 @@ def test_workers_that_are_threads(monkeypatch):
     first = DataLoader(DATA, BATCH, num_workers=1)
     batches = iter(first)
     next(batches)
-    with warns_once():
+    with does_not_warn():
         state = first.state_dict()
         second = DataLoader(DATA, BATCH, num_workers=1)
         second.load_state_dict(state)
@@ -607,7 +607,7 @@ def test_torchdatas_state_lacks_the_order():
         loader.load_state_dict(state)
         take(loader)
     loader = make(StatefulDataLoader)
-    with warns_once():
+    with does_not_warn():
         loader.sampler.generator.set_state(of_generator)
         got = take(loader)
     assert got == take(first)
@@ -635,7 +635,7 @@ def test_a_map_style_dataset_with_a_state():
 
     with warns_once("Save and load that state yourself", "rename the Dataset's state_dict"):
         StatefulDataLoader(Original(), BATCH)
-    with warns_once():
+    with does_not_warn():
         first, second = (StatefulDataLoader(Renamed(), BATCH) for _ in range(2))
         batches = iter(first)
         next(batches)

@@ -16,7 +16,7 @@ import pytest
 torch = pytest.importorskip("torch")
 
 from torch.utils.data import BatchSampler
-from warned import warns_once
+from warned import does_not_warn
 
 from shardfeed import DataLoader
 from shardfeed._dataloader.tracking import resume_rules, sampler_history
@@ -245,7 +245,7 @@ def test_each_rule_has_a_scenario():
 def test_mid_epoch(kind, rules):
     right, checkpoints = unbroken(Scenario(kind, ALWAYS), 0)
     loader = loader_of(kind())
-    with warns_once():
+    with does_not_warn():
         loader.load_state_dict(checkpoints["mid-epoch"][0])
         assert take(loader) == right[1][STEPS - 1 :]
     assert rules == ["mid-epoch"]

@@ -11,7 +11,7 @@ torch = pytest.importorskip("torch")
 
 from torch.utils.data import IterableDataset, dataloader
 from torch.utils.data._utils import fetch
-from warned import warns_once
+from warned import does_not_warn, warns_once
 
 from shardfeed import DataLoader
 
@@ -121,7 +121,7 @@ def test_the_sampler_is_asked_again_after_its_end(workers):
         batches = iter(kind(range(3), batch_sampler=Refilled(), num_workers=workers))
         return lists(batches), lists(batches)
 
-    with warns_once(*["after it raised StopIteration"] * workers):
+    with warns_once("after it raised StopIteration") if workers else does_not_warn():
         assert two_loops(DataLoader) == two_loops(TorchLoader)
 
 
@@ -213,5 +213,5 @@ def test_automatic_workers_do_not_read_a_stateful_sampler_further_ahead(kind, mo
     monkeypatch.setenv("SHARDFEED_WORKERS", "auto")
     with warns_once("at most 4 workers", "Counting"):
         assert batches_lost_by_saving_the_sampler(kind) == batches_lost_by_saving_the_sampler(TorchLoader) == 4
-    with warns_once():
+    with does_not_warn():
         assert batches_lost_by_saving_the_sampler(DataLoader, "auto") == 64

@@ -5,7 +5,7 @@ from itertools import islice, product
 import pytest
 
 import shardfeed
-from warned import warns_once
+from warned import does_not_warn, warns_once
 
 torch = pytest.importorskip("torch")
 accelerate = pytest.importorskip("accelerate")
@@ -38,8 +38,8 @@ def test_warns_only_if_a_peek_used_the_loaded_state(make_loader, saved_after, ta
     loader = make_loader()
     loader.load_state_dict(state)
     list(islice(loader, taken))
-    advice = ("used up the loaded state", f"resuming at batch {saved_after},") if is_peek else ()
-    with warns_once(*advice):
+    advice = ("used up the loaded state", f"resuming at batch {saved_after},")
+    with warns_once(*advice) if is_peek else does_not_warn():
         list(loader)
 
 

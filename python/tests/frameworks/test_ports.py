@@ -9,7 +9,7 @@ import numpy
 import pytest
 
 from shardfeed import Loader, write
-from warned import warns_once
+from warned import does_not_warn, warns_once
 
 torch = pytest.importorskip("torch")
 data_utils = torch.utils.data
@@ -269,7 +269,7 @@ def test_order_without_shuffle(table):
         assert sum(
             (batch.samples.tolist() for batch in Loader(table(100), 50, shuffle=False, order="torch")), []
         ) == list(range(100))
-    with warns_once():
+    with does_not_warn():
         Loader(table(100), shuffle=False)
         Loader(table(100), order="torch")
 

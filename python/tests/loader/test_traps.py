@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from shardfeed import Dataset, Loader, concat, mix, sample_seed, write
-from warned import warns_once
+from warned import does_not_warn, warns_once
 
 
 def parquet(path, **columns):
@@ -44,7 +44,7 @@ def test_a_mask_that_the_labels_lack(tmp_path, name):
 @pytest.mark.parametrize("length, strategy", [(32, "best_fit"), (7, "best_fit"), (7, "concat")])
 def test_loss_mask(tmp_path, kind, length, strategy):
     data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, answer=pa.array(PROMPT).cast(pa.list_(kind)))
-    with warns_once(*["split a document"] * (length == 7)):
+    with warns_once("split a document") if length == 7 else does_not_warn():
         plain = epochs(data.pack(length, strategy=strategy))
         masked = data.pack(length, strategy=strategy, loss_mask="answer")
         for options in {}, {"transform": dict, "num_workers": 0}:
@@ -58,7 +58,7 @@ def test_loss_mask(tmp_path, kind, length, strategy):
 def test_loss_mask_of_one_source(tmp_path):
     chat = parquet(tmp_path / "chat.parquet", input_ids=DOCUMENTS[:20], completion_mask=PROMPT[:20])
     web = parquet(tmp_path / "web.parquet", input_ids=DOCUMENTS[20:])
-    with warns_once():
+    with does_not_warn():
         batches = epochs(concat([web.pack(32), chat.pack(32, loss_mask="completion_mask")]))
     tokens = {token for document in DOCUMENTS for token in document[1:]}
     assert counted(batches) == {token for token in tokens if token > 2000 or token % 100 > 3}
@@ -78,7 +78,7 @@ def test_masks_that_change_nothing(tmp_path):
     ones = [[1] * len(document) for document in DOCUMENTS]
     labels = [[token if token % 100 > 3 else -100 for token in document] for document in DOCUMENTS]
     repeated = [[7, 7, 7, *document[3:]] for document in DOCUMENTS]
-    with warns_once():
+    with does_not_warn():
         epochs(parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, labels=labels, completion_mask=PROMPT).pack(32))
         epochs(
             parquet(
@@ -110,7 +110,7 @@ def test_padded_rows(tmp_path, left, stored):
         data = Dataset(tmp_path / "shards")
     with warns_once("are padded", "without padding"):
         assert 0 in counted(epochs(data.pack(32)))
-    with warns_once():
+    with does_not_warn():
         epochs(Dataset(tmp_path / "a.parquet").select(range(38)).pack(32))
         batches = epochs(data.pack(32, loss_mask="attention_mask"))
     assert 0 not in counted(batches) and "attention_mask" not in batches[0]
@@ -120,7 +120,7 @@ def test_a_rounded_weight(tmp_path):
     data = parquet(tmp_path / "a.parquet", n=range(10))
     with warns_once("weight of source 1", "rounded from 1e-06 to 1.53e-05"):
         epochs(mix([data, data], [1 - 1e-6, 1e-6]))
-    with warns_once():
+    with does_not_warn():
         epochs(mix([data, data, data, data], [1 / 3, 0.123456, 0, 0.001]))
         epochs(mix([data, mix([data, data], [999, 1])], [999, 1]))
 
@@ -133,7 +133,7 @@ def test_classes_that_a_split_lacks(tmp_path):
         epochs(train), epochs(test)
     with warns_once("first part"):
         data.split(0.1, stratify="label")
-    with warns_once():
+    with does_not_warn():
         data.split(0.8, stratify="label"), data.split(0.9)
 
 
@@ -176,7 +176,7 @@ class Noise:
 def test_a_generator_of_the_dataset(make, workers):
     with warns_once("its own random number generator", "sample_seed"):
         epochs(Noise(make()), collate_fn=list, num_workers=workers)
-    with warns_once():
+    with does_not_warn():
         epochs(Noise(make(), seeded=True), collate_fn=list, num_workers=workers)
 
 
@@ -209,7 +209,7 @@ def test_a_generator_that_is_made_or_used_late():
             list(
                 Loader(range(16), 4, shuffle=False, transform=transform, collate_rows=list, num_workers=1, as_="numpy")
             )
-    with warns_once():
+    with does_not_warn():
         lazy = Lazy()
         epochs(range(16), transform=lazy, collate_rows=list, num_workers=2, worker_init_fn=lazy.seed)
         epochs(range(16), transform=lambda i: lazy.seed(sample_seed()) or lazy(i), collate_rows=list, num_workers=2)
@@ -217,7 +217,7 @@ def test_a_generator_that_is_made_or_used_late():
 
 def test_generators_that_do_no_harm():
     data = Noise(np.random.default_rng())
-    with warns_once():
+    with does_not_warn():
         epochs(
             data, collate_fn=list, num_workers=2, worker_init_fn=lambda worker: reseed(data.parts["noise"][0], worker)
         )
@@ -256,7 +256,7 @@ def test_set_epoch_of_the_dataset():
     for wrap in lambda data: data, subset:
         with warns_once("Frames.set_epoch", "persistent_workers=False"):
             epochs_seen(Frames(), wrap)
-    with warns_once():
+    with does_not_warn():
         assert epochs_seen(Frames(), persistent_workers=False) == [0, 1, 2]
         assert epochs_seen(Frames(), num_workers=0) == [0, 1, 2]
         assert epochs_seen(Frames(shared=True)) == [0, 1, 2]
@@ -291,7 +291,7 @@ def test_names_of_files_as_rows(tmp_path, collect):
     paths = [str(tmp_path / "a.txt")]
     with warns_once("write() is storing file paths", "shardfeed.concat"):
         assert write(tmp_path / "names", collect(paths)) == 1
-    with warns_once():
+    with does_not_warn():
         assert write(tmp_path / "rows", concat(list(collect(paths)))) == 2
         assert write(tmp_path / "meant", collect(paths), names=["path"]) == 1
 
@@ -356,7 +356,7 @@ def test_two_writes_of_a_random_dataset(tmp_path, workers):
 
     with warns_once("pass a different seed"):
         default = values("a")
-    with warns_once():
+    with does_not_warn():
         assert values("b", seed=0) == default
         assert values("c", seed=1).isdisjoint(default) and values("d", seed=1, resume=True) == set(
             Dataset(tmp_path / "c").column("x")
@@ -387,7 +387,7 @@ def test_parts_whose_arguments_have_their_number(tmp_path):
             num_workers=0,
         )
 
-    with warns_once():
+    with does_not_warn():
         run("a", 0, 2), run("a", 1, 2), run("b", 0, 2)
     with pytest.raises(ValueError, match="has changed"):
         run("b", 1, 3)
@@ -401,7 +401,7 @@ def test_a_sampler_or_a_seed_that_only_looks_like_a_trap():
             return rows
 
     trainer = Trainer()
-    with warns_once():
+    with does_not_warn():
         loader = Loader(range(8), 2, sampler=trainer.sampler, collate_fn=trainer.collate, num_workers=1, as_="numpy")
         for epoch in range(2):
             trainer.sampler.set_epoch(epoch)

@@ -5,10 +5,28 @@ import warnings
 
 
 @contextlib.contextmanager
-def warns_once(*words):
-    """Expect one warning with these words, or without words, none."""
+def warns_once(phrase, *more_phrases):
+    """Expect exactly one UserWarning, which contains all of these phrases."""
+    with _user_warnings() as messages:
+        yield
+    assert len(messages) == 1, "\n".join(messages)
+    for expected in phrase, *more_phrases:
+        assert expected in messages[0], messages[0]
+
+
+@contextlib.contextmanager
+def does_not_warn():
+    """Expect no UserWarning."""
+    with _user_warnings() as messages:
+        yield
+    assert not messages, "\n".join(messages)
+
+
+@contextlib.contextmanager
+def _user_warnings():
+    """Yield a list that receives the message of each UserWarning when the block ends."""
+    messages = []
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        yield
-    messages = [str(each.message) for each in caught if each.category is UserWarning]
-    assert len(messages) == bool(words) and all(word in messages[0] for word in words), messages
+        yield messages
+    messages.extend(str(each.message) for each in caught if each.category is UserWarning)

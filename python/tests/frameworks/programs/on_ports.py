@@ -26,20 +26,28 @@ from with_transformers import ShardTrainer
 
 
 @contextlib.contextmanager
-def warns_once(words=""):
-    """Expect one warning of the Loader's with these words, or without words, none."""
+def loader_warnings():
+    """Yield a list that receives the Loader's warnings when the block ends."""
+    phrases = "a Loader", "A Loader", "without its saved state", "The Loader's length", "Documents packed"
+    messages = []
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
+        yield messages
+    messages.extend(str(each.message) for each in caught if any(phrase in str(each.message) for phrase in phrases))
+
+
+@contextlib.contextmanager
+def warns_once(words):
+    with loader_warnings() as messages:
         yield
-    ours = [
-        str(each.message)
-        for each in caught
-        if any(
-            word in str(each.message)
-            for word in ("a Loader", "A Loader", "without its saved state", "The Loader's length", "Documents packed")
-        )
-    ]
-    assert len(ours) == bool(words) and all(words in message for message in ours), ours
+    assert len(messages) == 1 and words in messages[0], messages
+
+
+@contextlib.contextmanager
+def does_not_warn():
+    with loader_warnings() as messages:
+        yield
+    assert messages == []
 
 
 def make(rows=16, size=2, **options):
@@ -71,7 +79,7 @@ def schedules():
         optimizer, loader, schedule = accelerator.prepare(optimizer, loader, schedule)
         batches = itertools.chain.from_iterable([loader] * epochs)
         at_once = epochs == 3
-        with warns_once("len(loader) * accelerator.num_processes" if factor == 1 else ""):
+        with warns_once("len(loader) * accelerator.num_processes") if factor == 1 else does_not_warn():
             for _ in itertools.islice(batches, 1 if at_once and factor == 1 else None):
                 optimizer.step()
                 schedule.step()
@@ -88,10 +96,10 @@ def samplers(rank):
     )
     for options in *same, *shards:
         loader = accelerator.prepare(make(**options))
-        with warns_once("DistributedSampler" if options in same else ""):
+        with warns_once("DistributedSampler") if options in same else does_not_warn():
             rows(loader)
             rows(loader)
-    with warns_once():
+    with does_not_warn():
         rows(make(sampler=range(16)))  # each rank evaluates all rows
     with warns_once("split_batches"):
         Accelerator(dataloader_config=DataLoaderConfiguration(split_batches=True)).prepare(make())
@@ -174,7 +182,7 @@ def trainers():
         ("", {"sampler": DistributedSampler(data)}, by_length),
         ("", {}, {}),
     ]:
-        with warns_once(words):
+        with warns_once(words) if words else does_not_warn():
             train(Loader(data, 2, num_workers=0, **options), **of_trainer)
 
     class Documented(ShardTrainer, Grouping):
@@ -200,7 +208,7 @@ def packed_documents():
         (llama, True, "use_cache = False"),
         (hybrid, False, "flatten=True"),
     ):
-        with warns_once(words):
+        with warns_once(words) if words else does_not_warn():
             train(Loader(Dataset("documents").pack(8), 2), model, use_cache=use_cache)
 
 
