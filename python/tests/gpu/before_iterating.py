@@ -10,8 +10,7 @@ import sys
 import torch
 
 import shardfeed
-
-from . import standin
+import standin
 
 
 def check_untouched(after):

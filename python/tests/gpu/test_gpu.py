@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from gpu import standin
+from launcher import RUNNER
 
 torch = pytest.importorskip("torch")
 
@@ -24,7 +25,8 @@ def variables(tmp_path_factory):
 
 
 def test_cuda_starts_with_the_first_iteration(variables, tmp_path):
-    command = [sys.executable, "-m", "gpu.before_iterating", tmp_path]
+    variables = dict(variables, SHARDFEED_TEST_PROGRAM=str(Path(__file__).with_name("before_iterating.py")))
+    command = [sys.executable, RUNNER, tmp_path]
     assert subprocess.run(command, env=variables, cwd=Path(__file__).parents[1], timeout=600).returncode == 0
 
 

@@ -20,6 +20,7 @@ import pytest
 
 import fresh_programs
 import shardfeed
+from launcher import RUNNER
 
 Image = pytest.importorskip("PIL.Image")
 pyarrow = pytest.importorskip("pyarrow")
@@ -110,9 +111,14 @@ def run(tmp_path_factory, command):
     path = os.pathsep.join([str(Path(shardfeed.__file__).parents[1]), os.environ.get("PYTHONPATH", "")])
     variables = dict(os.environ, PYTHONPATH=path, SHARDFEED_COMMAND=str(command))
 
-    def run(*arguments):
+    def run(*arguments, **more_variables):
         done = subprocess.run(
-            [sys.executable, *arguments], cwd=folder, env=variables, capture_output=True, text=True, timeout=600
+            [sys.executable, *arguments],
+            cwd=folder,
+            env=variables | more_variables,
+            capture_output=True,
+            text=True,
+            timeout=600,
         )
         assert done.returncode == 0, done.stderr
 
@@ -121,7 +127,12 @@ def run(tmp_path_factory, command):
 
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_program(run, name, tmp_path):
-    run(fresh_programs.__file__, name, tmp_path / "out")
+    try:
+        run(fresh_programs.__file__, name, tmp_path / "out")
+    except AssertionError:
+        # Repeat the program to show the values. In the first run, pytest's imports could hide a missing import.
+        run(RUNNER, name, tmp_path / "repeated", SHARDFEED_TEST_PROGRAM=fresh_programs.__file__)
+        raise
 
 
 def test_later_import_of_torch_gets_no_seed_of_a_sample(run, tmp_path):

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 PROGRAMS = Path(__file__).parents[1] / "frameworks" / "programs"
+RUNNER = PROGRAMS / "run.py"
 LOOPBACK = Path(__file__).parent / "loopback"
 TIMEOUT = 300
 
@@ -44,7 +45,8 @@ class Launcher:
             if importlib.util.find_spec(name) is None:
                 pytest.importorskip(name)
         start = partial(self._start, options) if fresh else self._fork
-        pid, wait = start(str(PROGRAMS / program), folder, environment(variables))
+        variables = dict(environment(variables), SHARDFEED_TEST_PROGRAM=str(PROGRAMS / program))
+        pid, wait = start(str(RUNNER), folder, variables)
         try:
             status = wait()
         except BaseException:
@@ -55,8 +57,9 @@ class Launcher:
                 os.killpg(pid, signal.SIGKILL)  # ranks that wait for one that has failed
             printed = (folder / "log").read_text(encoding="utf-8")
             print(printed)
-        assert status == 0
-        assert all(f"rank {rank} passed" in printed for rank in range(ranks))
+        assert status == 0, f"{program} failed; its traceback is in the captured output"
+        for rank in range(ranks):
+            assert f"rank {rank} passed" in printed
         return printed
 
     def _start(self, options, program, folder, variables):

@@ -13,7 +13,7 @@ import sys
 from contextlib import suppress
 
 gc.disable()
-for name in "torch._dynamo", "accelerate", "lightning", "transformers.trainer", "timm":
+for name in "torch._dynamo", "accelerate", "lightning", "transformers.trainer", "timm", "rewriting":
     with suppress(ImportError):  # the tests that need it are skipped
         importlib.import_module(name)
 gc.freeze()  # or each fork's collector would copy all memory

@@ -1,0 +1,14 @@
+"""Run the program that SHARDFEED_TEST_PROGRAM names, so that its failing assertions show their values.
+
+The program runs in this module, whose __file__ stays the same. Thus spawn, torchrun and Lightning,
+which run the main file again for each rank, also get the rewritten assertions.
+"""
+
+import os
+import sys
+
+import rewriting
+
+sys.path.append(os.path.dirname(os.environ["SHARDFEED_TEST_PROGRAM"]))
+rewriting.install()
+exec(rewriting.compile_file(os.environ["SHARDFEED_TEST_PROGRAM"]))

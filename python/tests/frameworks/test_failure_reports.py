@@ -1,0 +1,34 @@
+"""A failing assertion in a program or in a helper module shows its values."""
+
+import pytest
+
+from warned import warns_once
+
+WRONG_ROW_IN_A_RANK = """
+import multiprocessing
+
+def check():
+    assert [*range(7), 99] == list(range(8))
+
+if __name__ == "__main__":
+    rank = multiprocessing.get_context("spawn").Process(target=check)
+    rank.start()
+    rank.join()
+    assert rank.exitcode == 0
+"""
+
+
+def test_a_program_and_its_rank_print_both_values(launch, tmp_path, capsys):
+    program = tmp_path / "program.py"
+    program.write_text(WRONG_ROW_IN_A_RANK)
+    with pytest.raises(AssertionError, match="program.py failed"):
+        launch(tmp_path, program, fresh=True)
+    printed = capsys.readouterr().out
+    assert "left:  [0, 1, 2, 3, 4, 5, 6, 99]" in printed
+    assert "right: [0, 1, 2, 3, 4, 5, 6, 7]" in printed
+    assert "assert 1 == 0" in printed
+
+
+def test_a_helper_module_prints_both_values():
+    with pytest.raises(AssertionError, match="assert 0 == 1"), warns_once("a missing warning"):
+        pass
