@@ -17,6 +17,31 @@ if __name__ == "__main__":
     assert rank.exitcode == 0
 """
 
+THREE_SCENARIOS = """
+from scenarios import scenario
+
+@scenario
+def wrong(): assert 1 + 1 == 3
+@scenario
+def right(): pass
+@scenario
+def forgotten(): pass
+
+wrong()
+right()
+print("rank 0 passed")
+"""
+
+
+def test_one_run_reports_each_scenario(launch, tmp_path, capsys):
+    program = tmp_path / "program.py"
+    program.write_text(THREE_SCENARIOS)
+    launch.check_scenario(tmp_path, "right", program, fresh=True, ranks=1)
+    for name, message in ("wrong", r"assert \(1 \+ 1\) == 3"), ("forgotten", "did not run forgotten"):
+        with pytest.raises(pytest.fail.Exception, match=message):
+            launch.check_scenario(tmp_path, name, program, fresh=True, ranks=1)
+    assert capsys.readouterr().out.count("rank 0 passed") == 1
+
 
 def test_a_program_and_its_rank_print_both_values(launch, tmp_path, capsys):
     program = tmp_path / "program.py"

@@ -2,6 +2,8 @@
 
 import pytest
 
+from launcher import scenarios_of
+
 LIBRARIES = {
     "unpickling": ["lightning"],
     "accelerate": ["accelerate"],
@@ -12,7 +14,8 @@ LIBRARIES = {
 }
 
 
-@pytest.mark.parametrize("group", LIBRARIES)
-def test_advice(launch, tmp_path, monkeypatch, group):
+@pytest.mark.parametrize("scenario", scenarios_of("on_advice.py"))
+def test_advice(launch, tmp_path, monkeypatch, scenario):
+    group = scenario.split("_")[1]
     monkeypatch.setenv("GROUP", group)
-    launch(tmp_path, "on_advice.py", "torch", *LIBRARIES[group], ranks=1)
+    launch.check_scenario(tmp_path, scenario, "on_advice.py", "torch", *LIBRARIES[group], group=group, ranks=1)

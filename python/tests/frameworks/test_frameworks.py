@@ -10,6 +10,7 @@ import numpy
 import pytest
 
 import shardfeed
+from launcher import scenarios_of
 from shardfeed import Batch, Loader
 
 
@@ -45,8 +46,9 @@ def test_trainer(run):
     assert "'eval_rows': 151" in run("on_trainer.py", "torch", "accelerate", "transformers")
 
 
-def test_changes(launch, tmp_path):
-    launch(tmp_path, "on_changes.py", "torch", "accelerate", "transformers", "lightning")
+@pytest.mark.parametrize("scenario", scenarios_of("on_changes.py"))
+def test_changes(launch, tmp_path, scenario):
+    launch.check_scenario(tmp_path, scenario, "on_changes.py", "torch", "accelerate", "transformers", "lightning")
 
 
 def test_allow_changes_is_a_bool():

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import numpy
 import pytest
 
+from launcher import scenarios_of
 from shardfeed import Loader, write
 from warned import does_not_warn, warns_once
 
@@ -274,5 +275,6 @@ def test_order_without_shuffle(table):
         Loader(table(100), order="torch")
 
 
-def test_frameworks_on_two_ranks(launch, tmp_path):
-    launch(tmp_path, "on_ports.py", "torch", "accelerate", "transformers", "lightning")
+@pytest.mark.parametrize("scenario", scenarios_of("on_ports.py"))
+def test_frameworks_on_two_ranks(launch, tmp_path, scenario):
+    launch.check_scenario(tmp_path, scenario, "on_ports.py", "torch", "accelerate", "transformers", "lightning")

@@ -3,6 +3,7 @@
 import importlib.util
 import json
 import os
+import re
 import select
 import signal
 import subprocess
@@ -33,11 +34,25 @@ def environment(variables=None):
     return dict(variables, JAX_PLATFORMS="cpu", **on_loopback(variables))
 
 
+def scenarios_of(program):
+    """Return the names of the functions that a program marks with @scenario."""
+    source = (PROGRAMS / program).read_text(encoding="utf-8")
+    names = re.findall(r"^@scenario\ndef (\w+)", source, re.MULTILINE)
+    assert 0 < len(names) == source.count("@scenario"), f"{program} needs @scenario directly above top-level functions"
+    return names
+
+
+def failed_scenarios(folder):
+    """Return the traceback of each scenario that has failed in a folder, by the scenario's name."""
+    return {path.stem: path.read_text(encoding="utf-8") for path in sorted(folder.glob("*.failed"))}
+
+
 class Launcher:
     """Starts programs as forks of frameworks/programs/server.py, so that they needn't import the frameworks again."""
 
     def __init__(self):
         self._server = None
+        self._runs = {}  # the folder and the error of each run that check_scenario has started
 
     def __call__(self, folder, program, *libraries, fresh=False, variables=None, options=(), ranks=2):
         """Run a program in a directory and return its output. With fresh, use a new interpreter with these options."""
@@ -60,7 +75,26 @@ class Launcher:
         assert status == 0, f"{program} failed; its traceback is in the captured output"
         for rank in range(ranks):
             assert f"rank {rank} passed" in printed
+        assert not failed_scenarios(folder)
         return printed
+
+    def check_scenario(self, folder, name, program, *libraries, group=None, **options):
+        """Report the result of one scenario. The program runs only once for all scenarios of the same group."""
+        if (program, group) not in self._runs:
+            try:
+                self(folder, program, *libraries, **options)
+            except AssertionError as error:
+                self._runs[program, group] = folder, error
+            else:
+                self._runs[program, group] = folder, None
+        folder, error = self._runs[program, group]
+        failures = failed_scenarios(folder)
+        if name in failures:
+            pytest.fail(failures[name], pytrace=False)
+        if error and not failures:
+            pytest.fail(f"{program} failed outside its scenarios; see {folder / 'log'}\n{error}", pytrace=False)
+        if not (folder / f"{name}.passed").exists():
+            pytest.fail(f"{program} did not run {name}. Scenarios that failed: {list(failures)}", pytrace=False)
 
     def _start(self, options, program, folder, variables):
         command = [sys.executable, *options, program]

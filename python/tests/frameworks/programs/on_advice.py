@@ -14,7 +14,6 @@ import pickle
 import shutil
 import sys
 import tempfile
-import traceback
 import warnings
 from functools import partial
 from pathlib import Path
@@ -22,6 +21,8 @@ from pathlib import Path
 import pytest
 import torch
 from torch.utils.data import DistributedSampler, RandomSampler
+
+from scenarios import scenario
 
 EPOCHS, STEPS = 3, 6  # STEPS is the number of batches in an epoch
 ROWS = range(2 * STEPS)
@@ -313,6 +314,7 @@ def has_weights_only():
     return "weights_only" in inspect.signature(lightning.Trainer.fit).parameters
 
 
+@scenario
 def check_unpickling_of_a_rejected_checkpoint():
     def refused(start, sets_path, starts_afresh):
         ours()
@@ -337,6 +339,7 @@ def check_unpickling_of_a_rejected_checkpoint():
     assert sorted(sum(batches, [])) == sorted(list(ROWS) * EPOCHS) and not said, (batches, said)
 
 
+@scenario
 def check_unpickling_after_a_late_import():
     assert "shardfeed" not in sys.modules
     assert_exact(in_lightning, MIDDLE, make=shuffled)
@@ -350,6 +353,7 @@ def check_unpickling_after_a_late_import():
 # Accelerate
 
 
+@scenario
 def check_accelerate_without_a_position():
     advice = [NO_POSITION, "Prepare the loader", "register_for_checkpointing", "remove any code that skips batches"]
     assert_warns(advice, in_accelerate, MIDDLE, make=shuffled, prepares=False)
@@ -359,6 +363,7 @@ def check_accelerate_without_a_position():
         assert_exact(in_accelerate, MIDDLE, make=make, registers=True)
 
 
+@scenario
 def check_accelerate_registered_and_still_skipping():
     for make in shuffled, loader:
         whole = unbroken(in_accelerate, make=make, registers=True)
@@ -367,6 +372,7 @@ def check_accelerate_registered_and_still_skipping():
             assert_exact(in_accelerate, step, whole, make=make, registers=True)
 
 
+@scenario
 def check_accelerate_skipping_the_same_shuffle():
     for options in (
         dict(make=in_order),
@@ -379,6 +385,7 @@ def check_accelerate_skipping_the_same_shuffle():
             assert_exact(in_accelerate, step, whole, sets_epoch=True, continues=True, **options)
 
 
+@scenario
 def check_accelerate_skipping_the_batches_of_a_prepared_loader():
     whole = unbroken(in_accelerate, make=loader, sets_epoch=True)
     for step in MIDDLE, 2 * STEPS - 1:
@@ -393,6 +400,7 @@ def check_accelerate_skipping_the_batches_of_a_prepared_loader():
     )
 
 
+@scenario
 def check_accelerate_between_epochs():
     assert_exact(in_accelerate, BETWEEN, make=shuffled, renews=True)
     assert_exact(in_accelerate, BETWEEN, make=shuffled, renews=True, saves_in_loop=True)
@@ -413,6 +421,7 @@ def remove_progress(folder):
     file.write_text(json.dumps(content))
 
 
+@scenario
 def check_accelerate_checkpoint_of_another_world_size():
     whole = unbroken(in_accelerate, make=by_epoch, prepares=False, sets_epoch=True)
     for step in MIDDLE, BETWEEN:
@@ -425,6 +434,7 @@ def check_accelerate_checkpoint_of_another_world_size():
     assert_exact(in_accelerate, BETWEEN, whole, make=by_epoch, prepares=False, sets_epoch=True)
 
 
+@scenario
 def check_accelerate_checkpoint_without_progress():
     for make in shuffled, loader:
         whole = unbroken(in_accelerate, make=make, sets_epoch=True)
@@ -433,6 +443,7 @@ def check_accelerate_checkpoint_without_progress():
             assert_exact(in_accelerate, step, whole, make=make, sets_epoch=True, skips=step % STEPS)
 
 
+@scenario
 def check_accelerate_skipping_after_the_end_of_an_epoch():
     whole = assert_warns(
         ["first 1 batches of the next epoch", "Pass num_batches=0"], in_accelerate, BETWEEN, make=shuffled, skips=1
@@ -440,6 +451,7 @@ def check_accelerate_skipping_after_the_end_of_an_epoch():
     assert_exact(in_accelerate, BETWEEN, whole, make=shuffled, skips=0)
 
 
+@scenario
 def check_accelerate_with_other_data():
     whole = unbroken(in_accelerate, make=shuffled)
     advice = ["cannot restore the order of this epoch", "same dataset, sampler and global batch size"]
@@ -450,6 +462,7 @@ def check_accelerate_with_other_data():
 # A switch from torchdata
 
 
+@scenario
 def check_torchdata_under_accelerate():
     stock = torch.utils.data.DataLoader
     for theirs, make in (partial(stock, ROWS, 2, shuffle=True), shuffled), (partial(by_epoch, kind=stock), by_epoch):
@@ -465,6 +478,7 @@ def check_torchdata_under_accelerate():
         assert_exact(in_accelerate, BETWEEN, whole, make=make, sets_epoch=True)
 
 
+@scenario
 def check_torchdata_under_lightning():
     from torchdata.stateful_dataloader import StatefulDataLoader
 
@@ -480,6 +494,7 @@ def check_torchdata_under_lightning():
 # Trainer
 
 
+@scenario
 def check_trainer_without_a_position():
     def with_generator(rows):
         return ours().DataLoader(rows, 2, shuffle=True, generator=torch.Generator().manual_seed(5))
@@ -494,6 +509,7 @@ def check_trainer_without_a_position():
         assert_exact(in_trainer, MIDDLE, whole, **options)
 
 
+@scenario
 def check_trainer_between_epochs():
     assert_exact(in_trainer, BETWEEN, make=shuffled)  # Trainer restores the generator that shuffles
 
@@ -501,6 +517,7 @@ def check_trainer_between_epochs():
 # Fabric
 
 
+@scenario
 def check_fabric_without_a_position():
     advice = ["into the state that you pass to fabric.save and fabric.load", "remove any code that skips batches"]
     for make in own_generator, by_epoch, loader:
@@ -513,6 +530,7 @@ def check_fabric_without_a_position():
             assert_exact(in_fabric, step, whole, make=make, in_state=True)
 
 
+@scenario
 def check_fabric_exact_without_a_position():
     for options in dict(make=in_order), dict(make=by_epoch, sets_up=False), dict(make=loader):
         whole = unbroken(in_fabric, sets_epoch=True, **options)
@@ -520,6 +538,7 @@ def check_fabric_exact_without_a_position():
             assert_exact(in_fabric, step, whole, sets_epoch=True, continues=True, **options)
 
 
+@scenario
 def check_fabric_checkpoint_without_progress():
     whole = unbroken(in_fabric, make=loader)
     checkpoint = torch.load(f"step-{MIDDLE}")
@@ -531,6 +550,7 @@ def check_fabric_checkpoint_without_progress():
 # Lightning
 
 
+@scenario
 def check_lightning_with_a_wrapper():
     for make in shuffled, loader:
         assert_warns([NO_POSITION, "without a wrapper"], in_lightning, MIDDLE, make=lambda make=make: Wrapper(make()))
@@ -542,6 +562,7 @@ def check_lightning_with_a_wrapper():
             assert_exact(in_lightning, step, whole, make=make)
 
 
+@scenario
 def check_lightning_in_the_middle_of_an_epoch():
     advice = ["cannot resume in the middle of this epoch", "resume from the end of an epoch"]
     whole = unbroken(in_lightning, make=partial(by_epoch, kind=torch.utils.data.DataLoader))
@@ -555,6 +576,7 @@ def check_lightning_in_the_middle_of_an_epoch():
     assert (sum(batches, []), said) == (sum(whole[BETWEEN:], []), [])
 
 
+@scenario
 def check_lightning_with_another_loader():
     whole = unbroken(in_lightning, make=loader)
     advice = ["next epoch may use a different sample order", "same data and arguments"]
@@ -562,6 +584,7 @@ def check_lightning_with_another_loader():
     assert_exact(in_lightning, BETWEEN, whole, make=loader)
 
 
+@scenario
 def check_lightning_after_max_steps_in_a_stream():
     def fit(start, steps=STEPS, length=2 * STEPS, every=None):
         module = module_of(lambda: loader(ours().Stream("rows.jsonl", dict, length, window=4)))
@@ -585,15 +608,10 @@ def main():
     gc.freeze()
     checks = [check for name, check in globals().items() if name.startswith(f"check_{group}_")]
     assert checks
-    failures = []
     home = os.getcwd()
     for check in checks:
         os.chdir(tempfile.mkdtemp(prefix=check.__name__, dir=home))
-        try:
-            check()
-        except (AssertionError, EOFError):
-            failures.append(traceback.format_exc())
-    assert not failures, "\n".join(failures)
+        check()
     print("rank 0 passed")
 
 

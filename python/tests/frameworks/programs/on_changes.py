@@ -2,6 +2,8 @@
 
 A run is a list of legs, each with a mixture and the step at which it ends. It must read the rows of a plain loop
 that passes state_dict to load_state_dict.
+
+Some scenarios load the checkpoints of earlier ones, so start with the first that fails in on_one_rank.
 """
 
 import itertools
@@ -18,6 +20,7 @@ from accelerate import Accelerator, skip_first_batches
 from lightning.pytorch.callbacks import ModelCheckpoint
 
 from common import fork
+from scenarios import scenario
 from shardfeed import Dataset, Loader, mix, write
 from trainer_run import by_trainer
 
@@ -121,12 +124,29 @@ def follows_changes(train):
             assert train(Loader("c", 4), 13, 15) == take(Loader("c", 4), 15)[13:]
 
 
+@scenario
+def trainer_follows_changes():
+    follows_changes(by_trainer)
+
+
+@scenario
+def accelerate_follows_changes():
+    follows_changes(by_accelerate)
+
+
+@scenario
+def lightning_follows_changes():
+    follows_changes(by_lightning)
+
+
+@scenario
 def follows_lightning_from_the_end_of_an_epoch():
     for then in FIRST, LONGER, SHORTER:
         seen = by_lightning(load(FIRST), 0, 8, at_epoch_end=True) + by_lightning(load(then), 8, 23, at_epoch_end=True)
         assert seen == plain([(FIRST, 8), (then, 23)]), then
 
 
+@scenario
 def loads_the_default_checkpoint_of_lightning():
     seen = []
     for epochs, (mixture, end) in enumerate([(FIRST, 8), (LONGER, 21), (LONGER, 34)], 1):
@@ -145,6 +165,7 @@ def loads_the_default_checkpoint_of_lightning():
         assert by_lightning(Loader("c", 4), **second) == take(Loader("c", 4), 30)[15:]
 
 
+@scenario
 def resumes_without_the_file():
     want = plain([(FIRST, 20)])
     for train, folder in (by_trainer, "trainer/checkpoint-{}"), (by_accelerate, "accelerate/{}"):
@@ -156,6 +177,7 @@ def resumes_without_the_file():
         assert train(load(FIRST, allow_changes=False), 13, 20) == want[13:]
 
 
+@scenario
 def follows_the_count_of_a_loop_that_reads_ahead():
     for then in FIRST, OTHER:
         assert by_accelerate(load(FIRST), 0, 11, ahead=1) + by_accelerate(load(then), 11, 18) == plain(
@@ -163,6 +185,7 @@ def follows_the_count_of_a_loop_that_reads_ahead():
         )
 
 
+@scenario
 def leaves_a_new_pass_alone():
     accelerator = Accelerator()
     loader = accelerator.prepare(load(OTHER, allow_changes=False))
@@ -170,6 +193,7 @@ def leaves_a_new_pass_alone():
     assert take(loader, 10) == plain([(OTHER, 10)])
 
 
+@scenario
 def takes_the_epoch_from_the_state():
     by_accelerate(load(FIRST), 0, 11)
     accelerator = Accelerator()
@@ -179,6 +203,7 @@ def takes_the_epoch_from_the_state():
     assert rest + take(loader, 2) == plain([(FIRST, 11), (OTHER, 18)])[11:]
 
 
+@scenario
 def follows_another_size_of_step():
     want = plain([(FIRST, 10)])
     by_trainer(load(FIRST, allow_changes=False), 0, 2)
@@ -188,6 +213,7 @@ def follows_another_size_of_step():
         assert by_trainer(load(FIRST, 3, allow_changes=False), 2, 4) == take(load(FIRST, 3), 4)[2:]
 
 
+@scenario
 def warns_if_set_epoch_leaves_the_state():
     first, second = load(FIRST), load(LONGER)
     take(first, 11)
@@ -198,6 +224,7 @@ def warns_if_set_epoch_leaves_the_state():
             take(batches, 1)
 
 
+@scenario
 def loads_a_state_after_lightning_has_estimated_the_steps():
     for end, at_epoch_end in (8, True), (5, False):
         seen = by_lightning(load(FIRST), 0, end, at_epoch_end, estimates=True) + by_lightning(
@@ -212,6 +239,7 @@ def prepared(loader):
     return accelerator
 
 
+@scenario
 def leaves_an_evaluation_alone():
     stopped = Loader("c", 4, shuffle=False)
     take(stopped, 2)
@@ -223,6 +251,7 @@ def leaves_an_evaluation_alone():
         assert [i for batch in loader for i in batch["id"].tolist()] == list(range(200, 260))
 
 
+@scenario
 def skips_no_batch_without_set_epoch():
     for steps in 8, 16:
         first, second = load(FIRST), load(FIRST)
@@ -233,6 +262,7 @@ def skips_no_batch_without_set_epoch():
         assert seen == plain([(FIRST, steps + 8)])
 
 
+@scenario
 def loads_a_state_within_a_resumed_pass():
     first, second = Loader("a", 4), Loader("a", 4)
     take(first, 3)
@@ -245,8 +275,9 @@ def loads_a_state_within_a_resumed_pass():
 
 
 def on_one_rank(rank, world):
-    for train in by_trainer, by_accelerate, by_lightning:
-        follows_changes(train)
+    trainer_follows_changes()
+    accelerate_follows_changes()
+    lightning_follows_changes()
     loads_a_state_after_lightning_has_estimated_the_steps()
     leaves_an_evaluation_alone()
     skips_no_batch_without_set_epoch()
@@ -264,7 +295,8 @@ def on_one_rank(rank, world):
     by_accelerate(load(FIRST, order="streaming:auto"), 0, 2)
 
 
-def on_two_ranks(rank, world):
+@scenario
+def resumes_on_two_ranks(rank, world):
     Accelerator()  # which starts the group
     alone = load(FIRST, order="streaming:auto", rank=0, world_size=1)
     take(alone, 2)
@@ -279,4 +311,4 @@ def on_two_ranks(rank, world):
 for number, name in enumerate("abc"):
     write(name, {"id": numpy.arange(60) + 100 * number})
 fork(on_one_rank, 1)
-fork(on_two_ranks, 2)
+fork(resumes_on_two_ranks, 2)

@@ -21,6 +21,7 @@ from torch.optim import lr_scheduler
 from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, RandomSampler
 
 from common import fork
+from scenarios import scenario
 from shardfeed import Dataset, Loader, write
 from with_transformers import ShardTrainer
 
@@ -71,6 +72,7 @@ SCHEDULES = [
 ]
 
 
+@scenario
 def schedules():
     accelerator, loader = Accelerator(), make()
     for schedule_of, epochs, factor in itertools.product(SCHEDULES, (2, 3), (1, 2)):
@@ -86,6 +88,7 @@ def schedules():
         del batches
 
 
+@scenario
 def samplers(rank):
     accelerator = Accelerator()
     same = {"sampler": range(16)}, {"size": 1, "batch_sampler": BatchSampler(RandomSampler(range(16)), 3, False)}
@@ -105,6 +108,7 @@ def samplers(rank):
         Accelerator(dataloader_config=DataLoaderConfiguration(split_batches=True)).prepare(make())
 
 
+@scenario
 def deepspeed():
     """DeepSpeed isn't installed, so a function that reads the setting stands for Accelerate's call of it."""
     accelerator = Accelerator()
@@ -118,6 +122,7 @@ def deepspeed():
         assert accelerator.prepare(make(size=4), make(size=8)) == {"train_micro_batch_size_per_gpu": 4}
 
 
+@scenario
 def checkpoints(rank):
     """With each further key, the checkpoint takes the Loader's values from other ranks."""
 
@@ -167,6 +172,7 @@ def train(loader, model=None, kind=transformers.Trainer, **options):
     Returning(model or Model(1, 1), arguments(**options)).train()
 
 
+@scenario
 def trainers():
     class Grouping(transformers.Trainer):
         def _get_train_sampler(self, dataset=None):
@@ -192,6 +198,7 @@ def trainers():
         assert batch["input_ids"][0] == batch["input_ids"][1]
 
 
+@scenario
 def packed_documents():
     sizes = dict(
         vocab_size=8,
@@ -212,6 +219,7 @@ def packed_documents():
             train(Loader(Dataset("documents").pack(8), 2), model, use_cache=use_cache)
 
 
+@scenario
 def mesh_of_accelerate(rank):
     accelerator, loader, own = Accelerator(), make(shuffle=False), make(sampler=range(16))
     released = {"epoch": 0, "batch": 7, "order": "sampler", "seed": 0, "rank": rank, "world_size": 2}
@@ -226,6 +234,7 @@ def mesh_of_accelerate(rank):
     accelerator.state.device_mesh = None
 
 
+@scenario
 def mesh_of_lightning():
     class TensorParallel(DDPStrategy):
         distributed_sampler_kwargs = {"num_replicas": 1, "rank": 0}  # as ModelParallelStrategy has them
@@ -238,6 +247,7 @@ def mesh_of_lightning():
     assert sum(trainer.predict(Predicting(), make(shuffle=False)), []) == list(range(16))
 
 
+@scenario
 def mesh_of_fabric():
     fabric = lightning.Fabric(
         accelerator="cpu", devices=2, strategy=ModelParallelStrategy(lambda model, mesh: model, 1, 2)
@@ -246,6 +256,7 @@ def mesh_of_fabric():
     assert sum(rows(make(shuffle=False)), []) == list(range(16))
 
 
+@scenario
 def device():
     """The device meta stands for a GPU."""
     os.environ["ACCELERATE_TORCH_DEVICE"] = "meta"
