@@ -1,7 +1,7 @@
-"""A value that no transform has changed is copied: the output has the source's rows and batches, for any schema.
+"""write and convert preserve every value that no transform changes, for any schema.
 
-The source itself is the oracle, as shardfeed, pyarrow and datasets read it.
-SHARDFEED_TEST_COPIES=FIRST:END runs other seeds.
+The test writes a random table, and saves the expected rows without shardfeed. Dataset, Loader, pyarrow and datasets
+must each read the same values and types from both. SHARDFEED_TEST_COPIES=FIRST:END runs other seeds.
 """
 
 import copy
@@ -27,44 +27,46 @@ from random_schemas import draw_kind
 pytestmark = pytest.mark.filterwarnings("ignore:Nanoseconds are truncated", "ignore:.*decimals are rounded")
 
 ROWS = 150
-FORMATS = ["parquet", "arrow", "jsonl", "table", "datasets"]
+FILE_FORMATS = ["parquet", "arrow", "jsonl"]
+FORMATS = [*FILE_FORMATS, "table", "datasets"]  # the last two are a pyarrow.Table and a datasets.Dataset
+UNSUPPORTED_BY_DATASETS = ["map<", "fixed_size_binary"]
 
 
 def identity(row):
     return row
 
 
-def some(row):
+def drop_every_third(row):
     return row if row["id"] % 3 else None
 
 
-def changed(row):
+def increment_id(row):
     return {**copy.deepcopy(row), "id": row["id"] + 1}
 
 
-def all_changed(rows):
+def increment_ids_in_batch(rows):
     return [{**row, "id": row["id"] + 1} for row in rows]
 
 
-def after(transform, table):
+def expected_table(transform, table):
     """Return the table that a transform should give."""
-    if transform is some:
+    if transform is drop_every_third:
         return table.filter(np.arange(len(table)) % 3 > 0)
-    if transform in (changed, all_changed):
+    if transform in (increment_id, increment_ids_in_batch):
         return table.set_column(0, "id", pa.array(np.arange(len(table)) + 1))
     return table
 
 
-def draw_table(r, is_json):
-    kinds = {f"c{i}": draw_kind(r, is_json) for i in range(5)}
-    columns = {name: pa.array([kind.draw(r) for _ in range(ROWS)], kind.type) for name, kind in kinds.items()}
+def random_table(rng, is_json):
+    kinds = {f"c{i}": draw_kind(rng, is_json) for i in range(5)}
+    columns = {name: pa.array([kind.draw(rng) for _ in range(ROWS)], kind.type) for name, kind in kinds.items()}
     features = {name: kind.feature for name, kind in kinds.items() if kind.feature}
     return pa.table(
         {"id": np.arange(ROWS), **columns}, metadata={"huggingface": json.dumps({"info": {"features": features}})}
     )
 
 
-def saved(table, path, format):
+def save_table(table, path, format):
     """Write a file, and return its path and the table that pyarrow reads from it."""
     path = path.with_suffix({"parquet": ".parquet", "jsonl": ".jsonl"}.get(format, ".arrow"))
     if format == "parquet":
@@ -78,57 +80,61 @@ def saved(table, path, format):
     return path, table
 
 
-def described(value):
-    """Return a value in a form that is equal only if the types are."""
+def comparable(value):
+    """Return a form of a value that compares both its contents and its types."""
     if isinstance(value, Image.Image):
         return value.mode, value.size, value.tobytes()
     if isinstance(value, np.ndarray):
         return value.dtype.name, value.shape, repr(value.tolist())
     if isinstance(value, (list, tuple)):
-        return type(value).__name__, [described(item) for item in value]
+        return type(value).__name__, [comparable(item) for item in value]
     if isinstance(value, dict):
-        return [(name, described(item)) for name, item in value.items()]
+        return [(name, comparable(item)) for name, item in value.items()]
     return type(value).__name__, value.isoformat() if isinstance(value, datetime) else repr(value)
 
 
-def by_column(rows):
-    return {name: [described(row[name]) for row in rows] for name in rows[0]}
+def comparable_columns(rows):
+    return {name: [comparable(row[name]) for row in rows] for name in rows[0]}
 
 
-def rows_of(path):
+def read_with_dataset(path):
     data = Dataset(path)
-    return {**by_column(data.__getitems__(range(len(data)))), "the classes": data.categories}
+    return {**comparable_columns(data.__getitems__(range(len(data)))), "the classes": data.categories}
 
 
-def batch_of(path, format, command):
+def needs_padding(column):
+    has_variable_length = column.get("shape", [0])[:1] == [-1]
+    return has_variable_length and column["type"] not in ("string", "binary", "image", "json")
+
+
+def loader_options(path, command):
+    """Return the options with which a Loader reads as many columns of a file as possible."""
     columns = json.loads(subprocess.check_output([command, "inspect", "--json", path]))["columns"]
-    lists = [
-        c["name"]
-        for c in columns
-        if c.get("shape", [0])[:1] == [-1] and c["type"] not in ("string", "binary", "image", "json")
-    ]
-    lacks_image = [c["name"] for c in columns if c["type"] == "image" and c.get("nulls")]  # which no batch can have
-    names = [c["name"] for c in columns if c["name"] not in lacks_image] if lacks_image else None
-    size = 4 if any(c["type"] == "image" and not c.get("nulls") for c in columns) else None
-    with Loader(
-        path, ROWS, shuffle=False, as_="numpy", fill=0, pad=dict.fromkeys(lists), image_size=size, columns=names
-    ) as loader:
-        batch = dict(
-            sorted(next(iter(loader)).items())
-        )  # in JSON, the first value that isn't null decides a column's place
-    if format == "jsonl":  # its batches may have 1 for 1.0 within JSON
-        batch.update(
-            {
-                name: json.loads(json.dumps(values), parse_int=float)
-                for name, values in batch.items()
-                if type(values) is list
-            }
-        )
-    return {name: described(values) for name, values in batch.items()}
+    options = {"pad": {column["name"]: None for column in columns if needs_padding(column)}}
+    images = [column for column in columns if column["type"] == "image"]
+    images_with_nulls = [column for column in images if column.get("nulls")]
+    if images_with_nulls:  # a batch cannot contain a null image
+        options["columns"] = [column["name"] for column in columns if column not in images_with_nulls]
+    if len(images) > len(images_with_nulls):
+        options["image_size"] = 4
+    return options
+
+
+def read_with_loader(path, format, command):
+    """Return all rows as one batch."""
+    with Loader(path, ROWS, shuffle=False, as_="numpy", fill=0, **loader_options(path, command)) as loader:
+        batch = next(iter(loader))
+    columns = {}
+    # Sort by name, since the position of a JSON column depends on its first value that isn't null.
+    for name, values in sorted(batch.items()):
+        if format == "jsonl" and type(values) is list:  # nested JSON values may have 1 instead of 1.0
+            values = json.loads(json.dumps(values), parse_int=float)
+        columns[name] = comparable(values)
+    return columns
 
 
 def without_encodings(kind):
-    """Return a type without what doesn't change its values."""
+    """Return an Arrow type without storage details, such as dictionary encoding and the width of offsets."""
     if pa.types.is_dictionary(kind):
         return without_encodings(kind.value_type)
     if pa.types.is_struct(kind):
@@ -140,101 +146,99 @@ def without_encodings(kind):
     return str(kind).removeprefix("large_")
 
 
-def by_pyarrow(table, with_types):
+def read_with_pyarrow(table, with_types):
     return {
-        name: (described(table[name].to_pylist()), with_types and without_encodings(table[name].type))
+        name: (comparable(table[name].to_pylist()), with_types and without_encodings(table[name].type))
         for name in table.column_names
     }
 
 
-def by_datasets(table):
-    """Return the rows that datasets reads. It has no type for maps and for bytes of one size."""
-    names = [
-        field.name
-        for field in table.schema
-        if not any(word in str(field.type) for word in ("map<", "fixed_size_binary"))
-    ]
-    return by_column(list(datasets.Dataset(table.select(names))))
+def drop_columns_of_types(table, type_names):
+    """Remove the columns that contain one of these types at any depth."""
+    kept = [field.name for field in table.schema if not any(name in str(field.type) for name in type_names)]
+    return table.select(kept)
 
 
-def shards_of(out):
+def read_with_datasets(table):
+    return comparable_columns(list(datasets.Dataset(drop_columns_of_types(table, UNSUPPORTED_BY_DATASETS))))
+
+
+def concat_shards(out):
     return pa.concat_tables(pa.ipc.open_file(path).read_all() for path in sorted(out.glob("*.arrow")))
 
 
-def differences(reader, got, want):
-    if list(got) != list(want):
-        yield f"{reader} has the keys {list(got)}, not {list(want)}"
-    for name in got.keys() & want.keys():
-        pairs = (
-            zip(got[name], want[name])
-            if type(got[name]) is type(want[name]) in (list, tuple)
-            else [(got[name], want[name])]
-        )
-        if got[name] != want[name]:
-            ours, theirs = next((pair for pair in pairs if pair[0] != pair[1]), (got[name], want[name]))
-            yield f"{reader}: {name} has {ours!r:.300}, not {theirs!r:.300}"
+def first_difference(got, want):
+    """Return the first items that differ in two sequences, or else the two values themselves."""
+    if type(got) is type(want) and isinstance(got, (list, tuple)):
+        for got_item, want_item in zip(got, want):
+            if got_item != want_item:
+                return got_item, want_item
+    return got, want
 
 
-def faults(out, table, path, format, command):
-    """Yield how an output differs from a file with the rows that it should have."""
-    path, table = saved(table, path, format)
-    yield from differences("Dataset", rows_of(out), rows_of(path))
-    yield from differences("Loader", batch_of(out, format, command), batch_of(path, format, command))
-    yield from differences(
-        "pyarrow", by_pyarrow(shards_of(out), format != "jsonl"), by_pyarrow(table, format != "jsonl")
-    )
-    yield from differences("datasets", by_datasets(shards_of(out)), by_datasets(table))
+def differences(operation, out, expected, format, command):
+    """Yield a message for each column that a reader reads differently from the output and from the expected table."""
+    path, expected = save_table(expected, out.with_name(f"expected-{out.name}"), format)
+    written = concat_shards(out)
+    with_types = format != "jsonl"
+    results = {
+        "Dataset": (read_with_dataset(out), read_with_dataset(path)),
+        "Loader": (read_with_loader(out, format, command), read_with_loader(path, format, command)),
+        "pyarrow": (read_with_pyarrow(written, with_types), read_with_pyarrow(expected, with_types)),
+        "datasets": (read_with_datasets(written), read_with_datasets(expected)),
+    }
+    for reader, (got, want) in results.items():
+        if list(got) != list(want):
+            yield f"After {operation}, {reader} read the columns {list(got)}, expected {list(want)}"
+        for name in sorted(got.keys() & want.keys()):
+            if got[name] != want[name]:
+                got_item, want_item = first_difference(got[name], want[name])
+                yield f"After {operation}, {reader} read {got_item!r:.300} in {name}, expected {want_item!r:.300}"
+
+
+def without_image_decoding(table):
+    features = table.schema.metadata[b"huggingface"].replace(b'"Image"}', b'"Image", "decode": false}')
+    return table.replace_schema_metadata({"huggingface": features})
+
+
+def source_for_write(rng, table, path, format):
+    if format == "table":
+        return table
+    if format == "datasets":
+        return datasets.Dataset(table)
+    return rng.choice([path, Stream(path)])
 
 
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize("seed", seeds("SHARDFEED_TEST_COPIES", "0:2"))
 def test_the_output_is_the_source(seed, format, tmp_path, command):
-    r = random.Random(f"{seed} {format}")
-    table = draw_table(r, format == "jsonl")
+    rng = random.Random(f"{seed} {format}")
+    table = random_table(rng, is_json=format == "jsonl")
     if format == "datasets":
-        table = table.select(
-            [
-                field.name
-                for field in table.schema
-                if not any(word in str(field.type) for word in ("map<", "fixed_size_binary", "dictionary"))
-            ]
-        )
-        table = datasets.Dataset(table).data.table  # with a feature for each column
-    path, _ = saved(table, tmp_path / "source", format)
-    found = []
-    for number, transform in enumerate([None, identity, some, r.choice([changed, all_changed])]):
-        if format == "table" and transform is not None:  # its rows have the files of images as dicts, which stay so
-            table = table.replace_schema_metadata(
-                {
-                    "huggingface": table.schema.metadata[b"huggingface"].replace(
-                        b'"Image"}', b'"Image", "decode": false}'
-                    )
-                }
-            )
-        data = (
-            table
-            if format == "table"
-            else datasets.Dataset(table)
-            if format == "datasets"
-            else r.choice([path, Stream(path)])
-        )
-        out = tmp_path / f"out-{number}"
+        table = drop_columns_of_types(table, [*UNSUPPORTED_BY_DATASETS, "dictionary"])
+        table = datasets.Dataset(table).data.table  # adds a feature for each column
+    path, _ = save_table(table, tmp_path / "source", format)
+
+    failures = []
+    for transform in None, identity, drop_every_third, rng.choice([increment_id, increment_ids_in_batch]):
+        if format == "table" and transform is not None:
+            # A transform receives the images of a pyarrow Table as dicts, and write stores them as dicts.
+            table = without_image_decoding(table)
+        source = source_for_write(rng, table, path, format)
         options = {
-            "num_workers": r.choice([0, 0, 2]),
-            "rows_per_shard": r.choice([None, 70]),
-            "batched": transform is all_changed,
+            "num_workers": rng.choice([0, 0, 2]),
+            "rows_per_shard": rng.choice([None, 70]),
+            "batched": transform is increment_ids_in_batch,
         }
-        shardfeed.write(out, data, transform=transform, **options)
-        name = getattr(transform, "__name__", "no transform")
-        found += [
-            f"{name}: {fault}"
-            for fault in faults(out, after(transform, table), tmp_path / f"want-{number}", format, command)
-        ]
-    if format in ("parquet", "arrow", "jsonl"):
-        subprocess.run(
-            [command, "convert", path, "--out", tmp_path / "converted", "--rows", "70"], check=True, capture_output=True
-        )
-        found += [
-            f"convert: {fault}" for fault in faults(tmp_path / "converted", table, tmp_path / "want", format, command)
-        ]
-    assert not found, "\n".join([*found[:8], str(table.schema.types)])
+        name = transform.__name__ if transform else "None"
+        out = tmp_path / f"out-{name}"
+        shardfeed.write(out, source, transform=transform, **options)
+        operation = f"write({type(source).__name__}, transform={name}, **{options})"
+        failures += differences(operation, out, expected_table(transform, table), format, command)
+
+    if format in FILE_FORMATS:
+        out = tmp_path / "converted"
+        subprocess.run([command, "convert", path, "--out", out, "--rows", "70"], check=True, capture_output=True)
+        failures += differences("shardfeed convert", out, table, format, command)
+
+    assert not failures, "\n".join([*failures[:8], f"Column types: {table.schema.types}"])
