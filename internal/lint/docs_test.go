@@ -94,6 +94,12 @@ func anchorsOf(text string) (anchors []string) {
 
 func TestLinks(t *testing.T) {
 	pages := readFiles(t, ".md")
+	const gatePage = ".ci/README.md" // readFiles omits hidden folders
+	gateText, err := fs.ReadFile(repository, gatePage)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pages[gatePage] = string(gateText)
 	for page, text := range pages {
 		for _, l := range linksOf(page, text) {
 			if _, err := fs.Stat(repository, l.file); err != nil {
