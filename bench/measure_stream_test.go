@@ -52,7 +52,8 @@ const mostTokenizers = 4
 func checkAllSettings(t *testing.T, r bench.Report, perWorker float64) {
 	t.Helper()
 	if len(r.Settings) < 5 || r.Best.Workers < mostTokenizers || r.Note != "" {
-		t.Fatalf("%d settings, the best has %d workers, and the note is %q", len(r.Settings), r.Best.Workers, r.Note)
+		t.Fatalf("Measure reported %d settings, %d workers as the best, and note %q; want at least 5 settings, at least %d workers, and no note",
+			len(r.Settings), r.Best.Workers, r.Note, mostTokenizers)
 	}
 	for _, s := range r.Settings {
 		if want := perWorker * float64(min(s.Workers, mostTokenizers)); math.Abs(s.SamplesPerSecond/want-1) > 0.1 {
@@ -108,7 +109,8 @@ func TestMeasureStreamWithSteps(t *testing.T) {
 		r := mustMeasure(t, data.Open, forStreams, bench.Options{StepTime: 20 * time.Millisecond})
 		slowest := r.Settings[len(r.Settings)-1]
 		if r.Best.Workers != 2 || r.Best.Busy < 0.95 || slowest.Workers != 1 || math.Abs(slowest.Busy-20.0/32) > 0.05 {
-			t.Errorf("the best is %+v, and the slowest %+v", r.Best, slowest)
+			t.Errorf("Measure reported best setting %+v and slowest %+v, want 2 workers with Busy >= 0.95 and 1 worker with Busy near 0.625",
+				r.Best, slowest)
 		}
 	})
 }
@@ -120,7 +122,8 @@ func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
 		data := slowStream(t, 2, 4*time.Millisecond).Pack(pipeline.Packing{Length: 128})
 		r := mustMeasure(t, data.Open, forStreams, bench.Options{})
 		if !strings.Contains(r.Note, "waits 8.064s for the first batch. Increase Options.Time to 17m0s, or reduce Streaming.Lanes") {
-			t.Fatalf("the note is %q", r.Note)
+			t.Fatalf("Report.Note = %q, want a wait of 8.064s and advice to increase Options.Time to 17m0s or reduce Streaming.Lanes",
+				r.Note)
 		}
 		r, err := bench.Measure(t.Context(), data.Open, forStreams, bench.Options{Time: 17 * time.Minute})
 		if err != nil {
@@ -130,7 +133,7 @@ func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
 
 		r = mustMeasure(t, data.Open, forStreams, bench.Options{StepTime: time.Millisecond})
 		if !strings.Contains(r.Note, "Increase Options.Time to 27m0s") {
-			t.Fatalf("with steps, the note is %q", r.Note)
+			t.Fatalf("Report.Note with StepTime = %q, want advice to increase Options.Time to 27m0s", r.Note)
 		}
 		r, err = bench.Measure(t.Context(), data.Open, forStreams, bench.Options{Time: 27 * time.Minute, StepTime: time.Millisecond})
 		if err != nil {
@@ -140,7 +143,7 @@ func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
 
 		_, err = measure(t, data.Open, forStreams, bench.Options{Time: 5 * time.Second})
 		if err == nil || !strings.Contains(err.Error(), "after 5s while waiting for the first batch; increase Options.Time, or reduce Streaming.Lanes") {
-			t.Errorf("the error is %v", err)
+			t.Errorf("Measure returned error %v, want a timeout after 5s with advice on Options.Time and Streaming.Lanes", err)
 		}
 	})
 }

@@ -92,12 +92,12 @@ func train(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.C
 		p := openSet(t, d, cfg)
 		epoch, skip, err := p.Resume(from)
 		if err != nil {
-			t.Fatal(err)
+			t.Fatalf("Resume failed: %v", err)
 		}
 		i := 0
 		for b, err := range p.Epochs(t.Context(), epoch, skip, epoch+n+1) {
 			if err != nil {
-				t.Fatal(err)
+				t.Fatalf("Epochs failed: %v", err)
 			}
 			steps[i] = append(steps[i], batch.Append([]int{}, b.Column("id"))[:b.Rows()]...)
 			slices.Sort(steps[i])
@@ -196,7 +196,7 @@ func randomStages(t *testing.T, seed uint64, order string) {
 		steps, cursors := train(t, data, cfg, at, n)
 		for i, step := range steps {
 			if early := counts.add(step, folders); early > slack {
-				t.Fatalf("stage %d, step %d: %d rows have come again early", stage, i, early)
+				t.Fatalf("stage %d, step %d: %d rows were repeated early, want at most %d", stage, i, early, slack)
 			}
 		}
 		cfg.World, cfg.AllowChanges = 1+random.IntN(4), false
@@ -209,7 +209,7 @@ func randomStages(t *testing.T, seed uint64, order string) {
 		if left := openSet(t, data, cfg).Steps() - at.Step; left > 0 && random.IntN(2) == 0 && slack == 0 {
 			steps, cursors = train(t, data, cfg, at, left)
 			if early := counts.add(slices.Concat(steps...), folders); early > 0 {
-				t.Fatalf("stage %d: %d rows have come again early at the epoch's end", stage, early)
+				t.Fatalf("stage %d: %d rows were repeated early at the epoch's end, want 0", stage, early)
 			}
 			at = cursors[left-1]
 			f := folders[random.IntN(used)]
@@ -235,7 +235,7 @@ func TestNewWeights(t *testing.T) {
 	before, cursors := train(t, unnamed(0, web.at(7), code.at(3)), cfg, sampler.Cursor{}, 20)
 	after, _ := train(t, unnamed(0, web.at(1), code.at(9)), cfg, cursors[19], 30)
 	if shares := sharesOf(after); !maps.Equal(shares, map[int]int{0: 30, 1: 270}) {
-		t.Errorf("the sources give %v rows", shares)
+		t.Errorf("rows per source after resuming with new weights = %v, want map[0:30 1:270]", shares)
 	}
 	var want []int
 	for source, n := range []int{140 + 30, 60 + 270} {
@@ -246,7 +246,7 @@ func TestNewWeights(t *testing.T) {
 	slices.Sort(got)
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
-		t.Errorf("the rows are\n%v, want\n%v", got, want)
+		t.Errorf("sorted rows of the resumed run =\n%v, want\n%v", got, want)
 	}
 }
 
@@ -262,7 +262,7 @@ func TestChangeAroundAMixture(t *testing.T) {
 	before, cursors := train(t, outer(9), cfg, sampler.Cursor{}, 8)
 	after, _ := train(t, outer(0.5), cfg, cursors[7], 50)
 	if early := (tally{}).add(slices.Concat(slices.Concat(before, after)...), folders[:2]); early > 0 {
-		t.Errorf("%d rows have come again early", early)
+		t.Errorf("resuming with new weights repeated %d rows early, want 0", early)
 	}
 }
 
@@ -277,12 +277,13 @@ func TestMixtureAfterOneSource(t *testing.T) {
 	counts := tally{}
 	for i, step := range slices.Concat(before, after) {
 		if early := counts.add(step, []*folder{web, code}); early > 0 || warnings != nil {
-			t.Fatalf("step %d: %d rows have come again early, with the warnings %q", i, early, warnings)
+			t.Fatalf("step %d: %d rows were repeated early with warnings %q, want no repeats or warnings", i, early, warnings)
 		}
 	}
 	train(t, named(0, twin.at(1), web.at(1)), cfg, cursors[2], 1)
 	if len(warnings) != 1 || !strings.Contains(warnings[0], `source "twin" is assumed to be that dataset`) {
-		t.Errorf("two sources of that size give the warnings %q", warnings)
+		t.Errorf("resuming with two sources of the saved size warned %q, want one warning that twin is assumed to be the saved dataset",
+			warnings)
 	}
 }
 
@@ -293,7 +294,8 @@ func TestOtherLength(t *testing.T) {
 	for _, c := range []struct{ saved, length, epoch, skip int }{{6, 200, 0, 6}, {6, 61, 0, 6}, {6, 60, 1, 0}, {6, 30, 1, 0}, {10, 200, 1, 0}} {
 		epoch, skip, err := openSet(t, unnamed(c.length, web.at(1), code.at(1)), cfg).Resume(cursors[c.saved-1])
 		if err != nil || epoch != c.epoch || skip != c.skip {
-			t.Errorf("%+v: epoch %d, skip %d, %v", c, epoch, skip, err)
+			t.Errorf("Resume after %d steps with length %d = epoch %d, skip %d, %v; want %d, %d, nil",
+				c.saved, c.length, epoch, skip, err, c.epoch, c.skip)
 		}
 	}
 }
@@ -346,11 +348,11 @@ func TestRefusedChanges(t *testing.T) {
 		_, _, err := p.Resume(cursors[2])
 		for _, want := range c.want {
 			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("%v, want %q", err, want)
+				t.Errorf("Resume returned error %v, want one containing %q", err, want)
 			}
 		}
 		if p.Cursor(batch.Step{}) != before {
-			t.Errorf("%v: the pipeline has changed", err)
+			t.Errorf("Cursor after Resume failed with %v = %+v, want the unchanged %+v", err, p.Cursor(batch.Step{}), before)
 		}
 	}
 }
@@ -399,13 +401,14 @@ func TestAppendedFiles(t *testing.T) {
 			epoch, skip, err := second.Resume(saved)
 			if c.want != "" {
 				if err == nil || !strings.Contains(err.Error(), c.want) {
-					t.Fatalf("%v, want %q", err, c.want)
+					t.Fatalf("Resume returned error %v, want one containing %q", err, c.want)
 				}
 				return
 			}
 			rows := slices.Compact(slices.Sorted(slices.Values(slices.Concat(read(t, second, epoch, skip)...))))
 			if err != nil || epoch != 1 || len(rows) != c.rows {
-				t.Errorf("epoch %d has %d different rows, want %d: %v", epoch, len(rows), c.rows, err)
+				t.Errorf("Resume gave epoch %d with %d distinct rows and error %v, want epoch 1 with %d rows and no error",
+					epoch, len(rows), err, c.rows)
 			}
 		})
 	}
@@ -421,7 +424,8 @@ func TestMovedSource(t *testing.T) {
 	cfg.Warn = func(w string) { warnings = append(warnings, w) }
 	got, _ := train(t, named(0, web.at(1), moved.at(1)), cfg, cursors[4], 15)
 	if !reflect.DeepEqual(got, want[5:]) || len(warnings) != 1 || !strings.Contains(warnings[0], "to moved since") {
-		t.Errorf("the steps are %v, want %v, with the warnings %q", got, want[5:], warnings)
+		t.Errorf("resuming with a moved source gave steps %v and warnings %q, want %v and one warning about the move",
+			got, warnings, want[5:])
 	}
 }
 
@@ -433,12 +437,18 @@ func TestResumeAgain(t *testing.T) {
 	p := openSet(t, named(0, web.at(1), code.at(1)), cfg)
 	after := func(c sampler.Cursor) [][]int {
 		if _, _, err := p.Resume(c); err != nil {
-			t.Fatal(err)
+			t.Fatalf("Resume failed: %v", err)
 		}
 		return read(t, p, 1, 0)
 	}
 	fresh, late := read(t, p, 1, 0), after(cursors[8])
-	if reflect.DeepEqual(after(cursors[2]), late) || !reflect.DeepEqual(after(cursors[8]), late) || !reflect.DeepEqual(after(sampler.Cursor{}), fresh) {
-		t.Error("an earlier Resume has a lasting effect")
+	if got := after(cursors[2]); reflect.DeepEqual(got, late) {
+		t.Errorf("epoch 1 after Resume from step 3 = %v, want different rows than after Resume from step 9", got)
+	}
+	if got := after(cursors[8]); !reflect.DeepEqual(got, late) {
+		t.Errorf("epoch 1 after a second Resume from step 9 = %v, want %v", got, late)
+	}
+	if got := after(sampler.Cursor{}); !reflect.DeepEqual(got, fresh) {
+		t.Errorf("epoch 1 after Resume from the zero cursor = %v, want %v", got, fresh)
 	}
 }

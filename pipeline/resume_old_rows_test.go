@@ -20,7 +20,7 @@ func TestResumeNamesOldRows(t *testing.T) {
 	otherRows.Order, otherSeed.Seed = sampler.Shuffled(10).String(), 1
 	for cursor, want := range map[sampler.Cursor]bool{otherRows: true, otherSeed: false} {
 		if _, _, err := p.Resume(cursor); err == nil || strings.Contains(err.Error(), "open '"+dir+"/*/*.arrow'") != want {
-			t.Errorf("%+v: %v", cursor, err)
+			t.Errorf("Resume(%+v) returned %v, want an error (with a suggested pattern: %t)", cursor, err, want)
 		}
 	}
 }

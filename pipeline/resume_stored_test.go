@@ -63,7 +63,7 @@ func TestStoredRunStates(t *testing.T) {
 		stored := storedRunStates(t)[i]
 		cfg.World, cfg.AllowChanges = 2, false
 		if steps, _ := train(t, last, cfg, stored.Cursor, len(stored.Steps)); !reflect.DeepEqual(steps, stored.Steps) {
-			t.Errorf("%s: the steps are\n%v, want\n%v", order, steps, stored.Steps)
+			t.Errorf("%s: steps after resuming from the stored cursor =\n%v, want\n%v", order, steps, stored.Steps)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func FuzzResume(f *testing.F) {
 		}
 		for step := range p.Plan().Epoch(epoch, skip) {
 			if slices.Min(step.Samples) < 0 || slices.Max(step.Samples) >= p.Samples() {
-				t.Fatalf("a step has the samples %v", step.Samples)
+				t.Fatalf("samples of a resumed step = %v, want all in [0, %d)", step.Samples, p.Samples())
 			}
 		}
 	})

@@ -1,6 +1,7 @@
 package pipeline_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -12,119 +13,124 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// The global batch and the ranks change at random steps, at times with the weights or the length.
-// No row comes twice, none is lost, and the epochs keep their lengths.
-func TestStreamGoesOnAtAnyBatch(t *testing.T) {
+// A run resumes 7 times with a random global batch size and world size, and sometimes with new weights or a new
+// epoch length. No row is repeated or lost, and the epochs keep their lengths.
+func TestStreamResumesWithAnyBatchSize(t *testing.T) {
 	web := newCorpus(t, 1, 400, 400, 400, 400).stream(pipeline.Streaming{Window: 1}, once)
 	books := countedDocuments(t, 20_001, 1500)
 	for seed := range streamCases(t, 12) {
-		random := rand.New(rand.NewPCG(seed, 4))
-		cfg := pipeline.Config{Seed: seed, GlobalBatch: 4, Prefetch: 1, Tail: anyOf(random, sampler.Pad, sampler.Uneven), DropLast: seed%3 == 0}
-		cfg.Order = anyOf(random, "shuffled", "shuffled", "sequential")
-		cfg.AllowChanges = seed%2 == 0
-		length, weight := 47, 1.0
-		var at sampler.Cursor
-		var seen []int
-		for range 7 {
-			d := pipeline.MixNamed([]pipeline.Source{{Name: "web", Data: web, Weight: 2}, {Name: "books", Data: books, Weight: weight}}, length)
-			steps := 1 + random.IntN(7)
-			var results [2][][][]int
-			var next sampler.Cursor
-			for i, size := range []int{1, 1 + random.IntN(min(3, cfg.GlobalBatch))} {
-				w := newWorld(t, d, cfg, size)
-				if err := w.resume(at); err != nil {
-					t.Fatalf("seed %d: %v", seed, err)
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 4))
+			cfg := pipeline.Config{Seed: seed, GlobalBatch: 4, Prefetch: 1, Tail: anyOf(random, sampler.Pad, sampler.Uneven), DropLast: seed%3 == 0}
+			cfg.Order = anyOf(random, "shuffled", "shuffled", "sequential")
+			cfg.AllowChanges = seed%2 == 0
+			length, weight := 47, 1.0
+			var at sampler.Cursor
+			var seen []int
+			for range 7 {
+				d := pipeline.MixNamed([]pipeline.Source{{Name: "web", Data: web, Weight: 2}, {Name: "books", Data: books, Weight: weight}}, length)
+				steps := 1 + random.IntN(7)
+				size := 1 + random.IntN(min(3, cfg.GlobalBatch))
+				want, _ := readAfterResume(t, d, cfg, 1, at, steps)
+				got, next := readAfterResume(t, d, cfg, size, at, steps)
+				if !reflect.DeepEqual(got, want) {
+					t.Fatalf("rows after resuming on %d ranks = %v, want %v as on one rank", size, got, want)
 				}
-				results[i], next = w.run(steps)
-				w.close()
+				at, seen = next, append(seen, flat(got)...)
+				fixedLength := !cfg.AllowChanges && !cfg.DropLast
+				atEpochEnd := at.Step*at.Global >= length
+				if fixedLength && atEpochEnd && len(seen) != (at.Epoch+1)*length {
+					t.Fatalf("%d epochs delivered %d rows, want %d", at.Epoch+1, len(seen), (at.Epoch+1)*length)
+				}
+				if cfg.DropLast && len(flat(got)) != steps*cfg.GlobalBatch {
+					t.Fatalf("steps with DropLast = %v, want %d rows in each", got, cfg.GlobalBatch)
+				}
+				cfg.GlobalBatch = 1 + random.IntN(13)
+				if cfg.AllowChanges {
+					length, weight = anyOf(random, length, 30, 47), anyOf(random, weight, 1, 3)
+				}
 			}
-			if !reflect.DeepEqual(results[0], results[1]) {
-				t.Fatalf("seed %d: on other ranks, the rows are %v", seed, results)
+			slices.Sort(seen)
+			if len(slices.Compact(slices.Clone(seen))) != len(seen) {
+				t.Errorf("rows of all resumed runs = %v, want no duplicates", seen)
 			}
-			at, seen = next, append(seen, flat(results[0])...)
-			if !cfg.AllowChanges && !cfg.DropLast && at.Step*at.Global >= length && len(seen) != (at.Epoch+1)*length {
-				t.Fatalf("seed %d: %d epochs had %d rows", seed, at.Epoch+1, len(seen))
+			for _, id := range seen { // each lane of web has one slot, and reads its file in order
+				fromWeb, firstInFile := id < 20_000, id%400 == 1
+				if fromWeb && !firstInFile && !slices.Contains(seen, id-1) {
+					t.Errorf("the runs delivered row %d without row %d, want no gaps within a file", id, id-1)
+				}
 			}
-			if cfg.DropLast && len(flat(results[0])) != steps*cfg.GlobalBatch {
-				t.Fatalf("seed %d: a step is short: %v", seed, results[0])
-			}
-			cfg.GlobalBatch = 1 + random.IntN(13)
-			if cfg.AllowChanges {
-				length, weight = anyOf(random, length, 30, 47), anyOf(random, weight, 1, 3)
-			}
-		}
-		slices.Sort(seen)
-		if len(slices.Compact(slices.Clone(seen))) != len(seen) {
-			t.Errorf("seed %d: rows came twice: %v", seed, seen)
-		}
-		for _, id := range seen { // each lane of web has one slot, and reads its file in order
-			if id < 20_000 && id%400 != 1 && !slices.Contains(seen, id-1) {
-				t.Errorf("seed %d: row %d was left out", seed, id-1)
-			}
-		}
+		})
 	}
 }
 
-// resumed returns the cursor that a pipeline with another global batch has, some steps after a resume.
-func resumed(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, global int, from sampler.Cursor, steps int) sampler.Cursor {
+// readAfterResume resumes on size ranks, and returns the rows of the next steps and the cursor after them.
+func readAfterResume(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, size int, from sampler.Cursor, steps int) ([][][]int, sampler.Cursor) {
+	t.Helper()
+	w := resumedWorld(t, d, cfg, size, from)
+	defer w.close()
+	return w.run(steps)
+}
+
+// cursorAfterResume resumes with the given global batch size, and returns the cursor after the given number of
+// steps. It reads no rows.
+func cursorAfterResume(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, global int, from sampler.Cursor, steps int) sampler.Cursor {
 	t.Helper()
 	cfg.GlobalBatch = global
 	w := newWorld(t, d, cfg, 1)
 	defer w.close()
 	if err := w.resume(from); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	return w.ranks[0].Cursor(batch.Step{Epoch: w.epoch, Index: w.skip + steps - 1})
 }
 
+// A cursor's order records a new global batch size only if necessary. After 5 steps of 4 rows, a size of 20 needs no
+// record, since it is a multiple of the 4 slots and a step begins at row 20. A size of 7 needs one.
 func TestStreamRecordsOnlyBatchesThatNeedIt(t *testing.T) {
 	d := newCorpus(t, 1, 40, 40).stream(pipeline.Streaming{Length: 100}, once)
-	for _, cfg := range []pipeline.Config{{}, {DropLast: true}, {Tail: sampler.Drop}} {
-		saved := resumed(t, d, cfg, 4, sampler.Cursor{}, 5)
-		if fitting := resumed(t, d, cfg, 20, saved, 0); fitting.Order != saved.Order || fitting.Step != 1 {
-			t.Errorf("a multiple of the slots goes on with %+v", fitting)
-		}
-		other := resumed(t, d, cfg, 7, saved, 0)
-		if !strings.HasPrefix(other.Order, "stream/2 ") || other.Step != 3 {
-			t.Errorf("another batch goes on with %+v", other)
-		}
-		if again := resumed(t, d, cfg, 7, other, 0); again != other {
-			t.Errorf("a second resume gives %+v, want %+v", again, other)
-		}
-		if back := resumed(t, d, cfg, 4, resumed(t, d, cfg, 9, other, 0), 0); back != saved {
-			t.Errorf("batches that had no step leave %+v, want %+v", back, saved)
-		}
-		cfg.GlobalBatch = 7
-		early, edited := other, other
-		early.Step--
-		edited.Global = 8
-		wantText(t, newWorld(t, d, cfg, 1).resume(early), "settings were changed at that point")
-		wantText(t, newWorld(t, d, cfg, 1).resume(edited), "its global batch size (8) is not the one that its sampling order was created for")
+	for name, cfg := range map[string]pipeline.Config{"default": {}, "DropLast": {DropLast: true}, "Drop": {Tail: sampler.Drop}} {
+		t.Run(name, func(t *testing.T) {
+			saved := cursorAfterResume(t, d, cfg, 4, sampler.Cursor{}, 5)
+			if aligned := cursorAfterResume(t, d, cfg, 20, saved, 0); aligned.Order != saved.Order || aligned.Step != 1 {
+				t.Errorf("cursor after resuming with global batch size 20 = %+v, want step 1 and the unchanged order %q", aligned, saved.Order)
+			}
+			unaligned := cursorAfterResume(t, d, cfg, 7, saved, 0)
+			if !strings.HasPrefix(unaligned.Order, "stream/2 ") || unaligned.Step != 3 {
+				t.Errorf("cursor after resuming with global batch size 7 = %+v, want step 3 and an order in format stream/2", unaligned)
+			}
+			if again := cursorAfterResume(t, d, cfg, 7, unaligned, 0); again != unaligned {
+				t.Errorf("cursor after resuming again with global batch size 7 = %+v, want %+v", again, unaligned)
+			}
+			if back := cursorAfterResume(t, d, cfg, 4, cursorAfterResume(t, d, cfg, 9, unaligned, 0), 0); back != saved {
+				t.Errorf("cursor after resuming with global batch sizes 7, 9 and 4 without a step = %+v, want the original %+v", back, saved)
+			}
+			cfg.GlobalBatch = 7
+			beforeChange, wrongSize := unaligned, unaligned
+			beforeChange.Step--
+			wrongSize.Global = 8
+			wantText(t, newWorld(t, d, cfg, 1).resume(beforeChange), "settings were changed at that point")
+			wantText(t, newWorld(t, d, cfg, 1).resume(wrongSize), "its global batch size (8) is not the one that its sampling order was created for")
+		})
 	}
 }
 
-// After a ramp, the state is small, and a later step in it skips just the steps between.
+// After a batch size ramp-up, the cursor is still small, and increasing its Step skips exactly that many steps.
 func TestStreamAfterARamp(t *testing.T) {
 	d := newCorpus(t, 1, 40, 40, 40, 40).stream(pipeline.Streaming{}, once)
 	var at sampler.Cursor
 	for global := 4; global < 105; global++ {
-		at = resumed(t, d, pipeline.Config{}, global, at, 2)
+		at = cursorAfterResume(t, d, pipeline.Config{}, global, at, 2)
 	}
 	if len(at.Order) > 6000 {
-		t.Errorf("the order has %d bytes", len(at.Order))
+		t.Errorf("Cursor.Order after 100 changes of the batch size has %d bytes, want at most 6000", len(at.Order))
 	}
-	var steps [2][][][]int
-	for i := range steps {
-		w := newWorld(t, d, pipeline.Config{GlobalBatch: 10}, 1)
-		from := resumed(t, d, pipeline.Config{}, 10, at, 0)
-		from.Step += 3 * i
-		if err := w.resume(from); err != nil {
-			t.Fatal(err)
-		}
-		steps[i], _ = w.run(5 - 3*i)
-	}
-	if !reflect.DeepEqual(steps[0][3:], steps[1]) {
-		t.Errorf("after skipping, the rows are %v, want %v", steps[1], steps[0][3:])
+	cfg := pipeline.Config{GlobalBatch: 10}
+	from := cursorAfterResume(t, d, cfg, cfg.GlobalBatch, at, 0)
+	all, _ := readAfterResume(t, d, cfg, 1, from, 5)
+	from.Step += 3
+	if got, _ := readAfterResume(t, d, cfg, 1, from, 2); !reflect.DeepEqual(got, all[3:]) {
+		t.Errorf("rows after skipping 3 steps = %v, want %v", got, all[3:])
 	}
 }
 
@@ -132,36 +138,38 @@ func TestStreamAfterARamp(t *testing.T) {
 func TestStreamAccumulatesAtAnyBatch(t *testing.T) {
 	corpus := newCorpus(t, 1, 40, 40, 40, 40)
 	for seed := range streamCases(t, 80) {
-		random := rand.New(rand.NewPCG(seed, 5))
-		d := corpus.stream(pipeline.Streaming{Length: 30 + random.IntN(60)}, once)
-		at := resumed(t, d, pipeline.Config{}, 4, sampler.Cursor{}, 1+random.IntN(6))
-		size, k := 1+random.IntN(4), 2+random.IntN(3)
-		global := size*k + random.IntN(20)
-		w := newWorld(t, d, pipeline.Config{GlobalBatch: global, Accumulation: k}, size)
-		if err := w.resume(at); err != nil {
-			t.Fatal(err)
-		}
-		seen := map[int]bool{}
-		for rank, p := range w.ranks {
-			most := (sampler.PerRank(global, size, rank) + k - 1) / k
-			for epoch, skip := w.epoch, w.skip; epoch < 5; epoch, skip = epoch+1, 0 {
-				for step := range p.Plan().Epoch(epoch, skip) {
-					if len(step.Samples) < 1 || len(step.Samples) > most {
-						t.Fatalf("seed %d: a batch has %d rows, and may have %d", seed, len(step.Samples), most)
-					}
-					for _, sample := range step.Samples[:step.Rows()] {
-						if seen[sample] {
-							t.Fatalf("seed %d: sample %x came twice", seed, sample)
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 5))
+			d := corpus.stream(pipeline.Streaming{Length: 30 + random.IntN(60)}, once)
+			at := cursorAfterResume(t, d, pipeline.Config{}, 4, sampler.Cursor{}, 1+random.IntN(6))
+			size, accumulation := 1+random.IntN(4), 2+random.IntN(3)
+			global := size*accumulation + random.IntN(20)
+			w := newWorld(t, d, pipeline.Config{GlobalBatch: global, Accumulation: accumulation}, size)
+			if err := w.resume(at); err != nil {
+				t.Fatalf("resuming failed: %v", err)
+			}
+			seen := map[int]bool{}
+			for rank, p := range w.ranks {
+				maxRows := (sampler.PerRank(global, size, rank) + accumulation - 1) / accumulation
+				for epoch, skip := w.epoch, w.skip; epoch < 5; epoch, skip = epoch+1, 0 {
+					for step := range p.Plan().Epoch(epoch, skip) {
+						if len(step.Samples) < 1 || len(step.Samples) > maxRows {
+							t.Fatalf("a planned batch has %d rows, want 1 to %d", len(step.Samples), maxRows)
 						}
-						seen[sample] = true
+						for _, sample := range step.Samples[:step.Rows()] {
+							if seen[sample] {
+								t.Fatalf("sample %x was planned twice, want once", sample)
+							}
+							seen[sample] = true
+						}
 					}
 				}
 			}
-		}
-		taken := w.ranks[0].Sampler().Order.(*sampler.Endless).Deal(0, 0, 1, sampler.Pad).Taken(5, 0)[0]
-		if 4*at.Step+len(seen) != taken {
-			t.Errorf("seed %d: %d rows came, and the lanes have given %d", seed, 4*at.Step+len(seen), taken)
-		}
-		w.close()
+			taken := w.ranks[0].Sampler().Order.(*sampler.Endless).Deal(0, 0, 1, sampler.Pad).Taken(5, 0)[0]
+			if 4*at.Step+len(seen) != taken {
+				t.Errorf("5 epochs planned %d rows, want the %d rows taken from the lanes", 4*at.Step+len(seen), taken)
+			}
+			w.close()
+		})
 	}
 }

@@ -43,31 +43,31 @@ func TestStreamChanges(t *testing.T) {
 			for i := range results {
 				w := newWorld(t, d, cfg, 1+i+random.IntN(3))
 				if err := w.resume(at); err != nil {
-					t.Fatalf("seed %d: %v", seed, err)
+					t.Fatalf("seed %d: resuming failed: %v", seed, err)
 				}
 				results[i], next = w.run(72 / cfg.GlobalBatch)
 				w.close()
 				at.Bookmarks = ""
 			}
 			if !reflect.DeepEqual(results[0], results[1]) {
-				t.Fatalf("seed %d: with and without bookmarks, the rows are %v", seed, results)
+				t.Fatalf("seed %d: rows after resuming without bookmarks = %v, want %v as with bookmarks", seed, results[1], results[0])
 			}
 			for k, name := range []string{"web", "code", "books"} {
 				n := len(slices.DeleteFunc(flat(results[0]), func(id int) bool { return id/10_000 != k }))
 				if miss := float64(n) - 72*shares[name]/sum; miss < -3 || miss > 3 {
-					t.Errorf("seed %d: %s has %d of 72 rows, with the weights %v", seed, name, n, shares)
+					t.Errorf("seed %d: source %s supplied %d of 72 rows with weights %v, want %.1f ± 3", seed, name, n, shares, 72*shares[name]/sum)
 				}
 			}
 			at, seen = next, append(seen, flat(results[0])...)
 		}
 		slices.Sort(seen)
 		if len(slices.Compact(slices.Clone(seen))) != len(seen) {
-			t.Errorf("seed %d: rows came twice: %v", seed, seen)
+			t.Errorf("seed %d: rows of all resumed runs = %v, want no duplicates", seed, seen)
 		}
 		// Each lane of web has one file and one slot, and reads it in order.
 		for _, id := range seen {
 			if id < 10_000 && id%150 != 1 && !slices.Contains(seen, id-1) {
-				t.Errorf("seed %d: row %d was left out", seed, id-1)
+				t.Errorf("seed %d: the runs delivered row %d without row %d, want no gaps within a file", seed, id, id-1)
 			}
 		}
 	}
@@ -85,12 +85,12 @@ func TestStreamJoinsAMixture(t *testing.T) {
 	cfg.AllowChanges = true
 	w := newWorld(t, mixed, cfg, 2)
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	steps, later := w.run(20)
 	got := slices.DeleteFunc(flat(steps), func(id int) bool { return id > 1000 })
 	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(flat(want)))) {
-		t.Errorf("in the mixture, the stream goes on with %v, want %v", got, want)
+		t.Errorf("rows of the stream after resuming in a mixture = %v, want %v", got, want)
 	}
 	w.skip = 9
 	_, _, err := w.try(1)
@@ -117,9 +117,9 @@ func TestStreamResumesFromAnotherRoot(t *testing.T) {
 	wantText(t, of("*/*.gz").resume(at), "recent/part-000")
 	w := of("old")
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	if got, _ := w.run(50); !reflect.DeepEqual(got, want) {
-		t.Errorf("the rows are %v, want %v", got, want)
+		t.Errorf("rows after resuming = %v, want %v", got, want)
 	}
 }

@@ -35,10 +35,11 @@ func TestTransformOfFilesWithOtherColumns(t *testing.T) {
 				}
 			}
 			if column == "x" && !slices.Equal(got, []int64{1, 2}) {
-				t.Errorf("%s: x is %v, with the error %v", later, got, failure)
+				t.Errorf("%s: reading column x gave %v and error %v, want [1 2]", later, got, failure)
 			}
 			if column == "y" && (failure == nil || !strings.Contains(failure.Error(), "b.jsonl") || !strings.Contains(failure.Error(), "Options.Types") && !strings.Contains(failure.Error(), "Options.Columns")) {
-				t.Errorf("%s: y is %v, with the error %v", later, got, failure)
+				t.Errorf("%s: reading column y gave %v and error %v, want an error that names b.jsonl and either Options.Types or Options.Columns",
+					later, got, failure)
 			}
 		}
 	}

@@ -181,11 +181,11 @@ func (w *world) run(n int) ([][][]int, sampler.Cursor) {
 	w.t.Helper()
 	steps, cursors, err := w.try(n)
 	if err != nil {
-		w.t.Fatal(err)
+		w.t.Fatalf("reading steps failed: %v", err)
 	}
 	joined, err := pipeline.JoinCursors(cursors...)
 	if err != nil {
-		w.t.Fatal(err)
+		w.t.Fatalf("JoinCursors failed: %v", err)
 	}
 	return steps, joined
 }

@@ -112,7 +112,7 @@ func TestStreamDropsEverything(t *testing.T) {
 
 	last := c.stream(pipeline.Streaming{}, func(id int) int { return id / 80 })
 	if steps, _ := newWorld(t, last, pipeline.Config{GlobalBatch: 2}, 2).run(3); !slices.Equal(flat(steps), slices.Repeat([]int{80}, 6)) {
-		t.Errorf("a filter that leaves one row gives %v", steps)
+		t.Errorf("steps with a filter that keeps only row 80 = %v, want that row 6 times", steps)
 	}
 }
 
@@ -130,7 +130,7 @@ func TestStreamNoticesAnotherTransform(t *testing.T) {
 		_, at := of(once).run(35)
 		w := of(other)
 		if err := w.resume(at); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		_, _, err := w.try(1)
 		wantText(t, err, "output of transform tokenize has changed", "part-00")
@@ -149,7 +149,7 @@ func TestStreamNoticesOtherTokens(t *testing.T) {
 	_, at := of(2).run(3)
 	w := of(3)
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	_, _, err := w.try(1)
 	wantText(t, err, "pipeline_test.TestStreamNoticesOtherTokens", "has changed for the shuffle window")
@@ -194,15 +194,16 @@ func TestStreamSkipsBadRowsAndLostFiles(t *testing.T) {
 	rest, _ := w.run(2*61 - 3)
 	left := slices.Concat(c.ids[:40], c.ids[60:], []int{81})
 	if got := flat(append(first, rest...)); !slices.Equal(got, slices.Concat(left, left)) || skipped.Load() != 3 {
-		t.Errorf("with %d skipped, the rows are %v", skipped.Load(), got)
+		t.Errorf("reading reported %d skips and gave rows %v, want 3 skips and %v", skipped.Load(), got, slices.Concat(left, left))
 	}
 	wantText(t, newWorld(t, of(0), cfg, 1).resume(at), "part-002.jsonl.gz is missing", "Options.SkipBad")
 	resumed := newWorld(t, of(3), cfg, 1)
 	if err := resumed.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	if got, _ := resumed.run(len(rest)); !reflect.DeepEqual(got, rest) || !resumed.warned("part-002") {
-		t.Errorf("without the lost file, a resumed run has %v, want %v", got, rest)
+		t.Errorf("resuming without the lost file gave rows %v and warnings %q, want %v and a warning about part-002",
+			got, resumed.warnings, rest)
 	}
 }
 
@@ -221,7 +222,8 @@ func TestStreamWarnsOfTooFewFiles(t *testing.T) {
 		w := newWorld(t, newCorpus(t, 1, c.counts...).stream(pipeline.Streaming{Lanes: c.lanes}, once), pipeline.Config{GlobalBatch: 4}, c.size)
 		w.run(1)
 		if w.warned(c.want) != (c.want != "") {
-			t.Errorf("%+v: the warnings are %q", c, w.warnings)
+			t.Errorf("reading files of %v rows with %d lanes on %d ranks warned %q, want %q (empty means no warning)",
+				c.counts, c.lanes, c.size, w.warnings, c.want)
 		}
 	}
 }
@@ -237,7 +239,7 @@ func TestStreamWarnsOfEarlyRepeats(t *testing.T) {
 		w := newWorld(t, newCorpus(t, 1, 300, 300).stream(pipeline.Streaming{}, keep), pipeline.Config{GlobalBatch: 16}, 1)
 		w.run(50)
 		if w.warned("repeated long before") != uneven {
-			t.Errorf("the warnings are %q", w.warnings)
+			t.Errorf("warnings after 50 steps = %q, want a warning about early repeats: %t", w.warnings, uneven)
 		}
 	}
 }
@@ -286,7 +288,7 @@ func FuzzStreamCursor(f *testing.F) {
 		for step := range p.Plan().Epoch(epoch, skip) {
 			again := p.Cursor(step)
 			if _, _, err := p.Resume(again); err != nil || slices.Min(step.Samples) < 0 {
-				t.Fatal(fmt.Sprint(step, again, err))
+				t.Fatalf("Resume(%+v) after step %+v returned %v, want no error and no negative samples", again, step, err)
 			}
 			break
 		}
@@ -309,14 +311,14 @@ func TestStreamSkipsADamagedImage(t *testing.T) {
 	cfg.Skipped = func(err error) { skipped = append(skipped, err) }
 	for b, err := range openSet(t, pipeline.Stream(dir, pipeline.Streaming{Length: 30}), cfg).Epoch(t.Context(), 0, 0) {
 		if err != nil {
-			t.Fatal(err)
+			t.Fatalf("Epoch failed: %v", err)
 		}
 		if len(b.Column("image").Data) != 3*4*4*3 {
-			t.Fatalf("a batch has the images %v", b.Column("image").Field)
+			t.Fatalf("decoded image column %v has %d bytes, want %d", b.Column("image").Field, len(b.Column("image").Data), 3*4*4*3)
 		}
 	}
 	if len(skipped) != 1 {
-		t.Errorf("in 5 passes, these rows were skipped: %v", skipped)
+		t.Errorf("rows reported as skipped in 5 passes = %v, want exactly one", skipped)
 	}
 }
 
@@ -332,13 +334,13 @@ func TestStreamResumesWithoutAnyFile(t *testing.T) {
 		}
 		w := newWorld(t, d, pipeline.Config{GlobalBatch: 4}, 2)
 		if err := w.resume(at); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		steps, _ := w.run(60)
 		got := slices.Compact(slices.Sorted(slices.Values(flat(steps))))
 		want := slices.DeleteFunc(c.ids, func(id int) bool { return id == 0 || slices.Contains(lost, id/10) }) // 0 looks like padding
 		if !slices.Equal(got, want) {
-			t.Errorf("without the files %v, the rows are %v", lost, got)
+			t.Errorf("rows read without the files %v = %v, want %v", lost, got, want)
 		}
 	}
 }
@@ -349,17 +351,17 @@ func TestStreamNoticesOtherStoredRows(t *testing.T) {
 	_, at := newWorld(t, d, pipeline.Config{}, 1).run(5)
 	whole := openSet(t, d, pipeline.Config{Options: shards.Options{Whole: true}})
 	if _, _, err := whole.Resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("Resume failed: %v", err)
 	}
 	for _, err := range whole.Epoch(t.Context(), 0, 5) {
 		if err != nil {
-			t.Errorf("the same rows in another form: %v", err)
+			t.Errorf("reading after resuming with Options.Whole returned %v, want no error", err)
 		}
 		break
 	}
 	transformed := newWorld(t, c.stream(pipeline.Streaming{}, once), pipeline.Config{}, 1)
 	if err := transformed.resume(whole.Cursor(batch.Step{Index: 5})); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	_, _, err := transformed.try(1)
 	wantText(t, err, "has changed for the shuffle window")
@@ -367,7 +369,7 @@ func TestStreamNoticesOtherStoredRows(t *testing.T) {
 	os.Rename(newCorpus(t, 51, 20).file(0), c.file(0))
 	w := newWorld(t, d, pipeline.Config{}, 1)
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	_, _, err = w.try(1)
 	wantText(t, err, "part-000", "changed since they were last read")

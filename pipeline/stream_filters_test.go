@@ -73,26 +73,28 @@ func TestSelectiveFiltersGiveFullRows(t *testing.T) {
 		first, at := w.run(20)
 		rest, _ := w.run(100)
 		if padding := paddingOf(slices.Concat(first, rest), 256); padding > 0.02 || w.warned("padding") {
-			t.Errorf("%s: %.1f %% is padding, with the warnings %q", strategy, 100*padding, w.warnings)
+			t.Errorf("%s: packing gave %.1f%% padding and warnings %q, want at most 2%% and no warning about padding",
+				strategy, 100*padding, w.warnings)
 		}
 		checkNoRepeats(t, slices.Concat(first, rest[:30]))
 
 		w = newWorld(t, d, cfg, 2)
 		if err := w.resume(at); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		if again, _ := w.run(100); !reflect.DeepEqual(again, rest) {
-			t.Errorf("%s: a resumed run has other rows", strategy)
+			t.Errorf("%s: rows after resuming = %v, want %v", strategy, again, rest)
 		}
 
 		// A run of the first format keeps its windows.
 		w = newWorld(t, d, cfg, 1)
 		if err := w.resume(inFirstFormat(begin)); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		old, _ := w.run(100)
 		if padding := paddingOf(old, 256); padding < 0.05 || !w.warned("start a new run to reduce the padding") {
-			t.Errorf("%s: in the first format, %.1f %% is padding, with the warnings %q", strategy, 100*padding, w.warnings)
+			t.Errorf("%s: resuming from the first state format gave %.1f%% padding and warnings %q, want at least 5%% and advice to start a new run",
+				strategy, 100*padding, w.warnings)
 		}
 	}
 }
@@ -105,7 +107,7 @@ func TestFiltersKeepTheSharesOfTokens(t *testing.T) {
 	tokens := flat(steps)
 	share := float64(len(slices.DeleteFunc(slices.Clone(tokens), func(token int) bool { return token/100 >= 100_000 }))) / float64(len(tokens))
 	if math.Abs(share-0.5) > 0.01 {
-		t.Errorf("the filtered source has %.1f %% of the tokens", 100*share)
+		t.Errorf("the filtered source supplied %.1f%% of the tokens, want 49%% to 51%%", 100*share)
 	}
 }
 
@@ -114,7 +116,7 @@ func TestPaddingThatRemainsHasAWarning(t *testing.T) {
 	for want, s := range map[string]pipeline.Streaming{"reduce Streaming.Lanes": {}, "Streaming.Window": {Window: 100}} {
 		w := newWorld(t, c.stream(s, oneIn(100)).Pack(pipeline.Packing{Length: 128}), pipeline.Config{GlobalBatch: 2}, 1)
 		if w.run(30); !w.warned("padding") || !w.warned(want) {
-			t.Errorf("the warnings are %q, want one with %q", w.warnings, want)
+			t.Errorf("packing a filtered stream warned %q, want a warning about padding that contains %q", w.warnings, want)
 		}
 	}
 }
@@ -142,7 +144,7 @@ func TestRareFilterAfterTheFirstFormatRepeatsNothing(t *testing.T) {
 			t.Run(fmt.Sprintf("step %d, without each %dth", i, n), func(t *testing.T) {
 				w := newWorld(t, data(without(n)), cfg, 1)
 				if err := w.resume(inFirstFormat(at)); err != nil {
-					t.Fatal(err)
+					t.Fatalf("resuming failed: %v", err)
 				}
 				after, _ := w.run(3)
 				checkNoRepeats(t, slices.Concat(before, after))
@@ -158,7 +160,7 @@ func checkNoRepeats(t *testing.T, steps [][][]int) {
 	for i, step := range steps {
 		for _, value := range slices.Concat(step...) {
 			if seen[value] {
-				t.Fatalf("%d has come again in step %d", value, i)
+				t.Fatalf("value %d was repeated in step %d, want each value once", value, i)
 			}
 			seen[value] = true
 		}
@@ -203,7 +205,7 @@ func TestStreamGoesOnAfterChanges(t *testing.T) {
 			blocked, length := 1<<30, 64
 			all, cursors, err := newWorld(t, data(blocked, length), cfg, 1+random.IntN(3)).try(3 + random.IntN(6))
 			if err != nil {
-				t.Fatal(err)
+				t.Fatalf("reading steps failed: %v", err)
 			}
 			// The first format has no bookmark for a section that has just begun, so one blocked document there goes unseen.
 			rare := 50
@@ -215,7 +217,7 @@ func TestStreamGoesOnAfterChanges(t *testing.T) {
 			}
 			at, err := pipeline.JoinCursors(cursors...)
 			if err != nil {
-				t.Fatal(err)
+				t.Fatalf("JoinCursors failed: %v", err)
 			}
 			for range 3 {
 				blocked = anyOf(random, blocked, 2+random.IntN(5), rare)
@@ -227,7 +229,7 @@ func TestStreamGoesOnAfterChanges(t *testing.T) {
 				alone := newWorld(t, d, cfg, 1)
 				w := newWorld(t, d, cfg, 2+random.IntN(3))
 				if err := errors.Join(alone.resume(at), w.resume(at)); err != nil {
-					t.Fatal(err)
+					t.Fatalf("resuming failed: %v", err)
 				}
 				want, _ := alone.run(n + 3)
 				var steps [][][]int
@@ -236,19 +238,19 @@ func TestStreamGoesOnAfterChanges(t *testing.T) {
 				cfg.AllowChanges = false // later resumes need no option
 				later := newWorld(t, d, cfg, 1+random.IntN(3))
 				if err := later.resume(at); err != nil {
-					t.Fatal(err)
+					t.Fatalf("resuming failed: %v", err)
 				}
 				var more [][][]int
 				more, at = later.run(3)
 				if steps = append(steps, more...); !reflect.DeepEqual(steps, want) {
-					t.Fatalf("on several ranks the steps are %v, and on one %v", steps, want)
+					t.Fatalf("steps after resuming on several ranks = %v, want %v as on one rank", steps, want)
 				}
 				for _, id := range flat(steps) {
 					if isPacked {
 						id /= 100
 					}
 					if id%blocked == 0 {
-						t.Fatalf("document %d is blocked, and has come", id)
+						t.Fatalf("the run delivered document %d, want all multiples of %d filtered out", id, blocked)
 					}
 				}
 				all = append(all, steps...)
@@ -268,11 +270,11 @@ func TestChangeOfAnEarlierFormatLeavesOutOneWindowALane(t *testing.T) {
 		before, at := newWorld(t, c.stream(s, once).Pack(pipeline.Packing{Length: 64}), cfg, 2).run(15)
 		w := newWorld(t, c.stream(s, once).Pack(pipeline.Packing{Length: 128}), cfg, 2)
 		if err := w.resume(format(at)); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		after, at := w.run(46) // the second pass would begin next
 		if consumed, _ := pipeline.Consumed(at); consumed[0].LeftOut != -1 {
-			t.Errorf("%d documents are said to be left out", consumed[0].LeftOut)
+			t.Errorf("Consumed reports LeftOut = %d, want -1 (unknown)", consumed[0].LeftOut)
 		}
 		missing := map[int]bool{}
 		for _, id := range c.ids {
@@ -282,7 +284,8 @@ func TestChangeOfAnEarlierFormatLeavesOutOneWindowALane(t *testing.T) {
 			delete(missing, token/100)
 		}
 		if len(missing) >= lanes*window || !w.warned("skips the rest of its current shuffle window") {
-			t.Errorf("%v are missing, and the warnings are %q", slices.Sorted(maps.Keys(missing)), w.warnings)
+			t.Errorf("resuming skipped documents %v and warned %q, want fewer than %d skipped and a warning about the shuffle window",
+				slices.Sorted(maps.Keys(missing)), w.warnings, lanes*window)
 		}
 	}
 }
@@ -296,10 +299,10 @@ func TestAllowChangesWithoutAChange(t *testing.T) {
 	want, wantAt := unbroken.run(20)
 	w := newWorld(t, d, cfg, 2)
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	if got, at := w.run(20); !reflect.DeepEqual(got, want) || at != wantAt || len(w.warnings) > 0 {
-		t.Errorf("the run goes on with other rows, the cursor %v in place of %v, or the warnings %q", at, wantAt, w.warnings)
+		t.Errorf("resuming gave rows %v, cursor %v and warnings %q; want %v, %v and no warnings", got, at, w.warnings, want, wantAt)
 	}
 }
 
@@ -310,7 +313,7 @@ func TestChangeNeedsAllRanks(t *testing.T) {
 	cfg := pipeline.Config{GlobalBatch: 4}
 	steps, cursors, err := newWorld(t, c.stream(s, once).Pack(packing), cfg, 2).try(15)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("reading steps failed: %v", err)
 	}
 	blocked := steps[14][3][0] / 100 // rank 1 has it
 	d := c.stream(s, func(id int) int { return min(1, max(id-blocked, blocked-id)) }).Pack(packing)
@@ -340,14 +343,14 @@ func TestChangeNeedsAllRanks(t *testing.T) {
 		_, err = goOn(d, changed, rank)
 		wantText(t, err, "saved states of all ranks", "Config.AllowChanges")
 		if _, err = goOn(d, changed.WithBookmarks("own"), rank); err != nil {
-			t.Errorf("a rank that continues itself: %v", err)
+			t.Errorf("resuming rank %d from its own cursor returned %v, want no error", rank, err)
 		}
 	}
 
 	cfg.AllowChanges = true
 	w := newWorld(t, d, cfg, 1)
 	if err := w.resume(joined); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	w.run(1)
 	w.skip = 0
@@ -363,7 +366,7 @@ func TestTransformThatRemembersIsNoChange(t *testing.T) {
 	var rows atomic.Int64
 	w := newWorld(t, c.stream(s, func(int) int { return min(1, int(rows.Add(1)%7)) }).Pack(packing), cfg, 1)
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	_, _, err := w.try(1)
 	wantText(t, err, "make the transform stateless")
@@ -391,14 +394,14 @@ func TestRepairedFileMovesNoOther(t *testing.T) {
 	for _, cfg.AllowChanges = range []bool{true, false} {
 		w := newWorld(t, d, cfg, 3)
 		if err := w.resume(at); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		var after [][][]int
 		after, at = w.run(130)
 		before = append(before, after...)
 	}
 	if got := slices.Sorted(slices.Values(flat(before))); !slices.Equal(got, c.ids) {
-		t.Errorf("the pass has given %v", got)
+		t.Errorf("sorted rows of the pass = %v, want %v", got, c.ids)
 	}
 }
 
@@ -411,10 +414,10 @@ func TestFileReplacedByAShorterOne(t *testing.T) {
 	for _, at := range []sampler.Cursor{at, inFirstFormat(at)} {
 		w := newWorld(t, d, cfg, 1)
 		if err := w.resume(at); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		if steps, _ := w.run(1); !slices.Equal(flat(steps), []int{101, 102, 103, 104, 105}) {
-			t.Errorf("the run goes on with %v", steps)
+			t.Errorf("first step after resuming = %v, want rows 101 to 105", steps)
 		}
 	}
 }
@@ -428,11 +431,11 @@ func TestChangeAfterSkipping(t *testing.T) {
 	d := c.stream(s, without(5)).Pack(packing)
 	w := newWorld(t, d, cfg, 1)
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	want, _ := w.run(30)
 	if w.warned("skipped steps") {
-		t.Errorf("without a skip, the warnings are %q", w.warnings)
+		t.Errorf("resuming without a skip warned %q, want no warning about skipped steps", w.warnings)
 	}
 	checkNoRepeats(t, slices.Concat(before, want))
 	for ranks, skipped := range []int{1, 20} {
@@ -440,10 +443,11 @@ func TestChangeAfterSkipping(t *testing.T) {
 		later.Step += skipped
 		w := newWorld(t, d, cfg, 1+ranks)
 		if err := w.resume(later); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		if got, _ := w.run(10); !reflect.DeepEqual(got, want[skipped:][:10]) || !w.warned("skipped steps") {
-			t.Errorf("after %d skipped steps, the run goes on with %v, and the warnings are %q", skipped, got, w.warnings)
+			t.Errorf("skipping %d steps gave rows %v and warnings %q, want %v and a warning about skipped steps",
+				skipped, got, w.warnings, want[skipped:][:10])
 		}
 	}
 }
@@ -454,16 +458,16 @@ func TestLanesThatMayHaveChanged(t *testing.T) {
 	cfg := pipeline.Config{GlobalBatch: 16}
 	_, cursors, err := newWorld(t, d, cfg, 2).try(3)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("reading steps failed: %v", err)
 	}
 	own := withoutRecords(cursors[0]).WithBookmarks("0:allowed")
 	wantText(t, newWorld(t, d, cfg, 2).resume(own), "may have changed", "all ranks", "Config.AllowChanges")
 
 	w := newWorld(t, d, cfg, 2)
 	if err := w.resume(own.WithBookmarks(withoutRecords(cursors[1]).Bookmarks)); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	if _, at := w.run(1); strings.Contains(at.Bookmarks, "allowed") {
-		t.Errorf("all ranks have said that nothing has changed, and the bookmarks are %s", at.Bookmarks)
+		t.Errorf("bookmarks after all ranks reported no change = %q, want them not to contain %q", at.Bookmarks, "allowed")
 	}
 }

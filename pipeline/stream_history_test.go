@@ -166,7 +166,7 @@ func (h *history) resumed(ranks int, allowChanges bool) *world {
 	cfg.AllowChanges = allowChanges
 	w := newWorld(h.t, h.data(), cfg, ranks)
 	if err := w.resume(h.at); err != nil {
-		h.t.Fatal(err)
+		h.t.Fatalf("resuming failed: %v", err)
 	}
 	return w
 }
@@ -195,12 +195,12 @@ func (h *history) period() {
 			h.at, _ = pipeline.JoinCursors(cursors...)
 		}
 		if w.warned("may be repeated") {
-			h.t.Fatalf("with the cursors of all ranks, the warnings are %q", w.warnings)
+			h.t.Fatalf("resuming from the cursors of all ranks warned %q, want no warning about repeats", w.warnings)
 		}
 		w.close()
 	}
 	if !reflect.DeepEqual(got, want) {
-		h.t.Fatalf("with a resume after %d steps, the rows are %v, and without it %v", first, got, want)
+		h.t.Fatalf("rows with a resume after %d steps = %v, want %v as without a resume", first, got, want)
 	}
 	h.note(got)
 }
@@ -209,7 +209,7 @@ func (h *history) note(steps [][][]int) {
 	for _, token := range flat(steps) {
 		d, position := documentOf(token)
 		if slices.Contains(h.seen[d], position) {
-			h.t.Fatalf("token %d of %+v has come twice", position, d)
+			h.t.Fatalf("token %d of document %+v was delivered twice, want once", position, d)
 		}
 		h.seen[d] = append(h.seen[d], position)
 	}
@@ -229,7 +229,7 @@ func (h *history) finish() []pipeline.Consumption {
 		h.note(steps)
 		all, err := pipeline.Consumed(at)
 		if err != nil {
-			h.t.Fatal(err)
+			h.t.Fatalf("Consumed failed: %v", err)
 		}
 		isOver := true
 		for i, passes := range begun {
@@ -239,7 +239,7 @@ func (h *history) finish() []pipeline.Consumption {
 			return all
 		}
 	}
-	h.t.Fatal("the passes never end")
+	h.t.Fatal("reading reached its step limit, want the stream to finish its passes first")
 	return nil
 }
 
@@ -261,13 +261,13 @@ func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
 				continue
 			}
 			if incomplete > 0 && (s.isExact || s.namesInputs && came == 0) {
-				h.t.Errorf("row %d is lost in pass %d, after %d tokens", id, pass, came)
+				h.t.Errorf("row %d is incomplete in pass %d: got %d tokens, want all of its tokens", id, pass, came)
 			}
 			lost += incomplete
 		}
 	}
 	if consumed.LeftOut < lost || consumed.LeftOut > lostOfAny && s.Lanes == 0 {
-		h.t.Errorf("%d documents are said to be left out, and %d to %d are", consumed.LeftOut, lost, lostOfAny)
+		h.t.Errorf("Consumed reports LeftOut = %d, want %d to %d", consumed.LeftOut, lost, lostOfAny)
 	}
 }
 

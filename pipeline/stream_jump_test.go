@@ -19,7 +19,7 @@ func TestChangeLeavesAllWindowsOfASection(t *testing.T) {
 	before, at := newWorld(t, data(256), cfg, 1).run(4)
 	w := newWorld(t, data(128), cfg, 1)
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	after, _ := w.run(4)
 	checkNoRepeats(t, slices.Concat(before, after))
@@ -44,7 +44,7 @@ func TestChangeLeavesTheBegunSectionOfTheFirstFormat(t *testing.T) {
 		before = append(before, step...)
 		w := newWorld(t, data(96), cfg, 1)
 		if err := w.resume(inFirstFormat(at)); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		after, _ := w.run(8)
 		checkNoRepeats(t, slices.Concat(before, after))
@@ -70,9 +70,9 @@ func TestChangeWithStaleBookmarks(t *testing.T) {
 	at.Step = 20
 	w := newWorld(t, data(32), cfg, 1)
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	if w.run(1); !w.warned("documents may be repeated or skipped") || w.warned("skipped steps") {
-		t.Errorf("the warnings are %q", w.warnings)
+		t.Errorf("resuming warned %q, want a warning about repeated or skipped documents, and none about skipped steps", w.warnings)
 	}
 }

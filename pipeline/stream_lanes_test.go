@@ -20,7 +20,7 @@ func resumedWorld(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, ranks i
 	t.Helper()
 	w := newWorld(t, d, cfg, ranks)
 	if err := w.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	return w
 }
@@ -35,7 +35,7 @@ func TestOtherLanesDivideTheRestOfThePass(t *testing.T) {
 		after, at := resumedWorld(t, data(lanes[1]), cfg, 3, at).run(185) // of the 193 that are left
 		checkNoRepeats(t, slices.Concat(before, after))
 		if consumed, err := pipeline.Consumed(at); err != nil || consumed[0].LeftOut != 0 || consumed[0].Passes != 0 {
-			t.Errorf("with the lanes %v, the run has consumed %+v, or %v", lanes, consumed, err)
+			t.Errorf("with lanes %v, Consumed = %+v, %v; want LeftOut 0, Passes 0 and no error", lanes, consumed, err)
 		}
 	}
 }
@@ -49,7 +49,8 @@ func TestLanesStayWithoutAllowChanges(t *testing.T) {
 	for _, cfg.AllowChanges = range []bool{false, true} {
 		w := resumedWorld(t, c.stream(pipeline.Streaming{Lanes: 4}, once), cfg, 1, at)
 		if got, _ := w.run(10); !reflect.DeepEqual(got, want) || !w.warned("continues to use the 2 stream lanes") {
-			t.Errorf("the rows are %v, and the warnings %q", got, w.warnings)
+			t.Errorf("resuming with Lanes 4 gave rows %v and warnings %q, want %v and a warning that the run keeps 2 lanes",
+				got, w.warnings, want)
 		}
 		at = withoutRecords(at) // which an earlier release would have continued with the same rows
 	}
@@ -82,18 +83,19 @@ func TestAdvisedLanesTransformEachDocumentAboutOnce(t *testing.T) {
 	_, at := first.run(3)
 	first.close()
 	if !first.warned("set Streaming.Lanes to 1024") {
-		t.Fatalf("the warnings are %q", first.warnings)
+		t.Fatalf("the first run warned %q, want advice to set Streaming.Lanes to 1024", first.warnings)
 	}
 	second := rank(1024, 70, 30)
 	if err := second.resume(at); err != nil {
-		t.Fatal(err)
+		t.Fatalf("resuming failed: %v", err)
 	}
 	transformed := func() int { return int(corpora[0].calls.Load() + corpora[1].calls.Load()) }
 	before := transformed()
 	steps, _ := second.run(300)
 	delivered := len(slices.DeleteFunc(flat(steps), func(token int) bool { return token%100 != 1 }))
 	if made := transformed() - before; made > 2*delivered || !second.warned("may be repeated or skipped") || second.warned("ranks share") {
-		t.Errorf("it has transformed %d documents and delivered %d, with the warnings %q", made, delivered, second.warnings)
+		t.Errorf("the resumed run transformed %d documents to deliver %d, and warned %q; want at most %d transformed, a warning about repeats, and none about shared lanes",
+			made, delivered, second.warnings, 2*delivered)
 	}
 }
 
@@ -114,7 +116,7 @@ func TestMissingCursorsGoOnNearby(t *testing.T) {
 		w := resumedWorld(t, data(9), cfg, lanes, at)
 		_, cursors, err := w.try(60)
 		if err != nil {
-			t.Fatal(err)
+			t.Fatalf("reading steps failed: %v", err)
 		}
 		documents := func(w *world) map[int]bool {
 			steps, _ := w.run(40)
@@ -137,7 +139,8 @@ func TestMissingCursorsGoOnNearby(t *testing.T) {
 			}
 		}
 		if missed > (lanes-1)*window || !nearby.warned("documents may be repeated or skipped") {
-			t.Errorf("at length %d, it has missed %d of %d documents, with the warnings %q", length, missed, len(want), nearby.warnings)
+			t.Errorf("resuming at length %d missed %d of %d documents and warned %q, want at most %d missed and a warning about skipped documents",
+				length, missed, len(want), nearby.warnings, (lanes-1)*window)
 		}
 		_, at = nearby.run(1)
 		cfg.AllowChanges = false
@@ -162,12 +165,13 @@ func TestCursorsStayBelow64KB(t *testing.T) {
 			steps, h.at = w.run(5)
 			h.note(steps)
 			if size := len(h.at.Order) + len(h.at.Bookmarks); size > 63_000 {
-				t.Errorf("the cursor has %d bytes", size)
+				t.Errorf("the cursor's order and bookmarks have %d bytes, want at most 63000", size)
 			}
 		}
 		consumed, err := pipeline.Consumed(h.at)
 		if err != nil || (consumed[0].LeftOut == 0) != s.namesInputs || w.warned("could not record them") == s.namesInputs {
-			t.Errorf("the run has consumed %+v or %v, and the warnings are %q", consumed, err, w.warnings)
+			t.Errorf("Consumed = %+v, %v with warnings %q; want no error, and both a nonzero LeftOut and a warning about unrecorded documents: %t",
+				consumed, err, w.warnings, !s.namesInputs)
 		}
 	}
 }
@@ -190,7 +194,7 @@ func TestKeptColumnsBoundWhatALaneHolds(t *testing.T) {
 	w := newWorld(t, d, pipeline.Config{GlobalBatch: 1, Workers: 2}, 1)
 	steps, _ := w.run(5)
 	if made.Load() > 300 {
-		t.Errorf("for %d tokens, it has made %d MiB", len(flat(steps)), made.Load())
+		t.Errorf("reading %d tokens made the transform produce %d MiB, want at most 300 MiB", len(flat(steps)), made.Load())
 	}
 }
 
@@ -207,7 +211,7 @@ func TestLongDocumentsCanBeDroppedFromAResumeOn(t *testing.T) {
 	after, _ := resumedWorld(t, data("drop"), cfg, 1, at).run(40)
 	checkNoRepeats(t, slices.Concat(before, after))
 	if slices.ContainsFunc(flat(after), func(token int) bool { return len(tokensOf(token/100)) > 36 }) {
-		t.Error("a long document has come")
+		t.Errorf("tokens after resuming = %v, want none from documents of more than 36 tokens", flat(after))
 	}
 }
 
@@ -247,6 +251,7 @@ func TestTooLongDocumentsAreCounted(t *testing.T) {
 	last := slices.Max(flat(steps)) / 100
 	want := len(slices.DeleteFunc(slices.Clone(c.ids[:last]), func(id int) bool { return len(tokensOf(id)) <= 30 }))
 	if consumed, err := pipeline.Consumed(at); err != nil || want == 0 || consumed[0].TooLong != want {
-		t.Errorf("up to document %d, %d are too long, and the run has consumed %+v, or %v", last, want, consumed, err)
+		t.Errorf("Consumed up to document %d = %+v, %v; want TooLong %d (which must be positive) and no error",
+			last, consumed, err, want)
 	}
 }

@@ -100,21 +100,21 @@ func TestStreamResumesOnAnyRanks(t *testing.T) {
 					at = newWorld(t, d, cfg, 1).ranks[0].Cursor(batch.Step{Index: -1})
 				}
 				if err := w.resume(at); err != nil {
-					t.Fatal(err)
+					t.Fatalf("resuming failed: %v", err)
 				}
 				steps, cursors, err := w.try(min(len(want)-len(got), 1+random.IntN(16)))
 				if err != nil {
-					t.Fatal(err)
+					t.Fatalf("reading steps failed: %v", err)
 				}
 				got = append(got, steps...)
 				if at, err = pipeline.JoinCursors(cursors[:anyOf(random, 1, len(cursors))]...); err != nil {
-					t.Fatal(err)
+					t.Fatalf("JoinCursors failed: %v", err)
 				}
 				w.close()
 			}
 			for i := range want {
 				if !reflect.DeepEqual(got[i], want[i]) {
-					t.Fatalf("step %d has %v, want %v", i, got[i], want[i])
+					t.Fatalf("rows of step %d in the resumed run = %v, want %v", i, got[i], want[i])
 				}
 			}
 		})
@@ -142,7 +142,8 @@ func TestStreamRepeatsNoRowEarly(t *testing.T) {
 			seen[id] = keep(id) > 0
 		}
 		if 100*len(seen) < 80*len(kept) {
-			t.Errorf("seed %d: a row came again after %d of %d", seed, len(seen), len(kept))
+			t.Errorf("seed %d: the stream repeated a row after %d of %d rows, want at least 80%% before the first repeat",
+				seed, len(seen), len(kept))
 		}
 	}
 }
@@ -164,7 +165,7 @@ func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
 		var got []int
 		for b, err := range openSet(t, d, pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
 			if err != nil {
-				t.Fatal(err)
+				t.Fatalf("Epoch failed: %v", err)
 			}
 			ids, labels := batch.View[int64](b.Column("input_ids")), batch.View[int64](b.Column("labels"))
 			for i, position := range batch.View[int64](b.Column("position_ids")) {
@@ -173,7 +174,8 @@ func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
 					label = -100
 				}
 				if labels[i] != label || position > 0 && ids[i] != 0 && ids[i] != ids[i-1]+1 {
-					t.Fatalf("token %d of %v has the position %d and the label %d", i, ids, position, labels[i])
+					t.Fatalf("packed token %d of %v has position %d and label %d, want label %d and consecutive tokens within a document",
+						i, ids, position, labels[i], label)
 				}
 			}
 			if got = append(got, slices.Concat(valuesOf(b)...)...); len(got) >= 2*len(want) {
@@ -182,7 +184,7 @@ func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
 		}
 		first, second := got[:len(want)], got[len(want):2*len(want)]
 		if slices.Equal(first, second) || !slices.Equal(slices.Sorted(slices.Values(first)), want) || !slices.Equal(slices.Sorted(slices.Values(second)), want) {
-			t.Errorf("%s: the first two passes don't have each token once, in different orders", strategy)
+			t.Errorf("%s: tokens of the first two passes = %v and %v, want two different permutations of %v", strategy, first, second, want)
 		}
 	}
 }
@@ -203,7 +205,7 @@ func TestStreamIsFairInTheLongRun(t *testing.T) {
 	}
 	for id, n := range counts {
 		if n != 15 || len(counts) != 44 {
-			t.Fatalf("row %d of %d came %d times, want 15", id, len(counts), n)
+			t.Fatalf("row %d was read %d times among %d distinct rows, want 15 times among 44", id, n, len(counts))
 		}
 	}
 }
@@ -224,7 +226,7 @@ func TestStreamEpochsGoOn(t *testing.T) {
 			}
 			all = all[:300]
 			if len(slices.Compact(slices.Sorted(slices.Values(all)))) != len(all) {
-				t.Errorf("with a length of %d, rows came twice: %v", length, all)
+				t.Errorf("first 300 rows with Length %d = %v, want no duplicates", length, all)
 			}
 		}
 	}
@@ -233,7 +235,7 @@ func TestStreamEpochsGoOn(t *testing.T) {
 		return func(yield func([][]int) bool) {
 			for b, err := range p.Epoch(t.Context(), epoch, skip) {
 				if err != nil {
-					t.Fatal(err)
+					t.Fatalf("Epoch failed: %v", err)
 				}
 				if !yield(valuesOf(b)) {
 					return
@@ -249,7 +251,7 @@ func TestStreamDropLastLosesNoRow(t *testing.T) {
 	want, _ := newWorld(t, c.stream(pipeline.Streaming{}, once), cfg, 2).run(20)
 	w := newWorld(t, c.stream(pipeline.Streaming{Length: 11}, once), cfg, 2)
 	if got, _ := w.run(20); !reflect.DeepEqual(got, want) || w.ranks[0].Steps() != 2 {
-		t.Errorf("epochs of %d steps have %v, want %v", w.ranks[0].Steps(), got, want)
+		t.Errorf("Length 11 gave %d steps per epoch and rows %v, want 2 steps and %v", w.ranks[0].Steps(), got, want)
 	}
 }
 
@@ -258,7 +260,7 @@ func TestStreamWithoutTransform(t *testing.T) {
 	d := pipeline.Stream(c.dir, pipeline.Streaming{Window: 64})
 	steps, _ := newWorld(t, d, pipeline.Config{Order: "sequential", BatchSize: 50}, 2).run(6)
 	if got := flat(steps); !slices.Equal(got, slices.Concat(c.ids, c.ids)[:600]) {
-		t.Errorf("the rows in their stored order are %v", got)
+		t.Errorf("rows in sequential order = %v, want %v", got, slices.Concat(c.ids, c.ids)[:600])
 	}
 	path := openSet(t, countedDocuments(t, 1, 9), pipeline.Config{}).File(0)
 	cfg := pipeline.Config{Order: "sequential", BatchSize: 3}
@@ -270,7 +272,7 @@ func TestStreamWithoutTransform(t *testing.T) {
 		counted := openSet(t, operation(pipeline.Files(path, shards.Options{})), cfg)
 		streamed := openSet(t, operation(pipeline.Stream(path, pipeline.Streaming{Length: counted.Len()})), cfg)
 		if got, want := columnsRead(t, streamed), columnsRead(t, counted); !reflect.DeepEqual(got, want) {
-			t.Errorf("a stream has the batches %v, and its files %v", got, want)
+			t.Errorf("batches from Stream = %v, want %v as from Files", got, want)
 		}
 	}
 }
@@ -279,7 +281,7 @@ func TestStreamWithoutTransform(t *testing.T) {
 func columnsRead(t *testing.T, p *pipeline.Pipeline) (all []string) {
 	for b, err := range p.Epoch(t.Context(), 0, 0) {
 		if err != nil {
-			t.Fatal(err)
+			t.Fatalf("Epoch failed: %v", err)
 		}
 		for _, f := range b.Layout.Fields() {
 			all = append(all, fmt.Sprint(f, b.Column(f.Name).Data, b.Column(f.Name).Offsets))
@@ -299,7 +301,7 @@ func TestStreamSeeds(t *testing.T) {
 			defer mu.Unlock()
 			for i, id := range batch.View[int64](rows.Column("id")) {
 				if file, row := rows.Origin(i); file != c.file(int(id-1)/20) || row != int(id-1)%20 {
-					t.Errorf("id %d is said to be row %d of %s", id, row, file)
+					t.Errorf("Origin of id %d = row %d of %s, want row %d of %s", id, row, file, int(id-1)%20, c.file(int(id-1)/20))
 				}
 				if opened && rows.Epoch < 2 {
 					found[key{rows.Epoch, int(id)}] = rows.Rand(i).Uint64()
@@ -315,11 +317,11 @@ func TestStreamSeeds(t *testing.T) {
 	}
 	want := seeds(1, pipeline.Streaming{}, 4)
 	if got := seeds(1, pipeline.Streaming{Lanes: 1, Window: 9}, 2); !reflect.DeepEqual(got, want) {
-		t.Error("the seeds depend on the lanes or the windows")
+		t.Errorf("row seeds with Lanes 1 and Window 9 = %v, want %v as with the defaults", got, want)
 	}
 	all := slices.Concat(slices.Collect(maps.Values(want)), slices.Collect(maps.Values(seeds(2, pipeline.Streaming{}, 4))))
 	if n := len(slices.Compact(slices.Sorted(slices.Values(all)))); n != 2*160 {
-		t.Errorf("two seeds and two passes give %d different numbers to 80 rows", n)
+		t.Errorf("two seeds and two passes over 80 rows gave %d distinct row seeds, want 320", n)
 	}
 }
 
@@ -330,7 +332,7 @@ func TestStreamBookmarksSaveWork(t *testing.T) {
 	before := newWorld(t, d, cfg, 2)
 	_, cursors, err := before.try(250)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("reading steps failed: %v", err)
 	}
 	want, _ := before.run(1)
 	before.close()
@@ -338,17 +340,18 @@ func TestStreamBookmarksSaveWork(t *testing.T) {
 		at, _ := pipeline.JoinCursors(cursors[:n]...)
 		w := newWorld(t, d, cfg, 3)
 		if err := w.resume(at); err != nil {
-			t.Fatal(err)
+			t.Fatalf("resuming failed: %v", err)
 		}
 		if kept := w.ranks[0].Cursor(batch.Step{Index: 249}).Bookmarks; len(strings.Fields(kept)) != 3 { // one word has the counts
-			t.Errorf("before it has read, a rank with two lanes has the bookmarks %q", kept)
+			t.Errorf("bookmarks of a rank before its first read = %q, want 3 fields: two lanes and the counts", kept)
 		}
 		c.calls.Store(0)
 		got, _ := w.run(1)
 		w.close()
 		slow := c.calls.Load() > 8*100
 		if !reflect.DeepEqual(got, want) || slow != (n == 1) || w.warned("replay") != slow {
-			t.Errorf("from %d cursors, %d rows were transformed for %v, want %v; warnings: %q", n, c.calls.Load(), got, want, w.warnings)
+			t.Errorf("resuming from %d cursors transformed %d rows, gave %v and warned %q; want %v, and a replay of over 800 rows with a warning: %t",
+				n, c.calls.Load(), got, w.warnings, want, n == 1)
 		}
 	}
 	cursors[1].Step++
@@ -372,7 +375,7 @@ func TestStreamRankFetchesItsShare(t *testing.T) {
 		}
 	}
 	if files < 3 || files > 4 { // Open may have kept the first file
-		t.Errorf("one of 4 ranks has fetched %d of 16 files", files)
+		t.Errorf("one of 4 ranks fetched %d of 16 files, want 3 or 4", files)
 	}
 }
 
@@ -389,7 +392,7 @@ func TestStreamServesSeveralLoops(t *testing.T) {
 		loops.Go(func() {
 			got, _, err := (&world{t: t, ranks: []*pipeline.Pipeline{p}, skip: skip}).try(30)
 			if err != nil || !reflect.DeepEqual(got, want[skip:skip+30]) {
-				t.Errorf("the loop from step %d got other rows: %v", skip, err)
+				t.Errorf("reading from step %d = %v, %v; want %v, nil", skip, got, err, want[skip:skip+30])
 			}
 		})
 	}
@@ -406,11 +409,11 @@ func TestStreamKeepsNullsWithTheirRows(t *testing.T) {
 	d := pipeline.Stream(c.dir, pipeline.Streaming{Options: shards.Options{Nulls: true}, Length: 300})
 	for b, err := range openSet(t, d, pipeline.Config{BatchSize: 50}).Epoch(t.Context(), 0, 0) {
 		if err != nil {
-			t.Fatal(err)
+			t.Fatalf("Epoch failed: %v", err)
 		}
 		for k, id := range batch.View[int64](b.Column("id")) {
 			if b.Null("score", k).Row != (id%3 == 1) {
-				t.Fatalf("row %d has the wrong null", id)
+				t.Fatalf("Null(score).Row for id %d = %t, want %t", id, b.Null("score", k).Row, id%3 == 1)
 			}
 		}
 	}

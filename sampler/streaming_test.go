@@ -35,16 +35,17 @@ func TestStreamingDealsEachSampleOnce(t *testing.T) {
 			like.Order = sampler.Shuffled(n)
 			all := slices.Collect(d.Epoch(epoch, 0))
 			if skip := random.IntN(len(all) + 1); !slices.Equal(slices.Collect(d.Epoch(epoch, skip)), all[skip:]) {
-				t.Fatalf("%+v: other samples after %d", d, skip)
+				t.Fatalf("%+v: Epoch(%d, %d) = %v, want %v", d, epoch, skip, slices.Collect(d.Epoch(epoch, skip)), all[skip:])
 			}
 			if len(all) != d.Len() || d.Tail != sampler.Uneven && d.Len() != like.Len() {
-				t.Fatalf("%+v: %d samples, Len %d, other orders %d", d, len(all), d.Len(), like.Len())
+				t.Fatalf("%+v: Epoch yielded %d samples and Len() = %d, want them equal, and %d unless Tail is Uneven",
+					d, len(all), d.Len(), like.Len())
 			}
 			for step := range d.Batches().Epoch(epoch, 0) {
 				steps[step.Index] = append(steps[step.Index], step.Samples[:step.Rows()]...)
 				for row, sample := range step.Samples {
 					if visit := (sampler.Visit{Step: step.Index, Rank: d.Rank, Row: row}); row%5 == 0 && !slices.Contains(d.Visits(epoch, sample), visit) {
-						t.Fatalf("%+v: the visits of %d lack %v", d, sample, visit)
+						t.Fatalf("%+v: Visits(%d, %d) = %v, want it to contain %v", d, epoch, sample, d.Visits(epoch, sample), visit)
 					}
 				}
 			}
@@ -52,12 +53,13 @@ func TestStreamingDealsEachSampleOnce(t *testing.T) {
 		at, all := d.Order.Epoch(d.Seed, epoch), slices.Concat(steps...)
 		for pos, sample := range all {
 			if seen[sample] || sample >= n || sample != at(pos) && (d.Tail != sampler.Drop || pos < n-n%d.Global) {
-				t.Fatalf("%+v: position %d has sample %d", d, pos, sample)
+				t.Fatalf("%+v: sample at position %d = %d (repeated: %t), want a new sample below %d, which is %d outside a dropped tail",
+					d, pos, sample, seen[sample], n, at(pos))
 			}
 			seen[sample] = true
 		}
 		if len(all) != n && (d.Tail != sampler.Drop || n-len(all) >= d.World) {
-			t.Fatalf("%+v: %d of %d samples", d, len(all), n)
+			t.Fatalf("%+v: the ranks read %d samples, want %d; Drop may omit fewer than the world size", d, len(all), n)
 		}
 	}
 }
@@ -87,7 +89,8 @@ func TestStreamingKeepsShardsOnTheirRank(t *testing.T) {
 					}
 				}
 				if share := float64((fetched[0]+fetched[1])*world) / float64(len(shardOf)); share > bound || i == 0 && fetched[1] > 0 {
-					t.Fatalf("%v: rank %d of %d fetches %v rows, %.2f times its share", order, rank, world, fetched, share)
+					t.Fatalf("%v: rank %d of %d fetched %v rows per epoch, %.2f times its share; want at most %.2f times (and none in the second epoch: %t)",
+						order, rank, world, fetched, share, bound, i == 0)
 				}
 			}
 		}
@@ -104,7 +107,7 @@ func TestStreamingBoundsOpenShards(t *testing.T) {
 			open[at(pos)/100_000] = true
 		}
 		if n := len(open) / (epoch + 1); n < 1000 || n > 1024 {
-			t.Errorf("%d epochs start with %d shards", epoch+1, len(open))
+			t.Errorf("%d epochs start with %d distinct shards, want 1000 to 1024 per epoch", epoch+1, len(open))
 		}
 	}
 }
@@ -114,15 +117,15 @@ func TestStreamingResume(t *testing.T) {
 		return sampler.Distributed{Order: sampler.Streaming([]int{40, 60}, global, 0), Global: global}
 	}
 	if _, err := of(4).Resume(of(8).Cursor(1, 3)); err == nil || !strings.Contains(err.Error(), "global batch size cannot change from 8 to 4") {
-		t.Errorf("in mid-epoch: %v", err)
+		t.Errorf("Resume in mid-epoch returned %v, want an error that the global batch size cannot change from 8 to 4", err)
 	}
 	for _, c := range []sampler.Cursor{of(8).Cursor(2, 0), of(8).Cursor(1, 13)} {
 		if got, err := of(4).Resume(c); got != of(4).Cursor(2, 0) {
-			t.Errorf("%v goes on at %v, %v", c, got, err)
+			t.Errorf("Resume(%v) = %v, %v; want %v", c, got, err, of(4).Cursor(2, 0))
 		}
 	}
 	if err := (sampler.Distributed{Order: of(8).Order, Global: 4}).Validate(); err == nil {
-		t.Error("another Global is valid")
+		t.Error("Validate with Global 4 and an order for 8 returned nil, want an error")
 	}
 }
 
@@ -151,7 +154,8 @@ func TestStreamingMixture(t *testing.T) {
 				for i, set := range sets {
 					off := math.Abs(float64(counts[i]) - float64((pos+1)*set.Weight)/float64(sum))
 					if off > 1 && len(sets) == 2 && epoch == 0 && (pos+1)%global == 0 || off > 2+float64(global)/2 {
-						t.Fatalf("%v: data set %d has %d of %d samples", order, i, counts[i], pos+1)
+						t.Fatalf("%v: dataset %d supplied %d of %d samples, want about %.1f",
+							order, i, counts[i], pos+1, float64((pos+1)*set.Weight)/float64(sum))
 					}
 				}
 			}
@@ -160,7 +164,7 @@ func TestStreamingMixture(t *testing.T) {
 			set := sets[setOf[sample]]
 			passes := float64(epochs*order.Len()*set.Weight) / float64(sum*set.Rows)
 			if math.Abs(float64(n)-passes) > 1+3*float64(global)/float64(set.Rows) {
-				t.Fatalf("%v: sample %d came %d times in %.1f passes", order, sample, n, passes)
+				t.Fatalf("%v: sample %d was read %d times, want about %.1f", order, sample, n, passes)
 			}
 		}
 	}

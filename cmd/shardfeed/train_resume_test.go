@@ -27,7 +27,7 @@ func TestTrainResumes(t *testing.T) {
 		collect := func(r trained) {
 			for at, loss := range r.losses {
 				if was, ok := losses[at]; ok && was != loss {
-					t.Errorf("stops %v: the loss at %v is %v, and was %v", stops, at, loss, was)
+					t.Errorf("stops %v: loss at %v after resuming = %v, want %v as before", stops, at, loss, was)
 				}
 				losses[at] = loss
 			}
@@ -40,7 +40,8 @@ func TestTrainResumes(t *testing.T) {
 			}
 			r := mustTrain(t, data, more...)
 			if r.summary.Steps != max(1, stop) || r.summary.Epochs != max(1, stop)/perEpoch {
-				t.Errorf("stopped at %d: the summary says %d steps, %d epochs", stop, r.summary.Steps, r.summary.Epochs)
+				t.Errorf("train stopped at %d reported %d steps and %d epochs, want %d and %d",
+					stop, r.summary.Steps, r.summary.Epochs, max(1, stop), max(1, stop)/perEpoch)
 			}
 			collect(r)
 			if stop == 0 { // as if the run was killed before it saved the first step
@@ -55,10 +56,12 @@ func TestTrainResumes(t *testing.T) {
 		r := mustTrain(t, data, "--checkpoint", dir, "--resume")
 		collect(r)
 		if !maps.Equal(losses, want.losses) || !maps.Equal(accuracy, want.accuracy) {
-			t.Errorf("stops %v: the run differs from the undisturbed one: %d steps, %d epochs", stops, len(losses), len(accuracy))
+			t.Errorf("stops %v: the resumed runs gave losses %v and accuracies %v, want %v and %v",
+				stops, losses, accuracy, want.losses, want.accuracy)
 		}
 		if r.summary.Accuracy != want.summary.Accuracy || r.summary.Steps != epochs*perEpoch {
-			t.Errorf("stops %v: accuracy %v after %d steps, want %v", stops, r.summary.Accuracy, r.summary.Steps, want.summary.Accuracy)
+			t.Errorf("stops %v: train reported accuracy %v after %d steps, want %v after %d",
+				stops, r.summary.Accuracy, r.summary.Steps, want.summary.Accuracy, epochs*perEpoch)
 		}
 	}
 }
@@ -68,7 +71,7 @@ func TestTrainResumesFromNothing(t *testing.T) {
 	t.Parallel()
 	data, dir := smallData(t), filepath.Join(t.TempDir(), "new", "dir")
 	if r := mustTrain(t, data, "--checkpoint", dir, "--resume", "--steps", "2"); len(r.losses) != 2 {
-		t.Errorf("%d steps", len(r.losses))
+		t.Errorf("train --resume without a checkpoint ran %d steps, want 2", len(r.losses))
 	}
 }
 
@@ -121,7 +124,7 @@ func TestTrainResumesFromEveryStep(t *testing.T) {
 				maps.DeleteFunc(later, func(step [2]int, _ []int) bool { return step[1] < at })
 				sameSteps(t, "resumed", logged(t, logs), later)
 				if rest.summary.Steps != perEpoch {
-					t.Errorf("the summary says %d steps", rest.summary.Steps)
+					t.Errorf("train --resume reported %d steps, want %d", rest.summary.Steps, perEpoch)
 				}
 			})
 		}
@@ -136,12 +139,13 @@ func TestTrainResumesOnAnotherGlobalBatch(t *testing.T) {
 	mustTrain(t, data, "--samples-log", logs, "--checkpoint", dir, "--steps", "6") // 192 samples
 	_, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume", "--global-batch", "40")...)
 	if status != 1 || !strings.Contains(stderr, "192") || !strings.Contains(stderr, "40") {
-		t.Errorf("exit status %d: %s", status, stderr)
+		t.Errorf("train --resume --global-batch 40 exited with status %d and stderr %q, want status 1 and an error that names 192 and 40",
+			status, stderr)
 	}
 	rest := t.TempDir()
 	got := mustTrain(t, data, "--samples-log", rest, "--checkpoint", dir, "--resume", "--global-batch", "48", "--epochs", "1")
 	if got.summary.Steps != 6+7 { // 317 samples are left
-		t.Errorf("%d updates, want %d", got.summary.Steps, 6+7)
+		t.Errorf("train --resume --global-batch 48 reported %d updates, want %d", got.summary.Steps, 6+7)
 	}
 	var visited []int
 	for _, dir := range []string{logs, rest} {
@@ -151,7 +155,7 @@ func TestTrainResumesOnAnotherGlobalBatch(t *testing.T) {
 	}
 	slices.Sort(visited)
 	if len(visited) != trainRows || len(slices.Compact(visited)) != trainRows {
-		t.Errorf("%d samples, want each of %d once", len(visited), trainRows)
+		t.Errorf("the runs before and after the resume read %d samples, want each of %d once", len(visited), trainRows)
 	}
 }
 
@@ -162,7 +166,8 @@ func TestTrainWithoutSteps(t *testing.T) {
 	mustTrain(t, data, "--checkpoint", dir, "--steps", "2")
 	stdout, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume", "--steps", "2")...)
 	if status != 0 || !strings.Contains(stdout, `"loss":null`) || strings.Count(stdout, "\n") != 1 {
-		t.Errorf("exit status %d: %s%s", status, stdout, stderr)
+		t.Errorf("train --resume --steps 2 exited with status %d, stdout %q and stderr %q; want status 0 and one line with a null loss",
+			status, stdout, stderr)
 	}
 }
 
@@ -184,7 +189,7 @@ func TestTrainKeepsTheBest(t *testing.T) {
 	}
 	names, err := filepath.Glob(filepath.Join(dir, "step-*"))
 	if wanted := len(slices.Compact([]int{best, 5})); err != nil || len(names) != wanted {
-		t.Errorf("%v are kept, want %d", names, wanted)
+		t.Errorf("train kept the checkpoints %v (error %v), want %d checkpoints", names, err, wanted)
 	}
 }
 
@@ -211,7 +216,8 @@ func TestTrainDamagedLatest(t *testing.T) {
 		stdout, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume")...)
 		latest := filepath.Join(dir, "latest")
 		if status != 1 || stdout != "" || !strings.Contains(stderr, "replace the contents of file "+latest+" with one of these names: step-0, step-3, step-6") {
-			t.Errorf("%s: exit status %d: %s", name, status, stderr)
+			t.Errorf("%s: train --resume exited with status %d, stdout %q and stderr %q; want status 1, no stdout, and advice to put step-0, step-3 or step-6 in %s",
+				name, status, stdout, stderr, latest)
 		}
 		if err := os.WriteFile(latest, []byte("step-6"), 0o666); err != nil {
 			t.Fatal(err)
@@ -220,7 +226,8 @@ func TestTrainDamagedLatest(t *testing.T) {
 		later := maps.Clone(want.losses)
 		maps.DeleteFunc(later, func(at [2]int, _ float64) bool { return at[0] == 0 && at[1] < 6 })
 		if !maps.Equal(rest.losses, later) || rest.summary.Accuracy != want.summary.Accuracy {
-			t.Errorf("%s: %d steps follow, and not those of an undisturbed run", name, len(rest.losses))
+			t.Errorf("%s: train --resume gave losses %v and accuracy %v, want %v and %v",
+				name, rest.losses, rest.summary.Accuracy, later, want.summary.Accuracy)
 		}
 	}
 }

@@ -40,6 +40,6 @@ func TestVisited(t *testing.T) {
 	}
 	steps, _, err := visited(dir)
 	if got := steps["0:7"]; len(steps) != 1 || len(got) != 2 || got[0] != 20 || got[1] != 30 || err != nil {
-		t.Errorf("%v, %v", steps, err)
+		t.Errorf("visited = %v, %v; want map[0:7:[20 30]], nil", steps, err)
 	}
 }

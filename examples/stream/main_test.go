@@ -31,7 +31,7 @@ func Example() {
 func TestTokenizerIsGPT2s(t *testing.T) {
 	ids, _, err := gpt2.Encode("Hello world, it's\n    über")
 	if want := []uint{15496, 995, 11, 340, 338, 198, 220, 220, 220, 6184, 120, 527}; !slices.Equal(ids, want) || err != nil {
-		t.Errorf("got %v, %v, want %v", ids, err, want)
+		t.Errorf("Encode = %v, %v; want %v, nil", ids, err, want)
 	}
 }
 
@@ -47,6 +47,6 @@ func TestLoadSkipsIncompleteCheckpoint(t *testing.T) {
 	}
 	got, err := load(dir)
 	if want := (sampler.Cursor{Step: 10, Bookmarks: "a b"}); got != want || err != nil {
-		t.Errorf("got %+v, %v, want %+v", got, err, want)
+		t.Errorf("load = %+v, %v; want %+v, nil", got, err, want)
 	}
 }

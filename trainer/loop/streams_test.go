@@ -34,10 +34,10 @@ func TestResumesAStream(t *testing.T) {
 	near := func(a, b float64) bool { return math.Abs(a-b) < 1e-3 }
 	want, dir := run(2, 28, ""), t.TempDir()
 	if got := append(run(2, 24, dir), run(3, 28, dir)...); !slices.EqualFunc(got, want, near) || len(got) != 28 {
-		t.Errorf("the losses are %v, want %v", got, want)
+		t.Errorf("losses with a resume on 3 ranks = %v, want the 28 losses %v", got, want)
 	}
 	_, err := train(t.Context(), 1, func(_ int, r *loop.Run) { r.Test = open(0, 1) })
 	if err == nil || !strings.Contains(err.Error(), "endless stream") {
-		t.Errorf("an endless Run.Test gives the error %v", err)
+		t.Errorf("training with an endless Run.Test returned error %v, want one containing %q", err, "endless stream")
 	}
 }

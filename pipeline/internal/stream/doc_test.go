@@ -118,7 +118,8 @@ func TestStepsAreTheSameOnAnyRanks(t *testing.T) {
 func TestBookmarksNameTheCurrentSections(t *testing.T) {
 	got := afterStep2(t, nil)
 	if r := got[1].Record; len(got[0].Record.Windows) > 0 || !slices.Equal(r.Pending, bookmark.Between(6, 9)) || !slices.Equal(r.Windows[0].WholeRows, bookmark.Between(1, 4)) {
-		t.Errorf("the records are %+v and %+v", got[0].Record, r)
+		t.Errorf("records after step 2 = %+v and %+v, want no windows in the first, and Pending %v and WholeRows %v in the second",
+			got[0].Record, r, bookmark.Between(6, 9), bookmark.Between(1, 4))
 	}
 	for i := range got {
 		got[i].Hash, got[i].Record, got[i].IsRecent = 0, nil, false
@@ -181,7 +182,7 @@ func TestOnlyLanesThatDifferRestart(t *testing.T) {
 			}
 			for rank, r := range ranks {
 				if r.Changed() != c.changed {
-					t.Errorf("on rank %d, Changed is %v", rank, r.Changed())
+					t.Errorf("on rank %d, Changed() = %v, want %v", rank, r.Changed(), c.changed)
 				}
 			}
 		})
@@ -219,7 +220,7 @@ func TestRefusedChanges(t *testing.T) {
 		resume(ranks, 3, c.marks, c.allowChanges)
 		err := ranks[1].Await(t.Context(), sampler.LaneRows+c.row)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("got the error %v, want %q", err, c.want)
+			t.Errorf("Await returned error %v, want one containing %q", err, c.want)
 		}
 	}
 }

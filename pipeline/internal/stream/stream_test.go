@@ -45,7 +45,7 @@ func TestGroupsIgnoreTheOrderOfTheListing(t *testing.T) {
 	want := groupFiles(Order{Seed: 3, Lanes: 3, Files: files}, 3)
 	slices.Reverse(files)
 	if got := groupFiles(Order{Seed: 3, Lanes: 3, Files: files}, 3); !slices.EqualFunc(got, want, slices.Equal) {
-		t.Errorf("the groups are %v, and for the reversed listing %v", want, got)
+		t.Errorf("groupFiles of the reversed listing = %v, want %v", got, want)
 	}
 }
 

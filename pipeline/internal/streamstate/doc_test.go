@@ -51,7 +51,8 @@ func TestOtherGlobalBatch(t *testing.T) {
 			t.Fatal(err)
 		}
 		if next.Slots != 4 || next.At.Position != c.step*c.global || next.Changes != nil || !strings.HasSuffix(next.text(), c.stages+"}") {
-			t.Errorf("%+v: the run goes on at %+v with the changes %q and the state %s", c, next.At, next.Changes, next.text())
+			t.Errorf("%+v: resuming gave %d slots, position %d, changes %q and state %s; want 4 slots, position %d, no changes and stages %s",
+				c, next.Slots, next.At.Position, next.Changes, next.text(), c.step*c.global, c.stages)
 		}
 	}
 }

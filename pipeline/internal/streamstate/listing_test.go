@@ -28,12 +28,12 @@ func TestListingNamesRemovedFiles(t *testing.T) {
 			if d := saved.compare(left); len(d.unsupported) == 0 {
 				named++
 				if !slices.Equal(d.withRemoved(left), all) {
-					t.Fatalf("%+v, seed %d: %v", c, seed, d)
+					t.Fatalf("%+v, seed %d: withRemoved = %v, want %v", c, seed, d.withRemoved(left), all)
 				}
 			}
 		}
 		if named < c.atLeast {
-			t.Errorf("%+v: the files were named in %d of 100 cases", c, named)
+			t.Errorf("%+v: compare identified the removed files in %d of 100 cases, want at least %d", c, named, c.atLeast)
 		}
 	}
 }

@@ -177,7 +177,8 @@ func TestSameOnAnyCores(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	got, err := streamtest.Scan(t.Context(), s, streamtest.Names(s), shards.Span{}, shards.WindowLimit{Bytes: 700_000})
 	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("one core gives other windows: %v, %v", err, streamtest.Same(streamtest.Join(got), streamtest.Join(want)))
+		t.Errorf("Scan on one core returned error %v and row difference %v, want no error and the same windows as on several cores",
+			err, streamtest.Same(streamtest.Join(got), streamtest.Join(want)))
 	}
 }
 
@@ -224,7 +225,7 @@ func TestCategories(t *testing.T) {
 	compare(t, dir, opts, 2)
 	s, _ := open(t, dir, opts)
 	if got := s.Head().Categories()["word"]; !slices.Equal(got, []string{"x", "2", "none"}) {
-		t.Errorf("the categories are %q", got)
+		t.Errorf("categories of column word = %q, want [x 2 none]", got)
 	}
 }
 
@@ -254,7 +255,7 @@ func TestNoWarningOfOrder(t *testing.T) {
 		files = append(files, fmt.Sprint(i, ".jsonl"), `{"id": 1}`)
 	}
 	if _, h := open(t, write(t, files...), shards.Options{}); h.warnings != nil {
-		t.Errorf("got the warnings %q", h.warnings)
+		t.Errorf("opening the stream warned %q, want no warnings", h.warnings)
 	}
 }
 
