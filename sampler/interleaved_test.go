@@ -106,19 +106,19 @@ func TestInterleavedRows(t *testing.T) {
 	shards := func(i int) (uint64, int) { return uint64(i), 5 }
 	for rows, trials := range map[int]int{2: 20_000, 3: 30_000, 4: 50_000, 5: 60_000} {
 		for name, draw := range map[string]func(int) (uint64, int){"epochs": epochs, "shards": shards} {
-			if z := every(rowsOf{rows: rows}, trials, draw); math.Abs(z) > bound {
+			if z := permutationZScore(rowsOf{rows: rows}, trials, draw); math.Abs(z) > bound {
 				t.Errorf("%d rows over %d %s: %.1f deviations from chance", rows, trials, name, z)
 			}
 		}
 	}
-	if z := every(rowsOf{4, 3}, 50_000, shards); z < bound {
+	if z := permutationZScore(rowsOf{4, 3}, 50_000, shards); z < bound {
 		t.Errorf("4 rows with 3 pairs of rounds pass the test: %.1f deviations", z)
 	}
 	for _, rows := range []int{16, 64, 256, 4096, 65_536} {
-		if z := kept(rowsOf{rows: rows}, 1_000_000/rows); math.Abs(z) > bound {
+		if z := adjacencyZScore(rowsOf{rows: rows}, 1_000_000/rows); math.Abs(z) > bound {
 			t.Errorf("%d rows: differences of neighbours are kept %.1f deviations too often", rows, z)
 		}
-		if z := neighbours(rowsOf{rows: rows}, 3, 0); math.Abs(z) > bound {
+		if z := differenceZScore(rowsOf{rows: rows}, 3, 0); math.Abs(z) > bound {
 			t.Errorf("%d rows: differences of neighbours are %.1f deviations from chance", rows, z)
 		}
 	}
@@ -128,7 +128,7 @@ func TestInterleavedRows(t *testing.T) {
 			"next shard": func(shard uint64, epoch int) []int { return list(o, shard+1, epoch) },
 			"next epoch": func(shard uint64, epoch int) []int { return list(o, shard, epoch+1) },
 		} {
-			if d := related(500, rows, func(trial int) (p, q []int) {
+			if d := similarityZScore(500, rows, func(trial int) (p, q []int) {
 				return list(o, uint64(trial), trial/10), other(uint64(trial), trial/10)
 			}); d > bound {
 				t.Errorf("%d rows and the %s: %.1f deviations from chance", rows, name, d)
@@ -154,7 +154,7 @@ func TestInterleavedPlaces(t *testing.T) {
 		}
 	}
 	for sample, c := range counts {
-		if z := chance(c, o.Len()-1); math.Abs(z) > bound {
+		if z := chiSquareZScore(c, o.Len()-1); math.Abs(z) > bound {
 			t.Errorf("positions of sample %d are %.1f deviations from chance", sample, z)
 		}
 	}

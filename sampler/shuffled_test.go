@@ -9,10 +9,10 @@ import (
 // good order fails one in about a million of them, and there are a few hundred.
 // Orders with too few rounds (weak) must fail them.
 
-// chance compares counts that should be equal with what a random order gives.
+// chiSquareZScore compares counts that should be equal with what a random order gives.
 // It returns the difference of their chi-square in standard deviations, using
 // the normal approximation of Wilson and Hilferty (1931).
-func chance(counts []int, freedom int) float64 {
+func chiSquareZScore(counts []int, freedom int) float64 {
 	total := 0
 	for _, c := range counts {
 		total += c
@@ -101,9 +101,9 @@ func TestShuffledIsBijectiveForLongOrders(t *testing.T) {
 	}
 }
 
-// neighbours returns the worst chance of the differences, modulo n, between
+// differenceZScore returns the worst z-score of the differences, modulo n, between
 // samples that are some positions apart.
-func neighbours(o Order, seed uint64, epoch int) (worst float64) {
+func differenceZScore(o Order, seed uint64, epoch int) (worst float64) {
 	const cells = 64
 	all, n := list(o, seed, epoch), o.Len()
 	for _, lag := range []int{1, 2, 3, 4, 16, 255, 256, 1024, 4096, 65_536} {
@@ -114,7 +114,7 @@ func neighbours(o Order, seed uint64, epoch int) (worst float64) {
 		for pos, sample := range all[lag:] {
 			counts[(sample-all[pos]+n)%n*cells/n]++
 		}
-		if z := chance(counts, cells-1); math.Abs(z) > math.Abs(worst) {
+		if z := chiSquareZScore(counts, cells-1); math.Abs(z) > math.Abs(worst) {
 			worst = z
 		}
 	}
@@ -127,19 +127,19 @@ func TestShuffledNeighbours(t *testing.T) {
 			break
 		}
 		for seed := range uint64(1 + 65_536/n) {
-			if z := neighbours(Shuffled(n), seed, 0); math.Abs(z) > bound {
+			if z := differenceZScore(Shuffled(n), seed, 0); math.Abs(z) > bound {
 				t.Errorf("n %d, seed %d: differences of neighbours are %.1f deviations from chance", n, seed, z)
 			}
 		}
-		if z := neighbours(weak{shuffled(n), 1}, 0, 0); math.Abs(z) < bound {
+		if z := differenceZScore(weak{shuffled(n), 1}, 0, 0); math.Abs(z) < bound {
 			t.Errorf("n %d: a single pair of rounds passes the test", n)
 		}
 	}
 }
 
-// every returns the chance of all permutations of a few samples, over seeds or
+// permutationZScore returns the z-score of the counts of all permutations of a few samples, over seeds or
 // epochs.
-func every(o Order, trials int, draw func(i int) (seed uint64, epoch int)) float64 {
+func permutationZScore(o Order, trials int, draw func(i int) (seed uint64, epoch int)) float64 {
 	count := map[[5]int]int{}
 	for i := range trials {
 		seed, epoch := draw(i)
@@ -155,7 +155,7 @@ func every(o Order, trials int, draw func(i int) (seed uint64, epoch int)) float
 		counts[i] = c
 		i++
 	}
-	return chance(counts, all-1)
+	return chiSquareZScore(counts, all-1)
 }
 
 func TestShuffledGivesEveryPermutation(t *testing.T) {
@@ -166,19 +166,19 @@ func TestShuffledGivesEveryPermutation(t *testing.T) {
 	seeds := func(i int) (uint64, int) { return uint64(i), 5 }
 	for n, trials := range map[int]int{2: 20_000, 3: 30_000, 4: 50_000, 5: 60_000} {
 		for name, draw := range map[string]func(int) (uint64, int){"epochs": epochs, "seeds": seeds} {
-			if z := every(Shuffled(n), trials, draw); math.Abs(z) > bound {
+			if z := permutationZScore(Shuffled(n), trials, draw); math.Abs(z) > bound {
 				t.Errorf("%d elements over %d %s: %.1f deviations from chance", n, trials, name, z)
 			}
 		}
 	}
-	if z := every(weak{4, 3}, 50_000, epochs); z < bound {
+	if z := permutationZScore(weak{4, 3}, 50_000, epochs); z < bound {
 		t.Errorf("4 elements with 3 pairs of rounds pass the test: %.1f deviations", z)
 	}
 }
 
-// places returns the chance of each sample at each position, over epochs. Rows
+// positionZScore returns the z-score of the counts of each sample at each position, over epochs. Rows
 // and columns of the n·n counts have fixed sums, so (n-1)·(n-1) are free.
-func places(o Order, trials int) float64 {
+func positionZScore(o Order, trials int) float64 {
 	n := o.Len()
 	counts := make([]int, n*n)
 	for epoch := range trials {
@@ -186,11 +186,11 @@ func places(o Order, trials int) float64 {
 			counts[pos*n+sample]++
 		}
 	}
-	return chance(counts, (n-1)*(n-1))
+	return chiSquareZScore(counts, (n-1)*(n-1))
 }
 
-// pairsOfFirst returns the chance of each pair of samples at positions 0 and 1.
-func pairsOfFirst(o Order, trials int) float64 {
+// firstPairZScore returns the z-score of the counts of each pair of samples at positions 0 and 1.
+func firstPairZScore(o Order, trials int) float64 {
 	n := o.Len()
 	counts := make([]int, n*(n-1))
 	for epoch := range trials {
@@ -201,7 +201,7 @@ func pairsOfFirst(o Order, trials int) float64 {
 		}
 		counts[a*(n-1)+b]++
 	}
-	return chance(counts, len(counts)-1)
+	return chiSquareZScore(counts, len(counts)-1)
 }
 
 func TestShuffledPlaces(t *testing.T) {
@@ -209,27 +209,27 @@ func TestShuffledPlaces(t *testing.T) {
 		t.Skip("slow")
 	}
 	for n := 2; n <= 40; n++ {
-		if z := places(Shuffled(n), 2_000); math.Abs(z) > bound {
+		if z := positionZScore(Shuffled(n), 2_000); math.Abs(z) > bound {
 			t.Errorf("n %d: elements at positions are %.1f deviations from chance", n, z)
 		}
 		if n > 2 {
-			if z := pairsOfFirst(Shuffled(n), 20*n*n); math.Abs(z) > bound {
+			if z := firstPairZScore(Shuffled(n), 20*n*n); math.Abs(z) > bound {
 				t.Errorf("n %d: the first two elements are %.1f deviations from chance", n, z)
 			}
 		}
 	}
-	if z := places(weak{5, 1}, 2_000); z < bound {
+	if z := positionZScore(weak{5, 1}, 2_000); z < bound {
 		t.Errorf("5 elements with one pair of rounds pass the test of places: %.1f deviations", z)
 	}
-	if z := pairsOfFirst(weak{33, 2}, 20*33*33); z < bound {
+	if z := firstPairZScore(weak{33, 2}, 20*33*33); z < bound {
 		t.Errorf("33 elements with 2 pairs of rounds pass the test of pairs: %.1f deviations", z)
 	}
 }
 
-// kept counts how often samples at neighbouring positions are neighbours
+// adjacencyZScore counts how often samples at neighbouring positions are neighbours
 // themselves. It returns the difference from a random order in standard
 // deviations. The number of rounds was chosen to keep it small.
-func kept(o Order, epochs int) float64 {
+func adjacencyZScore(o Order, epochs int) float64 {
 	n := o.Len()
 	same, want := 0, 0.0
 	for epoch := range epochs {
@@ -249,21 +249,21 @@ func TestShuffledForgetsDifferences(t *testing.T) {
 		t.Skip("slow")
 	}
 	for _, n := range []int{16, 64, 256, 1024, 4096, 65_536} {
-		if z := kept(Shuffled(n), 1_000_000/n); math.Abs(z) > bound {
+		if z := adjacencyZScore(Shuffled(n), 1_000_000/n); math.Abs(z) > bound {
 			t.Errorf("n %d: differences of neighbours are kept %.1f deviations too often", n, z)
 		}
 	}
-	if z := kept(weak{64, 3}, 1_000_000/64); z < bound {
+	if z := adjacencyZScore(weak{64, 3}, 1_000_000/64); z < bound {
 		t.Errorf("64 elements with 3 pairs of rounds pass the test: %.1f deviations", z)
 	}
 }
 
-// related returns how much two orders have in common, over several trials, as
+// similarityZScore returns how much two orders have in common, over several trials, as
 // the worst of three measures in standard deviations: the number of positions
 // with the same sample, which has mean and variance 1; the correlation of their
 // samples, which has mean 0 and variance 1/(n-1); and the differences of their
 // samples, modulo n.
-func related(trials, n int, pair func(trial int) (p, q []int)) (worst float64) {
+func similarityZScore(trials, n int, pair func(trial int) (p, q []int)) (worst float64) {
 	const cells = 32
 	var same, correlation float64
 	counts := make([]int, cells)
@@ -281,7 +281,7 @@ func related(trials, n int, pair func(trial int) (p, q []int)) (worst float64) {
 		correlation += covariance / variance
 	}
 	k := float64(trials)
-	return max(math.Abs(same-k)/math.Sqrt(k), math.Abs(correlation)*math.Sqrt(float64(n-1)/k), chance(counts, cells-1))
+	return max(math.Abs(same-k)/math.Sqrt(k), math.Abs(correlation)*math.Sqrt(float64(n-1)/k), chiSquareZScore(counts, cells-1))
 }
 
 func TestShuffledOrdersAreUnrelated(t *testing.T) {
@@ -310,16 +310,16 @@ func TestShuffledOrdersAreUnrelated(t *testing.T) {
 				return list(o(w.n), w.seed, w.epoch), list(o(v.n), v.seed, v.epoch)
 			}
 		}
-		if d := related(trials, n, pair(Shuffled)); d > bound {
+		if d := similarityZScore(trials, n, pair(Shuffled)); d > bound {
 			t.Errorf("%s: %.1f deviations from chance", name, d)
 		}
 		// Torch repeats orders, which the test must notice.
-		if d := related(3, n, pair(Torch)); d < bound && name != "the next epoch" && name != "the next seed" {
+		if d := similarityZScore(3, n, pair(Torch)); d < bound && name != "the next epoch" && name != "the next seed" {
 			t.Errorf("%s: equal orders of Torch pass the test: %.1f deviations", name, d)
 		}
 	}
 	// Orders of almost the same length.
-	if d := related(trials, n, func(trial int) (p, q []int) {
+	if d := similarityZScore(trials, n, func(trial int) (p, q []int) {
 		return list(Shuffled(n), uint64(trial), 0), list(Shuffled(n+1), uint64(trial), 0)[:n]
 	}); d > bound {
 		t.Errorf("one sample more: %.1f deviations from chance", d)
