@@ -2,6 +2,7 @@
 
 The program runs in this module, whose __file__ stays the same. Thus spawn, torchrun and Lightning,
 which run the main file again for each rank, also get the rewritten assertions.
+shardfeed looks for a __main__ guard in this file too, so the main process cannot spawn the workers of a loader.
 """
 
 import os
