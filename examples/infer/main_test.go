@@ -19,6 +19,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
@@ -27,7 +28,7 @@ func TestMain(m *testing.M) {
 	launch.Init()
 	kill, isRank := os.LookupEnv("INFER_KILL")
 	if !isRank {
-		os.Exit(m.Run())
+		os.Exit(testcache.Run(m))
 	}
 	predict := func(b *batch.Batch) []any {
 		if kill == os.Getenv("RANK")+":"+strconv.Itoa(b.Index) {
