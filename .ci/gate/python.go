@@ -66,7 +66,7 @@ func pythonInputs(folder string) filter {
 		}
 		if isPythonTest(file) {
 			// These are the tests that the folder can import: see pythonpath in python/pyproject.toml.
-			return slices.Contains([]string{folder, ".", "loader"}, folderOfTest(file))
+			return slices.Contains([]string{folder, "."}, folderOfTest(file))
 		}
 		for _, input := range limitedInputs {
 			if input.paths.MatchString(file) {

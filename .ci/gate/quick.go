@@ -16,7 +16,7 @@ var (
 // testFoldersOf maps each package in python/shardfeed to the folders in python/tests that test it.
 // The modules directly in python/shardfeed serve all packages, and the core's tests cover them.
 var testFoldersOf = map[string][]string{
-	"_base":       {"package"},
+	"_base":       {"dataloader", "package"},
 	"_batches":    {"loader"},
 	"_data":       {"dataset", "stream"},
 	"_dataloader": {"dataloader"},

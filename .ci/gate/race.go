@@ -15,7 +15,7 @@ var (
 
 // ofPipelineWithRaces matches the tests of package pipeline that are about its goroutines. The others check orders,
 // counts and advice, and take four times as long under the race detector.
-const ofPipelineWithRaces = `Parallel|Cancel|Contract|Workers|Stages|Close|Break|StreamGoesOnAtAnyBatch|LostShardIsReplaced`
+const ofPipelineWithRaces = `Parallel|Cancel|Contract|Workers|Stages|Close|Break|StreamResumesWithAnyBatchSize|LostShardIsReplaced`
 
 // withCgo is a prefix for a command that needs cgo.
 const withCgo = ".ci/with-cgo "

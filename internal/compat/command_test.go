@@ -22,7 +22,7 @@ func TestCommand(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	forReleases(t, releases, func(t *testing.T, r release) {
 		t.Run("flags", func(t *testing.T) { testFlags(t, r, command) })
-		if !slices.Contains(partial, r) {
+		if !slices.Contains(partialBaselines, r) {
 			t.Run("resume", func(t *testing.T) { testResume(t, r, command) })
 		}
 	})

@@ -35,15 +35,15 @@ var (
 
 	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth}
 
-	// partial lists the releases whose fixtures contain only their API and what no earlier release stored.
-	partial = []release{eighth}
+	// partialBaselines lists the releases whose fixtures contain only their API and what no earlier release stored.
+	partialBaselines = []release{eighth}
 )
 
 // since runs a test for the oldest release that has a feature and for each later one that is not partial.
 func since(t *testing.T, oldest release, test func(*testing.T, release)) {
 	all := []release{oldest}
 	for _, r := range releases[slices.Index(releases, oldest)+1:] {
-		if !slices.Contains(partial, r) {
+		if !slices.Contains(partialBaselines, r) {
 			all = append(all, r)
 		}
 	}

@@ -35,8 +35,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// Replayer runs Pillow operations that the Python package has recorded (see "Deferred images" in the
-// package documentation). It is unrelated to resuming a loader. The zero value is ready to use.
+// Replayer runs Pillow operations that the Python package has recorded (see "Deferred images" in
+// doc.go). It is unrelated to resuming a loader. The zero value is ready to use.
 // It is used by the shardfeed command; Go programs should use a [Recipe].
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.

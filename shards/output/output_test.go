@@ -71,7 +71,7 @@ func TestJoinRefusesPartsOfAnotherPlan(t *testing.T) {
 	}
 }
 
-// This is the example of the package comment, with repeated parts and another job in between.
+// This is a whole job, with repeated parts and another job in between.
 func TestTargetsBehaveAlike(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	bucket := &testserver.Bucket{}

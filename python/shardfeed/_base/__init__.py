@@ -7,7 +7,7 @@ importing.py     calls a function once the program has imported a module
 lazy_pixels.py   lets a Pillow image get its pixels on first use
 memory_files.py  creates anonymous files for shared memory
 oldest.py        lists the oldest supported versions of other libraries
-peeks.py         tells a peek at one batch from a training loop
+peeks.py         distinguishes a peek from a training loop
 system.py        detects the operating system and its features
 warning.py       issues warnings that point at the user's line of code
 """

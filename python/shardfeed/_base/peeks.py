@@ -1,4 +1,4 @@
-"""The rule that tells a peek from a training loop. A peek is an iteration such as next(iter(loader))."""
+"""The rule that distinguishes a peek from a training loop. A peek is an iteration such as next(iter(loader))."""
 
 from __future__ import annotations
 

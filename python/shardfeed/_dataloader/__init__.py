@@ -10,7 +10,7 @@ num_workers is 0. Unlike shardfeed.Loader, this class leaves sharding and readin
     IterableDataset    IterableIteration (iterable_iteration.py) IterableReader (iterable_reader.py)
 
 The modules are grouped into these subpackages. Each may import only those listed before it, and none imports the
-modules at the top level. pacing.py and stateful.py must stay there, because pickles name them.
+modules at the top level. pacing.py and stateful.py must not move, because pickles name them.
 
     state        what is saved: the Record, and the states and checksums of samplers and Datasets
     seeding      the seeds of batches and shuffles

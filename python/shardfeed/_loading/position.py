@@ -35,6 +35,7 @@ from dataclasses import dataclass
 from typing import Any, Optional
 
 from .._base.forks import cached_property
+from .._base.peeks import is_several_steps
 from .._base.warning import warn
 from .._batches.step import Step
 from .._frameworks import ActiveIteration
@@ -280,8 +281,9 @@ class Position:
         if is_endless(reader):  # an endless Stream never yields a batch twice
             return
         is_owner = self._claim is claim and self.step is claim.step
+        has_one_step = claim.step is not None and not is_several_steps(claim.batches_delivered)
         # An outer iteration with only one batch so far may itself be a peek, whose iterator is still alive.
-        was_peek = claim.batches_delivered == 1 and outer.batches_delivered > 1
+        was_peek = has_one_step and is_several_steps(outer.batches_delivered)
         if is_owner and was_peek:
             self._history.pop()  # forgets the peek's call of next()
             self._return_to(outer)

@@ -16,7 +16,7 @@ from torch.utils.data import IterableDataset, get_worker_info
 from torch.utils.data.datapipes.iter import IterableWrapper
 
 from shardfeed import DataLoader
-from shardfeed._dataloader import typed_json
+from shardfeed._dataloader.state import typed_json
 from shardfeed._dataloader.state.dataset_state import DatasetState
 
 

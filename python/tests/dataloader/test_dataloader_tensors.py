@@ -9,7 +9,7 @@ torch = pytest.importorskip("torch")
 from torch.utils.data import DataLoader, Subset, TensorDataset
 
 import shardfeed
-from shardfeed._dataloader import map_reader
+from shardfeed._dataloader.map_style import map_reader
 
 ROWS = 40
 

@@ -93,8 +93,8 @@ class Launcher:
             pytest.fail(failures[name], pytrace=False)
         if error and not failures:
             pytest.fail(f"{program} failed outside its scenarios; see {folder / 'log'}\n{error}", pytrace=False)
-        if not (folder / f"{name}.passed").exists():
-            pytest.fail(f"{program} did not run {name}. Scenarios that failed: {list(failures)}", pytrace=False)
+        if len(list(folder.glob(f"{name}.passed.*"))) < options.get("ranks", 1):
+            pytest.fail(f"{program} did not finish {name} on every rank. Failed: {list(failures)}", pytrace=False)
 
     def _start(self, options, program, folder, variables):
         command = [sys.executable, *options, program]

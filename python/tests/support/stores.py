@@ -23,7 +23,7 @@ def program(name):
     """Return the path of an emulator, which .ci/run installs."""
     path = shutil.which(name)
     if path is None:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(f"needs {name}: see CONTRIBUTING.md")
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(f"needs {name}: see .ci/README.md")
     return path
 
 

@@ -65,9 +65,8 @@ class ResumedMapIteration(ReplayedMapIteration):
         # Whether the saved RNG states apply to this rank, because it saved them or shares them with the rank that did.
         has_generators = self._position.seeds.has_generators_of(saved, samplers)
         try:
-            old_share = rank_sharding.saved_share(
-                saved, self.record
-            )  # the saved sharding, only if the world size has changed
+            # The saved sharding, only if the world size has changed.
+            old_share = rank_sharding.saved_share(saved, self.record)
             problem = self._move_to(saved, old_share, has_generators, program_state)
             is_over = self._find_out_if_over(saved, problem, is_resharded=old_share is not None)
             can_continue = may_be_empty or not is_over

@@ -1,4 +1,4 @@
-"""Seed each batch's augmentation and each epoch's shuffle, and warn if that changes a program's meaning.
+"""Seed each batch's augmentation and each epoch's shuffle, and warn if a program needs PyTorch's seeds.
 
 Start with batch_seeds.py, which defines the seeds. Within _dataloader, this package may import only state.
 """

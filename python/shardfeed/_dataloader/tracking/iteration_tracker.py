@@ -91,7 +91,7 @@ class IterationTracker:
             self.iterator, self.current, self.calls_ahead = outer.iterator, outer.record, outer.prefetched
             self._previous = None
 
-    def position_lost_to_peek(self, next_iterator: object) -> int | None:
+    def resumed_batch_lost_to_peek(self, next_iterator: object) -> int | None:
         """If the current iteration was a peek that used up a loaded state, return that state's batch number."""
         if self._resumed is None:
             return None

@@ -124,7 +124,7 @@ class Position:
             return
         record.now = self._snapshot(samplers)
         sampler_states.note_now(samplers, record)  # any problem is reported only when state_dict is called
-        resumed_at = self.iterations.position_lost_to_peek(iterator)
+        resumed_at = self.iterations.resumed_batch_lost_to_peek(iterator)
         if resumed_at is not None:
             warn(
                 f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because an earlier "

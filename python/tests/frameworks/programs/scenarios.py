@@ -26,6 +26,6 @@ def scenario(check):
             if int(os.environ.get("WORLD_SIZE", 1)) > 1:
                 raise  # the other ranks may be waiting for this one
         else:
-            (RESULTS / f"{check.__name__}.passed").touch()
+            (RESULTS / f"{check.__name__}.passed.{os.environ.get('RANK', 0)}").touch()
 
     return run
