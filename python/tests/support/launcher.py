@@ -93,7 +93,8 @@ class Launcher:
             pytest.fail(failures[name], pytrace=False)
         if error and not failures:
             pytest.fail(f"{program} failed outside its scenarios; see {folder / 'log'}\n{error}", pytrace=False)
-        if len(list(folder.glob(f"{name}.passed.*"))) < options.get("ranks", 1):
+        passed = list(folder.glob(f"{name}.passed.*"))  # one file per rank, which contains the world size
+        if not passed or len(passed) < int(passed[0].read_text()):
             pytest.fail(f"{program} did not finish {name} on every rank. Failed: {list(failures)}", pytrace=False)
 
     def _start(self, options, program, folder, variables):

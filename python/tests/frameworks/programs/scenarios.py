@@ -26,6 +26,7 @@ def scenario(check):
             if int(os.environ.get("WORLD_SIZE", 1)) > 1:
                 raise  # the other ranks may be waiting for this one
         else:
-            (RESULTS / f"{check.__name__}.passed.{os.environ.get('RANK', 0)}").touch()
+            passed = RESULTS / f"{check.__name__}.passed.{os.environ.get('RANK', 0)}"
+            passed.write_text(os.environ.get("WORLD_SIZE", "1"))
 
     return run
