@@ -216,4 +216,4 @@ def test_warning_of_a_copy_points_at_the_caller(saved, monkeypatch):
     for i, opened in enumerate([Loader, shardfeed.Dataset, lambda data: shardfeed.concat([data])]):
         with pytest.warns(UserWarning, match="space available in cache .* is 1 B") as caught:
             opened(renamed(saved, [i]))
-        assert {each.filename for each in caught if each.category is UserWarning} == {__file__}
+        assert {each.filename for each in caught if issubclass(each.category, UserWarning)} == {__file__}

@@ -46,7 +46,9 @@ def read_twice(dataset, **options):
         warnings.simplefilter("always")
         for _ in range(2):
             assert exact(list(loader)) == want
-        return loader.stats()["native"], [str(each.message) for each in caught if each.category is UserWarning]
+        return loader.stats()["native"], [
+            str(each.message) for each in caught if issubclass(each.category, UserWarning)
+        ]
 
 
 def wrapped_in(file, function):

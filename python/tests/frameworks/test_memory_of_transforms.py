@@ -52,7 +52,7 @@ def messages():
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)
         yield texts
-    texts += [str(each.message) for each in caught if each.category is UserWarning]
+    texts += [str(each.message) for each in caught if issubclass(each.category, UserWarning)]
 
 
 def unseen(row):

@@ -219,7 +219,7 @@ def warned(path, images, **options):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         batch = first(path, images, **options)
-    return batch, [str(each.message) for each in caught if each.category is UserWarning]
+    return batch, [str(each.message) for each in caught if issubclass(each.category, UserWarning)]
 
 
 TRAINING = Images(16, crop="random", flip=True)

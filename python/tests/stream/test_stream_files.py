@@ -25,7 +25,7 @@ def first_rows(stream, count, **options):
 def heard():
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)
-        yield lambda: [str(each.message) for each in caught if each.category is UserWarning]
+        yield lambda: [str(each.message) for each in caught if issubclass(each.category, UserWarning)]
 
 
 @pytest.fixture

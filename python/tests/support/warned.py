@@ -29,4 +29,4 @@ def _user_warnings():
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         yield messages
-    messages.extend(str(each.message) for each in caught if each.category is UserWarning)
+    messages.extend(str(each.message) for each in caught if issubclass(each.category, UserWarning))
