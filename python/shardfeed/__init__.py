@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING as _TYPE_CHECKING
 
 from . import _frameworks, _pickles
 from ._all_ranks import AllRanks
+from ._base.warning import ResumeWarning
 from ._batches.batch import Batch
 from ._consumed import consumed
 from ._data.dataset import Dataset, concat, mix
@@ -16,7 +17,7 @@ from ._workers.read_ahead.decorator import read_ahead
 from ._random.seeds import sample_seed
 from ._writing.write import write
 
-__all__ = ["AllRanks", "Batch", "Dataset", "Images", "Loader", "Stats", "Stream", "concat", "consumed", "mix", "read_ahead", "sample_seed", "write"]
+__all__ = ["AllRanks", "Batch", "Dataset", "Images", "Loader", "ResumeWarning", "Stats", "Stream", "concat", "consumed", "mix", "read_ahead", "sample_seed", "write"]
 
 _pickles.keep_names()
 _frameworks.hook_checkpoints()

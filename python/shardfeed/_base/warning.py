@@ -11,14 +11,26 @@ _WRAPPER_MODULES = ("functools", "contextlib", "torch.utils.data.dataloader")
 _PACKAGE = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
 
 
-def warn(message: str) -> None:
-    """Issue a UserWarning that is attributed to the nearest caller outside this package."""
+class ResumeWarning(UserWarning):
+    """Warns that resuming from a checkpoint may lose, repeat or reorder rows.
+
+    If the environment variable SHARDFEED_STRICT_RESUME is 1, shardfeed raises this class as an error instead, whatever
+    warning filters the program has set.
+    """
+
+    __module__ = "shardfeed"
+
+
+def warn(message: str, category: type[UserWarning] = UserWarning) -> None:
+    """Issue a warning that is attributed to the nearest caller outside this package."""
+    if category is ResumeWarning and os.environ.get("SHARDFEED_STRICT_RESUME", "0") not in ("", "0"):
+        raise ResumeWarning(message)
     frame = sys._getframe()
     level = 1
     while frame.f_back is not None and _is_ours(frame):
         frame = frame.f_back
         level += 1
-    warnings.warn(message, stacklevel=level)
+    warnings.warn(message, category, stacklevel=level)
 
 
 def _is_ours(frame: FrameType) -> bool:

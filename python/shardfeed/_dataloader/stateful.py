@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import torch
 from torch.utils.data import BatchSampler, IterableDataset, Sampler
 
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .loader import DataLoader
 from .map_style.compact_orders import randperm
 from .state.dataset_state import DatasetState
@@ -81,7 +81,8 @@ class StatefulDataLoader(DataLoader[_T_co]):
             warn(
                 "Unlike torchdata, shardfeed does not save the state_dict of your map-style Dataset "
                 f"({type(dataset).__name__}). Save and load that state yourself, or keep using torchdata if the "
-                "workers modify it. To silence this warning, rename the Dataset's state_dict method."
+                "workers modify it. To silence this warning, rename the Dataset's state_dict method.",
+                ResumeWarning,
             )
 
     # Frameworks inspect the signature to rebuild a loader.

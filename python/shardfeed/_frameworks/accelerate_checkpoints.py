@@ -18,7 +18,7 @@ from typing import Any
 from weakref import WeakKeyDictionary, ref
 
 from .._base.importing import ACCELERATE
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .._random.states import set_torch_state
 from . import resumes
 from .accelerate_dataloader import is_a, is_hooked, is_running, prefer_own_state
@@ -215,7 +215,8 @@ def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -
         warn(
             "The loader's position cannot be restored, because the checkpoint was saved mid-epoch with "
             "use_stateful_dataloader=True and that option is now off. Resume with use_stateful_dataloader=True. You "
-            "can turn it off once you have a checkpoint saved at the end of an epoch."
+            "can turn it off once you have a checkpoint saved at the end of an epoch.",
+            ResumeWarning,
         )
     for adapter in adapters:
         if not between_epochs or _shuffles_with_default_generator(adapter):  # load_state restores that generator
@@ -299,7 +300,8 @@ def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *arg
             warn(
                 f"skip_first_batches will skip the first {num_batches} batches of the next epoch, because the saved "
                 f"epoch was already complete ({loaded.given} batches). Pass num_batches=0 to train on the whole next "
-                "epoch."
+                "epoch.",
+                ResumeWarning,
             )
     return original(dataloader, num_batches, *args, **kwargs)
 
@@ -345,5 +347,6 @@ def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
         warn(
             "shardfeed cannot restore the order of this epoch, so the rest of the epoch may repeat or skip rows. To "
             "avoid this, resume with the same dataset, sampler and global batch size as in the run that saved the "
-            f"checkpoint. Cause: {error}"
+            f"checkpoint. Cause: {error}",
+            ResumeWarning,
         )

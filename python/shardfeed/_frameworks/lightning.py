@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .lightning_cycles import first_epoch, note_loaders, warn_of_old_cycles
 from .lightning_dataloader import batches_ahead, is_ours, lags_by_a_batch
 from .lightning_gathering import joined, needs_gathering, of_ranks
@@ -104,7 +104,8 @@ def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) ->
         warn(
             "The Loader's state could not be restored from the checkpoint, so the next epoch may use a different "
             "sample order. Check that the Loader has the same data and arguments as when the "
-            f"checkpoint was saved. Cause: {error}"
+            f"checkpoint was saved. Cause: {error}",
+            ResumeWarning,
         )
     warn_of_old_cycles(loop, loader, states[0]["epoch"])
     _warn_of_the_rest(loop, loader, states[0])
@@ -122,7 +123,8 @@ def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> N
         warn(
             f"Lightning ended epoch {state['epoch']} after {state['batch']} of {limits[0]} batches, so the resumed "
             "Stream will skip the remaining batches of that epoch. To resume without skipping, use a checkpoint saved "
-            "by ModelCheckpoint(every_n_train_steps=...), or create the Stream without a length."
+            "by ModelCheckpoint(every_n_train_steps=...), or create the Stream without a length.",
+            ResumeWarning,
         )
 
 

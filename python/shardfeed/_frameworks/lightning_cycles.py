@@ -11,7 +11,7 @@ import math
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 
@@ -90,5 +90,6 @@ def warn_of_old_cycles(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
         warn(
             "Later epochs will be shuffled differently than in the saved run, although an epoch in progress is not "
             "affected. The checkpoint appears to be from shardfeed v0.5.0, which numbered epochs differently when the "
-            "Loaders had different lengths."
+            "Loaders had different lengths.",
+            ResumeWarning,
         )

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary, WeakSet
 
 from .._base.oldest import is_before
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from . import resumes
 from .lightning_gathering import of_ranks
 from .protocols import DataLoaderLike
@@ -265,7 +265,8 @@ def _read_again(loop: Any) -> None:
         warn(
             "The DataLoader's position was not restored, because shardfeed was imported after Lightning loaded the "
             f"checkpoint, and reading the checkpoint again with weights_only=True raised {type(error).__name__}. "
-            "Import shardfeed before you call fit()."
+            "Import shardfeed before you call fit().",
+            ResumeWarning,
         )
         resumes.positioned.update(loader._position().times for loader in filter(is_ours, _loaders(loop)))
 
@@ -509,7 +510,8 @@ def _load_of_torchdata(loader: DataLoaderLike, state: object, trained: int) -> N
         else:
             warn(
                 "shardfeed is starting this epoch without the loader's saved state, so the rows may be in a "
-                f"different order. Cause: {error}"
+                f"different order. Cause: {error}",
+                ResumeWarning,
             )
             resumes.positioned.add(loader._position().times)
 
@@ -532,5 +534,6 @@ def _warn_of_repeats(reason: str) -> None:
     warn(
         "shardfeed cannot resume in the middle of this epoch. The loader restarts from the epoch's first rows, so "
         "some rows will be repeated and others skipped. To avoid this, resume from the end of an epoch. Cause: "
-        f"{reason}"
+        f"{reason}",
+        ResumeWarning,
     )

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .._running.gathering import gather
 from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
@@ -72,5 +72,6 @@ def _warn_of_one_state(reason: str) -> None:
     warn(
         "The checkpoint contains the loader's state for only one rank. Resuming from it may be slow or produce "
         "different rows. To avoid this, resume from a checkpoint that all ranks saved after the same batch, such as "
-        f"one from ModelCheckpoint. Cause: {reason}"
+        f"one from ModelCheckpoint. Cause: {reason}",
+        ResumeWarning,
     )

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakSet
 
 from .._base.peeks import is_peek
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .._running import ranks
 from .protocols import LoaderTimes
 from .wrapping import Function, around
@@ -165,7 +165,7 @@ def warn_unless_loop_skips(message: str) -> None:
     If the training loop may skip to that batch, wait for the check.
     """
     if _resume is None or _resume.saved is None:
-        warn(message)
+        warn(message, ResumeWarning)
     else:
         _resume.unless_skipped.append(message)
 
@@ -181,12 +181,12 @@ def check(only_last: bool = False) -> None:
         return
     used = [times for times in list(_iterations) if times.batches > resume.batches.get(times, 0)]
     if resume.unless_skipped and not any(_has_skipped_itself(resume, times) for times in used):
-        warn(resume.unless_skipped[0])
+        warn(resume.unless_skipped[0], ResumeWarning)
         return
     for times in used[-1:] if only_last else used:
         problem = _skipped_twice(resume, times) if times in positioned else _without_position(resume, times)
         if problem:
-            warn(problem)
+            warn(problem, ResumeWarning)
             return
 
 

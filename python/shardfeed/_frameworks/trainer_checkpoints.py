@@ -11,7 +11,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._base.oldest import is_before
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from . import resumes
 from .accelerate_checkpoints import load_states, needs_state, offer_states, save_states, stored_progress
 from .protocols import Adapter, LoaderLike
@@ -94,5 +94,6 @@ def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> Non
             f"The checkpoint was saved at epoch {state.epoch:g}, but Trainer will resume at epoch {resumed_epoch:g} "
             f"and {'skip' if shift_in_batches > 0 else 'repeat'} the rows in between. Trainer assumes that the saved "
             f"run also had {steps_per_epoch} steps per epoch. Resume with the same dataset and global batch size. If "
-            "dataloader_drop_last is set, also use the same gradient_accumulation_steps."
+            "dataloader_drop_last is set, also use the same gradient_accumulation_steps.",
+            ResumeWarning,
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .._frameworks import trainer as trainers
 from .._frameworks.accelerate import SPLIT_BATCHES
 from .reader import Reader
@@ -39,7 +39,8 @@ def check_epoch(discarded_epoch: int | None, epoch: int) -> None:
         warn(
             "The Loader will not resume from the saved position: the loaded state was saved in epoch "
             f'{discarded_epoch}, but set_epoch({epoch}) was called. Start the training loop at state["epoch"] instead '
-            "of computing the epoch from the step count."
+            "of computing the epoch from the step count.",
+            ResumeWarning,
         )
 
 
@@ -117,6 +118,7 @@ def check_distributed_save(reader: Reader) -> bool:
     warn(
         "torch.distributed.checkpoint will save only one rank's position in the Stream. Resuming will be slower, and "
         "may repeat or skip rows if the data or transform has changed. Save shardfeed.AllRanks(loader) instead of the "
-        "loader."
+        "loader.",
+        ResumeWarning,
     )
     return True

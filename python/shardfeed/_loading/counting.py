@@ -36,7 +36,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .._frameworks import resumes
 from .position import Position
 from .reader import Reader, has_streams
@@ -173,7 +173,8 @@ class Count:
                 raise refusal(error, self._file) from None
             warn(
                 "The Loader cannot resume from the exact saved position, so some rows may be repeated or skipped "
-                f"in this epoch. Cause: {error}"
+                f"in this epoch. Cause: {error}",
+                ResumeWarning,
             )
             return False
         return True

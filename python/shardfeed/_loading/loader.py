@@ -21,7 +21,7 @@ from .._frameworks import strategies
 from .._options.checks import integer, seconds
 from .._options.images import Crop, Images
 from .._options.reading import Series
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .._pace.pacer import bytes_in
 from .._base.system import require_unix
 from . import accumulation as accumulating
@@ -544,7 +544,7 @@ class Loader:
         advice.check_epoch(self._position.left_behind(self._reader), epoch)
         if self._skipped and (epoch or skip) and not self._informed and counting.needs_state(self._reader):
             self._informed = True
-            warn(advice.NO_STATE)
+            warn(advice.NO_STATE, ResumeWarning)
         self._skipped = False
 
     def __getitem__(self, index: Any) -> NoReturn:

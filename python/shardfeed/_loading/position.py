@@ -36,7 +36,7 @@ from typing import Any, Optional
 
 from .._base.forks import cached_property
 from .._base.peeks import is_several_steps
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from .._batches.step import Step
 from .._frameworks import ActiveIteration
 from .._options.checks import integer
@@ -165,7 +165,8 @@ class Position:
         start_of_epoch = resume_point({**state, "batch": 0}, reader)
         warn(
             f"This Loader was pickled after {state['batch']} batches, and cannot continue from there with a "
-            f"different world size. It will restart epoch {self.epoch} from the beginning."
+            f"different world size. It will restart epoch {self.epoch} from the beginning.",
+            ResumeWarning,
         )
         return start_of_epoch
 
@@ -359,7 +360,7 @@ class Position:
         untracked_batches = self.unfollowed
         if untracked_batches > 1 and not self._has_warned:
             self._has_warned = True
-            warn(_UNTRACKED_BATCHES)
+            warn(_UNTRACKED_BATCHES, ResumeWarning)
 
     def copy(self, reader: Reader) -> Position:
         """Return the position for a copy or pickle of the Loader. The current state becomes the copy's loaded state."""

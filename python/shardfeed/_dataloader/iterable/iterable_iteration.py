@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..fetchers.fetching import Fetcher
 from ..reading.reader_spec import Result
 from ..state.record import Mark, Progress, Record
@@ -130,9 +130,9 @@ class IterableIteration:
             fetcher.close()
             raise ValueError(_WRONG_STATE_ERROR if missed_marks else mismatch_error)
         if ResumeProblem.UNCHECKED in problems:
-            warn(_UNCHECKED_WARNING)
+            warn(_UNCHECKED_WARNING, ResumeWarning)
         if ResumeProblem.UNKNOWN_START in problems:
-            warn(_UNKNOWN_START_WARNING)
+            warn(_UNKNOWN_START_WARNING, ResumeWarning)
         fetcher.begin(self)
 
     def _resume_tasks(self, saved: Record) -> list[BeginTask]:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..._random.seeds import keeping_seeds
 from ..._workers.context import WorkerContext
 from ..reading.reader_spec import ReaderSpec
@@ -226,4 +226,4 @@ class Resumer:
         )
         should_match = not mark.ended and not mark.drew
         if should_match and not self._cursor.is_at(mark):
-            warn(UNCHECKED_WARNING)
+            warn(UNCHECKED_WARNING, ResumeWarning)

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
+from ..._base.warning import ResumeWarning
 from ..._base.hints import Index
 from ..._random.seeds import keeping_seeds
 from ..._random.threads import owns_generators
@@ -168,4 +169,4 @@ class Lockstep:
         if sampler_states.take(samplers) != states:
             # The backup missed part of the state, which may be in a class attribute or a C extension.
             sampler_states.load(samplers, states)
-            self._position.warn_once(_RELOADED)
+            self._position.warn_once(_RELOADED, ResumeWarning)

@@ -32,7 +32,7 @@ from __future__ import annotations
 from contextlib import nullcontext
 from dataclasses import replace
 
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..._random.seeds import keeping_seeds
 from ..._random.threads import settable_torch_generator
 from ..._running import ranks
@@ -236,7 +236,7 @@ class ResumedMapIteration(ReplayedMapIteration):
             if not same_first_batch and not saved.over:
                 if not trial.findings.has_position:
                     return self._describe_failure(saved, problem)
-                warn(sampler_trial.UNCHECKED)
+                warn(sampler_trial.UNCHECKED, ResumeWarning)
             self._take_saved_draws(saved, prefetched)
         self._indices = trial.choose_iterator(self._indices, is_exact, skips_rest)
         record.length = saved.length

@@ -26,7 +26,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from ..._base.hints import Index
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..._workers.copying import copy_row
 from ..state import sampler_states
 from ..state.fingerprint import fingerprint
@@ -116,7 +116,7 @@ class SamplerTrial:
         if not self.findings.has_position:  # case 1: a new iterator would start the epoch over
             will_deliver_batches = bool(self.findings.replayed_batches) and not skips_rest
             if will_deliver_batches and not is_exact:
-                warn(UNCHECKED)
+                warn(UNCHECKED, ResumeWarning)
             return replayed
 
         # Case 2: use the new iterator if both agree, or if the replayed one never saw the state and so proves nothing.
@@ -127,7 +127,7 @@ class SamplerTrial:
 
         # Either the batches or the final states differ, so the state is incomplete. Prefer the replay, if it was exact.
         if not is_exact:
-            warn(UNCHECKED)
+            warn(UNCHECKED, ResumeWarning)
             return self._start_new_iterator(skips_rest)
         return self._keep_replayed_order(replayed, skips_rest)
 
@@ -138,7 +138,7 @@ class SamplerTrial:
 
         # A recomputed order would explain different batches, but not different states at the end of the epoch.
         if not self.findings.same_final_states:
-            warn(UNCHECKED)
+            warn(UNCHECKED, ResumeWarning)
         new = self._start_new_iterator(skips_rest)  # only a new iterator consumes the loaded position
         if self.findings.same_batches:  # only the final states differed, so `new` has the replayed order too
             return new

@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..._frameworks import resumes
 from ..._random.seeds import ThreadWarning
 from ..._running import ranks
@@ -103,12 +103,12 @@ class Position:
         """Count this loader's iterations in the statistics of the loader that it is a copy of."""
         self.times = original.times
 
-    def warn_once(self, message: str, key: str = "") -> None:
+    def warn_once(self, message: str, category: type[UserWarning] = UserWarning, key: str = "") -> None:
         """Warn, unless this loader has already issued a warning with the same key, which defaults to the message."""
         key = key or message
         if key not in self._warnings:
+            warn(message, category)  # a warning that is raised as an error is raised again next time
             self._warnings.add(key)
-            warn(message)
 
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""
@@ -129,7 +129,8 @@ class Position:
             warn(
                 f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because an earlier "
                 "iterator used up the loaded state and stopped after one batch. If you call next(iter(loader)) to "
-                "inspect a batch, move that call before load_state_dict."
+                "inspect a batch, move that call before load_state_dict.",
+                ResumeWarning,
             )
 
     def use_loaded(self, record: Record) -> None:
@@ -144,7 +145,8 @@ class Position:
         if self.is_untracked and self.pending is None:
             self.warn_once(
                 "This DataLoader uses PyTorch's iterator, so its state_dict does not record a position. Resuming "
-                f"from it will start a new epoch. {self.tracking_advice}"
+                f"from it will start a new epoch. {self.tracking_advice}",
+                ResumeWarning,
             )
             return to_state(None)
         if isinstance(self.pending, TorchdataState):
@@ -181,6 +183,7 @@ class Position:
             self.warn_once(
                 "Changes that the training loop made to the sampler will be lost on resume, because "
                 f"{sampler_problem}.",
+                ResumeWarning,
                 key=_STATE_PROBLEM,
             )
         for mark in progress.marks:  # each worker's position in an IterableDataset
@@ -223,7 +226,8 @@ class Position:
             warn(
                 "The state was saved before the loader's first iteration and does not record a position, so the "
                 "IterableDataset continues from its current position. Load the state into a loader with a new "
-                "Dataset, or save the state after calling iter(loader)."
+                "Dataset, or save the state after calling iter(loader).",
+                ResumeWarning,
             )
 
     def _restore_from(self, saved: Record, samplers: SamplerStack, rank: int, world_size: int) -> None:

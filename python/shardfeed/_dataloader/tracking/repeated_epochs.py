@@ -12,7 +12,7 @@ We keep a checksum of the first batch of each early epoch, and warn if that batc
 
 from __future__ import annotations
 
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..state.record import Record
 from .resume_rules import EPOCH_ADVICE
 
@@ -53,7 +53,8 @@ class RepeatedEpochs:
             warn(
                 "The resumed epochs may repeat earlier ones: the sampler returned the same first batch as in an "
                 "earlier epoch. To prevent this, save the epoch number with the checkpoint and continue from that "
-                f"epoch. The sampler must also support resuming. {EPOCH_ADVICE}"
+                f"epoch. The sampler must also support resuming. {EPOCH_ADVICE}",
+                ResumeWarning,
             )
             self._must_not_repeat = ()
         self._iterations_since_load += 1

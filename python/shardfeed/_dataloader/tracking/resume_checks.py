@@ -18,7 +18,7 @@ The record fields that are compared:
 from __future__ import annotations
 
 from ..._base.hints import UserDataset
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..state.dataset_state import DatasetState
 from ..state.rank_sharding import Order
 from ..state.record import Record, Share
@@ -71,7 +71,8 @@ def check_epoch_is_later(saved: Record, epoch: int | None) -> bool:
         warn(
             f"The state was saved after {saved.given} batches of epoch {saved.epoch}, but set_epoch({epoch}) was "
             f"called after loading it, so the rest of epoch {saved.epoch} is skipped. To train on the remaining "
-            f"batches, start the training loop at epoch {saved.epoch}. {SKIP_ADVICE}"
+            f"batches, start the training loop at epoch {saved.epoch}. {SKIP_ADVICE}",
+            ResumeWarning,
         )
     return epoch > max(epochs)
 
@@ -156,7 +157,8 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     # Our sampler is not fresh, or we cannot tell how it tracks epochs. Its rows may or may not be the right ones.
     warn(
         f"Rank {replayed.rank} may not resume with the same rows as an uninterrupted run. It loaded a state that was "
-        f"saved by rank {saved.rank}, and the two ranks' samplers have different state_dicts. {OWN_STATE_ADVICE}"
+        f"saved by rank {saved.rank}, and the two ranks' samplers have different state_dicts. {OWN_STATE_ADVICE}",
+        ResumeWarning,
     )
     return ""
 

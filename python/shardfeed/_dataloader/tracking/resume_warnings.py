@@ -13,7 +13,7 @@ samplers.epoch_sampler is the sampler that has a set_epoch method, or None.
 
 from __future__ import annotations
 
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack
 from .resume_checks import carries_state, old_release_note
@@ -32,14 +32,16 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
         warn(
             f"The state was saved at the end of epoch {saved.epoch}, but the sampler is still set to that epoch, so "
             f"the epoch will be repeated. Start the training loop at epoch {saved.epoch + 1}, and call set_epoch "
-            f"before each epoch. {SKIP_ADVICE}"
+            f"before each epoch. {SKIP_ADVICE}",
+            ResumeWarning,
         )
     # Without set_epoch, only the generators make a random sampler's epochs differ, and this rank's are not restored.
     if saved.drew and not has_generators and samplers.epoch_sampler is None:
         warn(
             f"The loaded state was saved by rank {saved.rank}, which uses a different seed. As a result, rank "
             f"{record.rank} may repeat the shuffle order of its first epochs. {OWN_STATE_ADVICE} If the world size "
-            "must change, use a sampler with set_epoch, such as DistributedSampler."
+            "must change, use a sampler with set_epoch, such as DistributedSampler.",
+            ResumeWarning,
         )
     # With persistent workers or with no workers, the same Dataset object lives on from one epoch to the next. If it
     # tracks the epoch only in its state_dict (carries_state), another rank's checkpoint cannot restore that epoch.
@@ -47,7 +49,8 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
     if reuses_dataset and saved.rank != record.rank and carries_state(samplers.outer):
         warn(
             f"The state was saved by rank {saved.rank}, so the IterableDataset on rank {record.rank} restarts from "
-            f"its first epoch. {OWN_STATE_ADVICE}"
+            f"its first epoch. {OWN_STATE_ADVICE}",
+            ResumeWarning,
         )
 
 
@@ -66,7 +69,8 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
     if same_rank and same_data:
         warn(
             "The sampler did not reproduce the order of the saved epoch, so its next epochs may repeat earlier "
-            f"ones.{old_release_note(saved)} {EPOCH_ADVICE}"
+            f"ones.{old_release_note(saved)} {EPOCH_ADVICE}",
+            ResumeWarning,
         )
 
 
@@ -89,5 +93,6 @@ def warn_of_lost_states(saved: Record, replayed: Record) -> None:
         )
     warn(
         f"The sampler could not be fully restored: {cause}. Any changes that the training loop made to the sampler "
-        f"are lost. {advice}"
+        f"are lost. {advice}",
+        ResumeWarning,
     )

@@ -17,7 +17,7 @@ Facts, which select a rule in resume_rules.py.
 
 from __future__ import annotations
 
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..state.record import Record, SamplerStates
 from ..state.sampler_stack import SamplerStack
 from ..state.sampler_states import Attributes, checksum, checksum_in, take
@@ -84,7 +84,7 @@ class History:
         """Report whether to replay a saved iteration, either to get its remaining batches or to advance the sampler."""
         rule = rule_for(self._facts(saved, record, samplers))
         if rule.warning:
-            warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size))
+            warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size), ResumeWarning)
         if rule.action is Action.REPLAY_IF_SUSPENDED:  # let an unfinished iterator run the code after its last yield
             is_iterator_suspended = not saved.ended
             return is_iterator_suspended

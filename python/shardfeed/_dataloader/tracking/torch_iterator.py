@@ -18,7 +18,7 @@ from torch.utils.data import dataloader
 from torch.utils.data._utils import fetch, worker
 
 from ..._base.hints import Index
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..._frameworks.wrapping import is_of_our_class
 from ..state.sampler_stack import TorchLoader
 from .position import Position
@@ -72,7 +72,8 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
     if position.has_loaded():
         warn(
             "The loaded state is ignored, because this DataLoader uses PyTorch's iterator. The epoch starts at its "
-            f"first batch. {advice}"
+            f"first batch. {advice}",
+            ResumeWarning,
         )
         position.drop_loaded()
     position.tracking_advice = advice

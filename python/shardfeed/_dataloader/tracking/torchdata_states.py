@@ -28,7 +28,7 @@ from typing import Any
 import torch
 from torch.utils.data import SequentialSampler
 
-from ..._base.warning import warn
+from ..._base.warning import ResumeWarning, warn
 from ..._random.seeds import keeping_seeds
 from ..._random.threads import settable_torch_generator
 from ..state import sampler_states, typed_json
@@ -108,7 +108,8 @@ class TorchdataState:
                 f"The state saved by torchdata does not record the shuffle order of {type(sampler).__name__}, so the "
                 "next epochs may repeat the order of earlier ones. To avoid this, set a new seed, or restore the "
                 "random number generator that shuffles the rows. The state was saved between epochs, so you do not "
-                "need to load it."
+                "need to load it.",
+                ResumeWarning,
             )
 
     def _check_counts(self, record: Record, samplers: SamplerStack) -> None:
