@@ -2,6 +2,7 @@ package stream
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
@@ -85,7 +86,7 @@ func (w *repeatWatch) compare() {
 // savedYieldBounds returns bounds for the rows per byte that a lane has yielded up to its last bookmark. The bytes are
 // only known to the nearest file. For example, a lane has produced about 600 rows, and is in its third file of 10 MB.
 // It has read between 20 and 30 MB, so low is 600 rows in 30 MB, and high is 600 rows in 20 MB.
-func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
+func (l *lane) savedYieldBounds(groupBytes []int64) (low, high groupYield, ok bool) {
 	l.mu.Lock()
 	mark, ok := l.marks.At(bookmark.NoLimit) // the last bookmark
 	l.mu.Unlock()
@@ -101,7 +102,7 @@ func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 	if max(mark.File, mark.WindowEnd.File) >= numFiles { // the bookmark does not match the current files
 		return low, high, false
 	}
-	earlierPassBytes := int64(mark.Pass) * offsets[numFiles]
+	earlierPassBytes := bytesOfPasses(groupBytes, l.number, mark.Pass)
 	low = groupYield{storedBytes: earlierPassBytes + offsets[mark.WindowEnd.File+1], rows: mark.End()}
 	high = groupYield{storedBytes: earlierPassBytes + offsets[mark.File], rows: mark.FirstRow}
 	// Only a count that cannot grow (is complete) can be found too small. That holds for an upper bound, even though
@@ -110,25 +111,37 @@ func (l *lane) savedYieldBounds() (low, high groupYield, ok bool) {
 	return low, high, true
 }
 
+// bytesOfPasses returns how many bytes a lane reads in its first passes, given the size of each group.
+func bytesOfPasses(groupBytes []int64, lane, passes int) (total int64) {
+	numLanes := len(groupBytes)
+	for pass := range min(passes, numLanes) {
+		timesRead := (passes-pass-1)/numLanes + 1
+		total += int64(timesRead) * groupBytes[groupOfPass(numLanes, lane, pass)]
+	}
+	return total
+}
+
 // CompareBookmarks warns if the lanes' saved positions (bookmarks) show uneven yields. After a resume from the
 // states of all ranks, this also covers the lanes that other ranks read.
 //
-// A lane's upper bound is compared with both bounds of the other lanes. So the warning can be a false alarm, if one
-// lane has just begun a file while another is near the end of one.
+// It warns only if one lane's upper bound is far below another's lower bound. Two upper bounds can differ widely
+// for equal yields, if one lane has just begun a file while the other is near the end of one.
 func (s *Stream) CompareBookmarks() {
-	var yields groupYields
-	for _, l := range s.laneSet.Load().lanes {
-		low, high, ok := l.savedYieldBounds()
+	set := s.laneSet.Load()
+	groupBytes := assignToSmallest(descendingSizes(set.Files), set.Lanes, func(int, int) {})
+	var lows, highs []groupYield
+	for _, l := range set.lanes {
+		low, high, ok := l.savedYieldBounds(groupBytes)
 		if !ok {
 			continue
 		}
-		// yields keeps one yield per key, and compares it with all the others. So each bound needs its own key.
-		lowKey, highKey := 2*l.number, 2*l.number+1
-		isUneven := yields.record(lowKey, low)
-		if !isUneven && high.storedBytes > 0 { // a lane that is still in its first file has no upper bound
-			isUneven = yields.record(highKey, high)
+		lows = append(lows, low)
+		if high.storedBytes > 0 { // a lane that is still in its first file has no upper bound
+			highs = append(highs, high)
 		}
-		if isUneven {
+	}
+	for _, high := range highs {
+		if slices.ContainsFunc(lows, high.countIsFarBelow) {
 			s.warnOfRepeats()
 			return
 		}
