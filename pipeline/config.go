@@ -90,6 +90,9 @@ type Config struct {
 	// changes, each rank also reads and transforms one shuffle window from up to 8 lanes of other ranks, so set
 	// the option only when you need it.
 	AllowChanges bool
+	// WarnResume receives the warnings that a resumed run may lose, repeat or reorder rows. If it is nil, they go
+	// to Options.Warn. It may be called from any goroutine, also after [Pipeline.Resume] has returned.
+	WarnResume func(message string)
 	// Origins gives each batch its batch.Batch.Origins, which locate each row's documents in the files.
 	//
 	// Origins normally need no extra reads. But the cache does not record which bad rows were skipped. So if any
@@ -151,6 +154,9 @@ func (c *Config) prepare() error {
 		c.Warn = func(message string) { slog.Warn(message) }
 	}
 	c.Warn = onceEach(c.Warn) // the same files may be opened twice, which would repeat their warnings
+	if c.WarnResume != nil {
+		c.WarnResume = onceEach(c.WarnResume)
+	}
 	if c.Alloc == nil {
 		c.Alloc = batch.Heap
 	}
@@ -215,6 +221,15 @@ func (c Config) orderName() string {
 // localRanks returns the number of ranks on this machine, as far as it is known.
 func (c Config) localRanks() int {
 	return max(1, min(cmp.Or(c.LocalRanks, cores.LocalRanks()), c.World))
+}
+
+// warnResume warns that a resumed run may lose, repeat or reorder rows.
+func (c *Config) warnResume(message string) {
+	if c.WarnResume == nil {
+		c.Warn(message)
+		return
+	}
+	c.WarnResume(message)
 }
 
 // onceEach returns a function that passes each message to warn once. Several

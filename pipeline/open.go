@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -46,6 +47,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 
 // openDataset opens the files of d, and applies its operations, followed by Config.Select.
 func (p *Pipeline) openDataset(ctx context.Context, d Dataset) (*view.Set, error) {
+	ctx = stream.WithWarnResume(ctx, p.cfg.WarnResume)
 	opts := p.cfg.Options
 	opts.Context = timing.With(ctx, &p.batches.times.tables) // the tables report their times for Stats
 	opts.Alloc = p.tableAlloc

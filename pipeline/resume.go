@@ -144,7 +144,7 @@ func (r resumer) checkChanges(changes []string) error {
 // resumeAt returns the plan next, and the cursor at which the run continues in it. c is the saved cursor. position has
 // the epoch, and the number of its samples that the run has read. resumeAt fails if no step of the new global batch
 // size begins there. It emits the warnings only on success.
-func (r resumer) resumeAt(next *plan, c sampler.Cursor, position runstate.EpochPosition, warnings []string) (*plan, sampler.Cursor, error) {
+func (r resumer) resumeAt(next *plan, c sampler.Cursor, position runstate.EpochPosition, warnings runstate.Warnings) (*plan, sampler.Cursor, error) {
 	// Rewrite c as a cursor of the new plan, and let the sampler convert its step to the new global batch size.
 	c.Order = next.sampler.Cursor(0, 0).Order // the caller has already compared the two orders
 	if next.stream != nil {
@@ -158,8 +158,11 @@ func (r resumer) resumeAt(next *plan, c sampler.Cursor, position runstate.EpochP
 	if err != nil {
 		return nil, c, err
 	}
-	for _, warning := range warnings {
+	for _, warning := range warnings.Notes {
 		r.cfg.Warn(warning)
+	}
+	for _, warning := range warnings.Inexact {
+		r.cfg.warnResume(warning)
 	}
 	return next, c, nil
 }

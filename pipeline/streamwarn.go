@@ -38,7 +38,7 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	}
 	d.warnOfSharedLanes(lanePlan)
 	if total.mayDiffer || total.rows > longReplay*current.batches.Size {
-		d.cfg.Warn(fmt.Sprintf("starting at step %d of epoch %d may be slow: no read position was saved for it, "+
+		d.cfg.warnResume(fmt.Sprintf("starting at step %d of epoch %d may be slow: no read position was saved for it, "+
 			"so rank %d has to replay about %d earlier rows. "+
 			"If the transform or a file has changed, documents may be repeated or skipped. "+
 			"To avoid this, resume from the saved states of all ranks without skipping steps or epochs",

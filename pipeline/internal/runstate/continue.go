@@ -22,7 +22,7 @@ type EpochPosition struct{ Epoch, Position int }
 type Next struct {
 	State
 	Changes  []string // descriptions of the differences that need Config.AllowChanges
-	Warnings []string
+	Warnings Warnings
 }
 
 // ErrOther is wrapped by the errors of Continue that report different data or a different order, and have no
@@ -63,7 +63,18 @@ func (c *comparison) noteChange(format string, args ...any) {
 }
 
 func (c *comparison) warn(format string, args ...any) {
-	c.result.Warnings = append(c.result.Warnings, fmt.Sprintf(format, args...))
+	c.result.Warnings.Inexact = append(c.result.Warnings.Inexact, fmt.Sprintf(format, args...))
+}
+
+// note records a warning about a difference that does not affect the rows.
+func (c *comparison) note(format string, args ...any) {
+	c.result.Warnings.Notes = append(c.result.Warnings.Notes, fmt.Sprintf(format, args...))
+}
+
+// Warnings holds the warnings of a resume, by category.
+type Warnings struct {
+	Inexact []string // warnings that rows may be lost, repeated or reordered
+	Notes   []string // all other warnings, such as that the data has moved
 }
 
 // singleLabel names the dataset in messages if there is no mixture.

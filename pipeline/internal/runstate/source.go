@@ -118,7 +118,7 @@ func (c *comparison) warnIfMoved(label string, saved, now Source) {
 	hadPaths := len(saved.Paths) > 0
 	hasSeveralPaths := len(c.now.Sources) > 1 || len(now.Paths) > 1
 	if hadPaths && hasMoved(saved, now) && hasSeveralPaths {
-		c.warn("the path of %s has changed from %s to %s since the state was saved; "+
+		c.note("the path of %s has changed from %s to %s since the state was saved; "+
 			"resuming on the assumption that the new path contains the original rows",
 			label, strings.Join(saved.Paths, ", "), strings.Join(now.Paths, ", "))
 	}

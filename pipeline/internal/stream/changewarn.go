@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
@@ -8,6 +9,23 @@ import (
 
 // This file warns the user when a run resumes with a changed stream, for example with a new transform. Each affected
 // lane (one of the stream's parallel readers) then restarts near its saved position, which may skip or repeat documents.
+
+type warnResumeKey struct{}
+
+// WithWarnResume returns a context for Options.Context. Streams that are opened with it call warn instead of
+// Options.Warn if a resume may lose, repeat or reorder rows. warn may be nil.
+func WithWarnResume(ctx context.Context, warn func(string)) context.Context {
+	return context.WithValue(ctx, warnResumeKey{}, warn)
+}
+
+// warnResume warns that a resume may lose, repeat or reorder rows.
+func (s *Stream) warnResume(message string) {
+	warn, _ := s.Options.Context.Value(warnResumeKey{}).(func(string))
+	if warn == nil {
+		warn = s.Options.Warn
+	}
+	warn(message)
+}
 
 // resumeOutcome describes what was found when the lanes were compared with the saved state.
 type resumeOutcome struct {
@@ -27,15 +45,15 @@ func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome
 		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
 	switch {
 	case outcome.isApproximate:
-		s.Options.Warn(fmt.Sprintf("stream %s is resuming from an approximate position after a change to its files, "+
+		s.warnResume(fmt.Sprintf("stream %s is resuming from an approximate position after a change to its files, "+
 			"transform or settings, so documents may be repeated or skipped. "+
 			"To resume exactly, load the saved states of all ranks", s.name))
 	case outcome.lacksRecords:
-		s.Options.Warn(fmt.Sprintf(changedStreamFormat, s.name, "The state was saved by an older version of shardfeed, "+
+		s.warnResume(fmt.Sprintf(changedStreamFormat, s.name, "The state was saved by an older version of shardfeed, "+
 			"so each affected lane (parallel reader) skips the rest of its current shuffle window (in a mixture, "+
 			"also some rows after it). A lane that reaches the end of its files starts its next pass"))
 	case outcome.rowsDiffer:
-		s.Options.Warn(fmt.Sprintf(changedStreamFormat, s.name, "Reading resumes with the input rows that have not been delivered "+
+		s.warnResume(fmt.Sprintf(changedStreamFormat, s.name, "Reading resumes with the input rows that have not been delivered "+
 			"yet. The rest of a partially delivered row may be skipped; "+
 			"the consumption statistics report how many documents are affected"))
 	}
@@ -56,16 +74,16 @@ func (s *Stream) warnOfLosses(start bookmark.Start, restarts []*restart, outcome
 	}
 	omitsUnknownNumber := omitted.UncountedSkips > 0
 	if omitsUnknownNumber && !outcome.isApproximate { // an approximate resume has its own warning
-		s.Options.Warn(fmt.Sprintf("%s: resuming skips the remaining rows of some shuffle windows because the "+
+		s.warnResume(fmt.Sprintf("%s: resuming skips the remaining rows of some shuffle windows because the "+
 			"saved state does not record which rows were already used", s.name))
 	}
 	if omitted.LeftOut > 0 { // documents that did not fit into the saved state
-		s.Options.Warn(fmt.Sprintf("%s: this rank skips %d documents because the saved state reached its size limit and "+
+		s.warnResume(fmt.Sprintf("%s: this rank skips %d documents because the saved state reached its size limit and "+
 			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}
 	// The lanes infer skipped steps from gaps in the saved positions, which is reliable only if none are missing.
 	if start.SkippedSteps || (lanesShowSkippedSteps && !outcome.isApproximate) {
-		s.Options.Warn(fmt.Sprintf("stream %s has changed since the state was saved, so the skipped steps may not contain the documents you meant to skip; "+
+		s.warnResume(fmt.Sprintf("stream %s has changed since the state was saved, so the skipped steps may not contain the documents you meant to skip; "+
 			"to exclude specific documents, filter them out in the transform instead of skipping steps", s.name))
 	}
 }

@@ -116,7 +116,7 @@ func (s *Stream) addPendingDocuments(sec *section, r *result, input bookmark.Par
 	foundNone := len(pieces) == 0
 	if isBatch && numMissing > 1 && foundNone {
 		s.inputsWarning.Do(func() {
-			s.Options.Warn(fmt.Sprintf("%s: the output of batched transform %s has changed since the state was saved, "+
+			s.warnResume(fmt.Sprintf("%s: the output of batched transform %s has changed since the state was saved, "+
 				"so the rest of a partly read batch of documents is skipped to avoid duplicates; to prevent this in the future, %s",
 				s.name, s.Name, reportInputsAdvice))
 		})

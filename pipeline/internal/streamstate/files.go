@@ -63,7 +63,7 @@ func (n *Next) checkFileList(source view.Source, diff difference) error {
 			"or set Options.SkipBad to %d or more to resume without them", source.Label(), diff, len(diff.removed))
 	}
 	if len(diff.removed) > 0 {
-		n.Warnings = append(n.Warnings, fmt.Sprintf("resuming %s without some of its files: %v. "+
+		n.Warnings.Inexact = append(n.Warnings.Inexact, fmt.Sprintf("resuming %s without some of its files: %v. "+
 			"If a missing file was being read when the state was saved, or the stream must be replayed from the start, "+
 			"some rows of other files may be repeated or skipped", source.Label(), difference{removed: diff.removed}))
 	}

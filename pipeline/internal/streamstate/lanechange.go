@@ -24,7 +24,7 @@ func (n *Next) updateLanes(d Data, component Component) {
 	}
 	advice := d.LaneChangeAdvice(component.ID) // "" if the number may change now
 	if advice != "" {
-		n.Warnings = append(n.Warnings, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
+		n.Warnings.Notes = append(n.Warnings.Notes, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
 			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, asked, advice))
 		return
 	}

@@ -90,7 +90,7 @@ func (n *Next) continueSource(d Data, source view.Source, id int) error {
 		return err
 	}
 	if path := pathOf(source); path != saved.Path {
-		n.Warnings = append(n.Warnings, fmt.Sprintf("the path of a source has changed from %s to %s since the state "+
+		n.Warnings.Notes = append(n.Warnings.Notes, fmt.Sprintf("the path of a source has changed from %s to %s since the state "+
 			"was saved; resuming on the assumption that the data was moved", saved.Path, path))
 	}
 	component := Component{Source: source, ID: id}

@@ -21,7 +21,7 @@ type Next struct {
 	Run
 	At       runstate.EpochPosition // where to resume; Position is the next step times the new global batch size
 	Changes  []string               // descriptions of the differences that need Config.AllowChanges
-	Warnings []string
+	Warnings runstate.Warnings
 }
 
 // Continue returns the run that resumes from cursor c with the current data. s is the state stored in c, and

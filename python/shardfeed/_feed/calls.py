@@ -18,13 +18,13 @@ from abc import ABC, abstractmethod
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from functools import partial
 from typing import Any, TypedDict
 
 import numpy
 
 from .._base.frames import MOST_BYTES, has_hung_up, receive_exactly
 from .._base.hints import Array
+from .._base.warning import ResumeWarning
 from .._base.warning import warn as show_warning
 
 _HEADER = struct.Struct("=2q")  # The kind and size of a response.
@@ -36,6 +36,9 @@ _WARNING = 2
 _WANTS_ARRAY = 3  # Asks for the values of an array in the request: see _EncodedRequest.
 _STUCK = 4  # Reports that opening the dataset has timed out.
 _ARRIVED = 5  # Acknowledges a new socket. Calls ignore it.
+_RESUME_WARNING = 6
+
+WARNING_CATEGORIES: dict[int, type[UserWarning]] = {_WARNING: UserWarning, _RESUME_WARNING: ResumeWarning}
 
 _ARRAY_PIECE = 1 << 16  # Arrays are converted and sent this many values at a time.
 _MAX_BUFFERS = 512  # The maximum number of buffers per sendmsg call.
@@ -153,6 +156,8 @@ class Calls(Caller):
         # An optional callback that does other work until the socket is readable: see Feed.meanwhile. If it returns
         # True, the timeout restarts.
         self.meanwhile: Callable[[socket.socket], bool] | None = None
+        # An optional callback for when a ResumeWarning is raised as an error, which interrupts the call.
+        self.on_resume_error: Callable[[], None] | None = None
 
     def __reduce__(self) -> tuple[object, ...]:
         return Calls, (self.socket, self.warned)
@@ -177,7 +182,7 @@ class Calls(Caller):
     def _exchange(self, message: _EncodedRequest, warn: Warn | None, use_timeout: bool) -> bytearray:
         """Make one call. use_timeout applies the timeout set by limit(), and also enables self.meanwhile."""
         with self._lock, self._closing_on_error():
-            kind, data = self._round_trip(message, warn or partial(warn_once, warned=self.warned), use_timeout)
+            kind, data = self._round_trip(message, warn, use_timeout)
         if kind == _FAILURE:
             raise error_of(json.loads(data))
         return data
@@ -219,7 +224,7 @@ class Calls(Caller):
                 raise Ended("The reader process exited unexpectedly. The machine may be out of memory.") from None
             raise
 
-    def _round_trip(self, message: _EncodedRequest, warn: Warn, use_timeout: bool) -> tuple[int, bytearray]:
+    def _round_trip(self, message: _EncodedRequest, warn: Warn | None, use_timeout: bool) -> tuple[int, bytearray]:
         """Send a request, handle any intermediate responses, and return the kind and body of the final one."""
         timeout = self._timeout if use_timeout else 0
         deadline = time.monotonic() + timeout
@@ -236,8 +241,8 @@ class Calls(Caller):
                     return kind, data
                 if kind == _WANTS_ARRAY:
                     message.send_array(self.socket, int(data))
-                elif kind == _WARNING:
-                    warn(data.decode(errors="replace"))
+                elif kind in WARNING_CATEGORIES:
+                    self._warn(data.decode(errors="replace"), WARNING_CATEGORIES[kind], warn)
                 elif kind == _STUCK:
                     raise self._timeout_error(data.decode(errors="replace"))
                 if timeout:  # the next response gets only the time that remains
@@ -246,6 +251,21 @@ class Calls(Caller):
             if not timeout:  # No timeout was set, so this came from one of the user's signal handlers.
                 raise
             raise self._timeout_error("") from None
+
+    def _warn(self, message: str, category: type[UserWarning], warn: Warn | None) -> None:
+        """Show a warning, or pass it to warn.
+
+        warn needs no category. A Dataset never resumes, and a Loader's worker only reports that warnings are pending.
+        """
+        if warn is not None:
+            warn(message)
+            return
+        try:
+            warn_once(message, self.warned, category)
+        except ResumeWarning:
+            if self.on_resume_error is not None:
+                self.on_resume_error()
+            raise
 
     def _set_socket_timeout(self, seconds: float | None) -> None:
         """Set the socket's timeout, or disable it with None."""
@@ -326,12 +346,12 @@ def error_of(failure: dict[str, str]) -> Exception:
 
 
 def is_of_reader(error: BaseException) -> bool:
-    """Report whether an exception was caused by the reader process or by storage, rather than by a bad row."""
-    return isinstance(error, Ended) or "_of_reader" in vars(error)
+    """Report whether an exception was caused by the reader process, storage or a resume, rather than by a bad row."""
+    return isinstance(error, (Ended, ResumeWarning)) or "_of_reader" in vars(error)
 
 
-def warn_once(message: str, warned: set[str]) -> None:
+def warn_once(message: str, warned: set[str], category: type[UserWarning] = UserWarning) -> None:
     """Show a warning unless it is already in warned, and add it to that set."""
     if message not in warned:
-        show_warning(message)
+        show_warning(message, category)
         warned.add(message)

@@ -19,7 +19,7 @@ from typing import Any, Callable, Deque, Dict, List, Optional, Sequence, Set, Tu
 
 from .._base.frames import Receiver
 from .._base.memory_files import name_for_go
-from .calls import Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
+from .calls import WARNING_CATEGORIES, Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, kill, launch, most_numbers, send
 from .layout import ITEM_AXES
 from .leases import Leases, free_pages
@@ -124,6 +124,8 @@ class Feed:
             self._calls = self.connect()
             self._calls.limit(self.timeout, self._timed_out)
             self._calls.meanwhile = self.meanwhile
+            # The process has already adopted the rejected state, and would not warn about it again.
+            self._calls.on_resume_error = self.close
         return self._calls
 
     def meanwhile(self, waiting: socket.socket) -> bool:
@@ -302,7 +304,7 @@ class Feed:
                 elif kind == _MEMORY:
                     self._map(other, array.array("q", message)[2])
                 elif kind == _WARNING:
-                    warn_once(message[16:].decode(), self.warned)
+                    warn_once(message[16:].decode(), self.warned, WARNING_CATEGORIES[other])
                 elif kind == _FAILED:
                     if other in self.streams:
                         self.streams[other].failure = json.loads(message[16:])

@@ -52,7 +52,7 @@ func (c caller) fail(f Failure) {
 	c.send(failureAnswer, text)
 }
 
-func (c caller) warn(text string) { c.send(warningAnswer, []byte(text)) }
+func (c caller) warn(w warning) { c.send(w.answerKind(), []byte(w.text)) }
 
 // send sends one answer, whose content is the concatenation of parts.
 func (c caller) send(kind int64, parts ...[]byte) {

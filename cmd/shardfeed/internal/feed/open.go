@@ -43,9 +43,12 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	}
 	restore := s.warnings.redirect(c.warn)
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
+	r.WarnResume = func(message string) { s.warnings.deliver(warning{text: r.inPython(message), ofResume: true}) }
 	err = s.open(ctx, c)
 	if err == nil && r.hasColumns() { // Go makes the batches, so later warnings go on the message socket
-		s.warnings.sendTo(func(text string) { _ = s.socket.send(append(encode(nil, warningMessage, 0), truncated(text)...)) })
+		s.warnings.sendTo(func(w warning) {
+			_ = s.socket.send(append(encode(nil, warningMessage, w.answerKind()), truncated(w.text)...))
+		})
 	}
 	restore()
 	shown()

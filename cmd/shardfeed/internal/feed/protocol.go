@@ -35,7 +35,7 @@ const (
 const (
 	memoryMessage  = -1 // size, count: there are count more buffers; their descriptor comes with this message
 	failureMessage = -2 // iteration, and then a Failure in JSON: the iteration has failed
-	warningMessage = -3 // 0, and then the text of a warning
+	warningMessage = -3 // warningAnswer or resumeWarningAnswer, and then the text of a warning
 	askMessage     = -4 // iteration, step: that step has a bad sample, and waits for an allowedMessage
 )
 
@@ -47,6 +47,8 @@ const (
 	arrayAnswer   = 3 // the number of an Array as text; Python sends its values, and another answer follows
 	stuckAnswer   = 4 // names what the opening has waited for during Request.OpenTimeout
 	arrivedAnswer = 5 // nothing: it is the first on each socket, and says that Go has the socket; another answer follows
+
+	resumeWarningAnswer = 6 // like warningAnswer, but warns that a resume may lose, repeat or reorder rows
 )
 
 // Request describes a pipeline to open. Python sets the fields of Config by their names.

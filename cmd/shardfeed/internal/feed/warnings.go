@@ -13,27 +13,44 @@ import "sync"
 //     of the first, which tells the loop to call. See peek.
 type warnings struct {
 	mu       sync.Mutex
-	send     func(string) // set by sendTo, or nil
-	override func(string) // set by redirect, or nil
-	queued   []string
+	send     func(warning) // set by sendTo, or nil
+	override func(warning) // set by redirect, or nil
+	queued   []warning
 }
 
-func (w *warnings) add(text string) {
-	if send := w.route(text); send != nil {
-		send(text) // without the mutex: it may block until the loop reads batches again
+// warning is a message with its category.
+type warning struct {
+	text     string
+	ofResume bool // whether it comes from pipeline.Config.WarnResume, and becomes a ResumeWarning in Python
+}
+
+// answerKind returns the kind of the answer that carries the warning on a call socket.
+func (w warning) answerKind() int64 {
+	if w.ofResume {
+		return resumeWarningAnswer
+	}
+	return warningAnswer
+}
+
+// add delivers an ordinary warning.
+func (w *warnings) add(text string) { w.deliver(warning{text: text}) }
+
+func (w *warnings) deliver(message warning) {
+	if send := w.route(message); send != nil {
+		send(message) // without the mutex: it may block until the loop reads batches again
 	}
 }
 
 // route sends a redirected warning, or queues the warning. If it does neither, it returns the function that
 // the caller must send it with.
-func (w *warnings) route(text string) func(string) {
+func (w *warnings) route(message warning) func(warning) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
 	case w.override != nil:
-		w.override(text)
+		w.override(message)
 	case w.send == nil:
-		w.queued = append(w.queued, text)
+		w.queued = append(w.queued, message)
 	default:
 		return w.send
 	}
@@ -41,7 +58,7 @@ func (w *warnings) route(text string) func(string) {
 }
 
 // sendTo sets the function that gets later warnings.
-func (w *warnings) sendTo(send func(string)) {
+func (w *warnings) sendTo(send func(warning)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.send = send
@@ -49,8 +66,8 @@ func (w *warnings) sendTo(send func(string)) {
 
 // redirect sends warnings to the socket of a call. When restore returns, all of them have been sent.
 // Call it before the answer, after which Python no longer reads that socket.
-func (w *warnings) redirect(send func(string)) (restore func()) {
-	set := func(override func(string)) {
+func (w *warnings) redirect(send func(warning)) (restore func()) {
+	set := func(override func(warning)) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.override = override
@@ -60,18 +77,18 @@ func (w *warnings) redirect(send func(string)) (restore func()) {
 }
 
 // flush sends the queued warnings, and empties the queue.
-func (w *warnings) flush(send func(string)) {
+func (w *warnings) flush(send func(warning)) {
 	w.mu.Lock()
 	queued := w.queued
 	w.queued = nil
 	w.mu.Unlock()
-	for _, text := range queued {
-		send(text)
+	for _, message := range queued {
+		send(message)
 	}
 }
 
 // peek sends the first queued warning, if there is one, and leaves it in the queue.
-func (w *warnings) peek(send func(string)) {
+func (w *warnings) peek(send func(warning)) {
 	w.mu.Lock()
 	queued := w.queued
 	w.mu.Unlock()

@@ -77,7 +77,7 @@ func TestWarningAfterAnAnswerGoesWithTheBatches(t *testing.T) {
 	a.described = true
 	a.table.Order = strings.Repeat("x", 4<<20)
 	var withBatches []string
-	a.warnings.sendTo(func(text string) { withBatches = append(withBatches, text) })
+	a.warnings.sendTo(func(w warning) { withBatches = append(withBatches, w.text) })
 
 	a.begin(Call{Describe: true})
 	a.must(a.ours.SetWriteDeadline(time.Now().Add(10 * time.Second))) // ends a warning that waits behind the answer
