@@ -89,12 +89,12 @@ def _methods(cls: type) -> Iterator[CodeType]:
                 yield function.__code__
 
 
-def warn_of_version(package: str, reason: str, loss: str) -> None:
+def warn_of_version(package: str, reason: str, loss: str, category: type[UserWarning] = UserWarning) -> None:
     """Warn, once for each package and loss, that our patches don't fit it."""
     if (package, loss) in _warned:
         return
-    _warned.add((package, loss))
     name = package.partition(".")[0]
     version = getattr(sys.modules.get(name), "__version__", "(unknown version)")
     advice = upgrade_advice(name) or f"Upgrade shardfeed, or install a different version of {name}"
-    warn(f"shardfeed is not compatible with {name} {version}: {reason}. {loss}. {advice}.")
+    warn(f"shardfeed is not compatible with {name} {version}: {reason}. {loss}. {advice}.", category)
+    _warned.add((package, loss))  # a warning that is raised as an error is raised again next time
