@@ -22,6 +22,15 @@ LOSS = (
     "Loader's data has changed"
 )
 
+_SETTINGS_ADVICE = (
+    "Resume with the same dataset and global batch size. If dataloader_drop_last is set, also use the same "
+    "gradient_accumulation_steps."
+)
+_UPGRADE_ADVICE = (
+    "Before version 4.52, transformers does not count an incomplete step at the end of an epoch. For new runs, upgrade "
+    "transformers, or make the number of batches a multiple of gradient_accumulation_steps."
+)
+
 # The checkpoint being resumed, keyed by the Trainer's callback handler. It is kept until training begins.
 _resumed: WeakKeyDictionary[object, str] = WeakKeyDictionary()
 
@@ -75,25 +84,31 @@ def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> Non
 
     Trainer finds its position by dividing the saved step by the current number of steps per epoch. If an epoch had 7
     steps and now has 6, a checkpoint from the end of the first epoch therefore skips the first step of the second.
+
+    Before version 4.52, Trainer omits an epoch's incomplete last step from that number, although it trains on those
+    batches. The position then shifts even if nothing has changed, and a shift of one batch is enough for a warning.
     """
-    has_finished_an_epoch = (state.epoch or 0) >= 1
-    if not has_finished_an_epoch or not needs_state(loader):
-        return
-    if is_before("transformers", (5, 0)):  # versions differ in whether an incomplete step counts
+    if not needs_state(loader):
         return
     try:
         batches = max(1, len(loader))
     except TypeError:  # without a length, Trainer doesn't divide the run into epochs
         return
-    steps_per_epoch = math.ceil(batches / accumulation)
+    has_incomplete_step = batches > accumulation and batches % accumulation != 0
+    miscounts = has_incomplete_step and is_before("transformers", (4, 52))
+    steps_per_epoch = batches // accumulation if miscounts else math.ceil(batches / accumulation)
     epoch, step = divmod(state.global_step, steps_per_epoch)
+    saved_epoch = state.epoch or 0
+    has_finished_an_epoch = saved_epoch >= 1 or (miscounts and epoch >= 1)
+    if not has_finished_an_epoch:
+        return
     resumed_epoch = epoch + step * accumulation / batches
-    shift_in_batches = round((resumed_epoch - state.epoch) * batches, 3)
-    if abs(shift_in_batches) >= accumulation:
+    shift_in_batches = round((resumed_epoch - saved_epoch) * batches, 3)
+    if abs(shift_in_batches) >= (1 if miscounts else accumulation):
+        advice = _UPGRADE_ADVICE if miscounts else _SETTINGS_ADVICE
         warn(
-            f"The checkpoint was saved at epoch {state.epoch:g}, but Trainer will resume at epoch {resumed_epoch:g} "
+            f"The checkpoint was saved at epoch {saved_epoch:g}, but Trainer will resume at epoch {resumed_epoch:g} "
             f"and {'skip' if shift_in_batches > 0 else 'repeat'} the rows in between. Trainer assumes that the saved "
-            f"run also had {steps_per_epoch} steps per epoch. Resume with the same dataset and global batch size. If "
-            "dataloader_drop_last is set, also use the same gradient_accumulation_steps.",
+            f"run also had {steps_per_epoch} steps per epoch. {advice}",
             ResumeWarning,
         )

@@ -111,7 +111,7 @@ def test_manual_resumes_with_a_different_world_size(launch, tmp_path):
 
 
 def test_trainer_with_different_steps_per_epoch(launch, tmp_path):
-    pytest.importorskip("transformers", "5")
+    pytest.importorskip("transformers", "4.52")
     launch(tmp_path, "on_shifted_trainer.py", "torch", "accelerate", ranks=1)
 
 

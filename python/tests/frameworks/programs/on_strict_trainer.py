@@ -1,0 +1,63 @@
+"""SHARDFEED_STRICT_RESUME stops Trainer under python -m shardfeed if, and only if, its position has shifted."""
+
+import os
+
+import pytest
+import torch
+from transformers import Trainer, TrainingArguments
+
+from common import fork
+from drop_in import start_launcher
+from shardfeed import ResumeWarning
+from shardfeed._base.oldest import is_before
+
+
+def train(folder, length, resume=None):
+    """Return the rows of a run, each with the number of optimizer steps before it."""
+    rows = []
+
+    class Model(torch.nn.Linear):
+        def forward(self, row):
+            rows.extend((trainer.state.global_step, each) for each in row.tolist())
+            return {"loss": self.weight.sum()}
+
+    arguments = TrainingArguments(
+        folder,
+        per_device_train_batch_size=4,
+        gradient_accumulation_steps=2,
+        num_train_epochs=2,
+        save_strategy="no" if resume else "steps",
+        save_steps=1,
+        use_cpu=True,
+        report_to="none",
+        disable_tqdm=True,
+    )
+    trainer = Trainer(Model(1, 1), arguments, train_dataset=[{"row": row} for row in range(length)])
+    trainer.train(resume_from_checkpoint=resume and f"{folder}/checkpoint-{resume}")
+    return rows
+
+
+def check(rank, world):
+    start_launcher()
+    for length in 32, 36:  # 8 and 9 batches
+        folder = str(length)
+        whole = train(folder, length)
+        for step in 4, 6:
+            rest = [(at, row) for at, row in whole if at >= step]
+            os.environ["SHARDFEED_STRICT_RESUME"] = "1"
+            if length == 36 and is_before("transformers", (4, 52)):
+                with pytest.raises(ResumeWarning, match="does not count an incomplete step"):
+                    train(folder, length, resume=step)
+                del os.environ["SHARDFEED_STRICT_RESUME"]
+                with pytest.warns(ResumeWarning):
+                    assert train(folder, length, resume=step)[0] != rest[0]
+            else:
+                # Compare only the rows: version 4.52 misses the incomplete optimizer step of a resumed epoch.
+                assert [row for _, row in train(folder, length, resume=step)] == [row for _, row in rest]
+
+    os.environ["SHARDFEED_STRICT_RESUME"] = "1"
+    with pytest.raises(ResumeWarning, match="saved at epoch 1, but Trainer will resume at epoch 1.33333 and skip"):
+        train("32", 24, resume=4)
+
+
+fork(check, 1)

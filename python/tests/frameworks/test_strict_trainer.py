@@ -1,0 +1,5 @@
+"""In strict mode, Trainer either resumes with the right rows or raises ResumeWarning, in every supported version."""
+
+
+def test_trainer_resumes_exactly_or_raises(launch, tmp_path):
+    launch(tmp_path, "on_strict_trainer.py", "torch", "accelerate", "transformers", ranks=1)
