@@ -50,7 +50,7 @@ class AllRanks:
         self.loader = loader
         self._group = group
 
-    def state_dict(self, back: int = 0) -> dict[str, Any]:
+    def state_dict(self, back: int = 0, *, end_epoch: bool = False) -> dict[str, Any]:
         """Return the combined state of all ranks as a JSON-serializable dict.
 
         All ranks must call this method after the same step, and all receive the same result. If it raises one of the
@@ -58,13 +58,15 @@ class AllRanks:
 
         Args:
             back: Passed to the loader's state_dict, for training loops that prefetch batches.
+            end_epoch: Passed to the loader's state_dict, if the rest of this epoch will not be read.
 
         Raises:
             RuntimeError: A rank did not call this method within the loader's or the process group's timeout.
             ValueError: The ranks are at different steps.
         """
         loader = self.loader
-        state = loader.state_dict(back)
+        # A subclass may override state_dict without the end_epoch argument.
+        state = loader.state_dict(back, end_epoch=True) if end_epoch else loader.state_dict(back)
         if isinstance(loader, Loader):
             return loader._of_all_ranks(gather(state, self._group, loader._reader.timeout))
         from ._dataloader.state import record  # imports torch

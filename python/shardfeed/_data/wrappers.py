@@ -11,12 +11,12 @@ from .._base.hints import Index, UserDataset
 
 def is_subset(data: object) -> bool:
     """Report whether data is a Subset. A subclass that lacks the attribute dataset doesn't count."""
-    return isinstance(data, _torch_class("Subset")) and hasattr(data, "dataset")
+    return isinstance(data, torch_class("Subset")) and hasattr(data, "dataset")
 
 
 def is_concatenation(data: object) -> bool:
     """Report whether data is a ConcatDataset. A subclass that lacks the attribute datasets doesn't count."""
-    return isinstance(data, _torch_class("ConcatDataset")) and hasattr(data, "datasets")
+    return isinstance(data, torch_class("ConcatDataset")) and hasattr(data, "datasets")
 
 
 def inner_datasets(data: UserDataset) -> Sequence[UserDataset]:
@@ -26,13 +26,16 @@ def inner_datasets(data: UserDataset) -> Sequence[UserDataset]:
     return list(data.datasets) if is_concatenation(data) else []
 
 
+def nested_datasets(data: UserDataset) -> Iterator[UserDataset]:
+    """Yield the data itself, and all Datasets within its Subsets and ConcatDatasets."""
+    yield data
+    for dataset in inner_datasets(data):
+        yield from nested_datasets(dataset)
+
+
 def parts_of(data: UserDataset) -> Iterator[UserDataset]:
     """Yield the Datasets within any Subsets and ConcatDatasets, or else the data itself."""
-    inner = inner_datasets(data)
-    if not inner:
-        yield data
-    for dataset in inner:
-        yield from parts_of(dataset)
+    return (dataset for dataset in nested_datasets(data) if not inner_datasets(dataset))
 
 
 def inner_row(data: UserDataset, index: Index) -> tuple[UserDataset, Index] | None:
@@ -54,6 +57,6 @@ def row_of_concatenation(concatenation: UserDataset, index: Index) -> tuple[User
     return concatenation.datasets[part], index_in_part
 
 
-def _torch_class(name: str) -> type | tuple[()]:
+def torch_class(name: str) -> type | tuple[()]:
     """Return a class of torch.utils.data for isinstance, or (), which matches nothing, if torch is not imported."""
     return getattr(sys.modules.get("torch.utils.data"), name, ())

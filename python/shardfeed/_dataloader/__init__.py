@@ -9,6 +9,8 @@ num_workers is 0. Unlike shardfeed.Loader, this class leaves sharding and readin
     map-style          MapIteration (map_iteration.py)           MapReader (map_reader.py)
     IterableDataset    IterableIteration (iterable_iteration.py) IterableReader (iterable_reader.py)
 
+DataLoader.batches (numbered.py) uses the same fetchers and readers, but none of the machinery for resuming below.
+
 The modules are grouped into these subpackages. Each may import only those listed before it, and none imports the
 modules at the top level. pacing.py and stateful.py must not move, because pickles name them.
 

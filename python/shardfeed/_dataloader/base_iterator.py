@@ -29,9 +29,9 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter
 from .._running import ranks
 from .._workers.init_generators import Reseeding
 from . import pacing
-from .fetchers.fetching import Fetcher, InLoopFetcher
+from .fetchers.fetching import Fetcher, new_fetcher
 from .fetchers.iteration import Iteration
-from .fetchers.worker_fetcher import AutoWorkerFetcher, WorkerFetcher
+from .fetchers.worker_fetcher import WorkerFetcher
 from .iterable.iterable_iteration import IterableIteration, can_restore_workers
 from .iterable.iterable_reader import IterableReader
 from .map_style.compact_orders import compact_orders
@@ -191,7 +191,7 @@ class BaseIterator(_BaseDataLoaderIter):
         """Initialize PyTorch's base class without consuming random numbers, and give it the saved seeds."""
         # Hide a stateful sampler from the base class, whose call to iter(sampler) might count as an epoch.
         with samplers.undoing_draws(), compact_orders():
-            super().__init__(loader if saved.sampler_states is None else cast(TorchLoader, _WithoutSampler(loader)))
+            super().__init__(loader if saved.sampler_states is None else cast(TorchLoader, WithoutSampler(loader)))
         self._index_sampler = loader._index_sampler
         self._sampler_iter = iter(())  # free the unused iterator, which may contain a whole epoch's indices
         self._base_seed = saved.base_seed
@@ -259,13 +259,8 @@ class BaseIterator(_BaseDataLoaderIter):
         if pacer.settings.auto:
             pacer.start_with_at_most(self._known_length(record))
         spec = self._reader_spec(loader, samplers, record, has_our_seeds)
-        fetcher: Fetcher
-        if record.workers:
-            fetcher_class = AutoWorkerFetcher if pacer.settings.auto else WorkerFetcher
-            fetcher = fetcher_class(loader, spec, self._pin_memory, pacer)
-        else:
-            thread_warning = position.thread_warning if has_our_seeds else None
-            fetcher = InLoopFetcher(spec, self._pin_memory, thread_warning, position.lifetime, pacer)
+        thread_warning = position.thread_warning if has_our_seeds else None
+        fetcher = new_fetcher(loader, spec, self._pin_memory, thread_warning, position)
         self._fetcher = fetcher
         position.lifetime.own(self, BaseIterator._release, BaseIterator._wake)  # called when the loader is closed
         return fetcher
@@ -322,7 +317,7 @@ class BaseIterator(_BaseDataLoaderIter):
             fetcher.abort()
 
 
-class _WithoutSampler:
+class WithoutSampler:
     """A proxy for a loader that hides its sampler from PyTorch's iterator constructor."""
 
     _index_sampler = ()

@@ -13,10 +13,10 @@ import torch
 from torch.utils.data import BatchSampler, IterableDataset, Sampler
 
 from .._base.warning import ResumeWarning, warn
+from .._running.samplers import remaining_items
 from .loader import DataLoader
 from .map_style.compact_orders import randperm
 from .state.dataset_state import DatasetState
-from .state.sampler_stack import remaining_items
 
 _T_co = TypeVar("_T_co", covariant=True)
 _SIGNATURE = inspect.signature(torch.utils.data.DataLoader.__init__)

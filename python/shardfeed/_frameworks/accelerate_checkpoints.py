@@ -65,7 +65,7 @@ def save_states(
     folder: str, rank: int, dataloaders: list[Adapter], loaders: list[LoaderLike], accumulation: int = 1
 ) -> None:
     """Write the states of a rank's prepared DataLoaders and of its Loaders into a checkpoint's folder."""
-    states = [loader.state_dict() if needs_state(loader) else None for loader in dataloaders]
+    states = [_unchecked_state(loader) if needs_state(loader) else None for loader in dataloaders]
     records = [loader._record(accumulation) for loader in loaders]
     progress = resumes.progress()
     if not any(states) and not any(records) and progress is None:
@@ -75,6 +75,12 @@ def save_states(
     content = {"world_size": _world_size(), "states": states, "loaders": records, "progress": progress}
     unfinished.write_text(json.dumps(content), encoding="utf-8")
     unfinished.replace(file)
+
+
+def _unchecked_state(adapter: Adapter) -> object:
+    """Return an adapter's state. Its iteration may be abandoned, because only skip_first_batches would continue it."""
+    with adapter.base_dataloader._position().save_check.ignoring_saves():
+        return adapter.state_dict()
 
 
 def stored_progress(folder: str, rank: int) -> dict[str, Any] | None:

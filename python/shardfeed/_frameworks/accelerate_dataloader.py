@@ -166,7 +166,11 @@ def fetching(original: Function, self: Adapter, *args: object, **kwargs: object)
 
 @around
 def iterating(original: Function, self: Adapter) -> object:
-    return original(self) if dataloader_class(self.base_dataloader) is None else _iterate(self, original)
+    if dataloader_class(self.base_dataloader) is None:
+        return original(self)
+    iterator = _iterate(self, original)
+    self.base_dataloader._position().save_check.note_iterator(iterator)
+    return iterator
 
 
 def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:

@@ -135,6 +135,7 @@ def following(original: Function, loop: Any, *args: object, **kwargs: object) ->
     # With max_steps, it also keeps the count of an epoch that has ended, and would leave out all of the next.
     loaders: list[object] = loop.trainer.fit_loop._combined_loader.flattened
     for loader in filter(is_loader, loaders):
+        loader._position.save_check.disable()
         if loop.trainer.lightning_module.automatic_optimization:
             loader._compare_accumulation(loop.trainer.accumulate_grad_batches, "Lightning's accumulate_grad_batches")
     lags = lags_by_a_batch(loop) and any(is_loader(loader) and loader._position.is_loaded() for loader in loaders)

@@ -236,6 +236,7 @@ def catching_up(original: Function, self: Any, *args: object, **kwargs: object) 
     ours = list(filter(is_dataloader, _loaders(self)))
     for loader in ours:
         loader._position().note_framework()
+        loader._position().save_check.disable()
     if ours and self not in _seen and _has_dropped_checkpoint(self):
         _seen.add(self)
         _read_again(self)

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
+from .._running.save_check import SaveCheck
+
 
 class LoaderTimes(Protocol):
     """The Times of either loader, in _running/stats.py."""
@@ -62,6 +64,8 @@ class LoaderPosition(Protocol):
     has_skipped: bool
     _loaded: dict[str, Any]
 
+    @property
+    def save_check(self) -> SaveCheck: ...
     @property
     def owner(self) -> object: ...
     def is_loaded(self) -> bool: ...
@@ -170,6 +174,8 @@ class IterationTracker(Protocol):
 class DataLoaderPosition(Protocol):
     """The Position of _dataloader/tracking/position.py."""
 
+    @property
+    def save_check(self) -> SaveCheck: ...
     @property
     def iterations(self) -> IterationTracker: ...
     @property

@@ -86,6 +86,7 @@ There are three special cases:
 The other modules
 -----------------
 
+numbered.py      implements Loader.batches, which needs no position
 saving.py        builds a state dict
 resuming.py      finds the batch at which a state dict resumes
 steps.py         validates steps, and computes the positions that seed their samples

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from .._base.warning import ResumeWarning, warn
 from .._frameworks import trainer as trainers
 from .._frameworks.accelerate import SPLIT_BATCHES
+from .._running.samplers import exceeds_share
 from .reader import Reader
 from .sampler import OwnSampler
+from .states import note_of
 
 _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 
@@ -40,6 +42,20 @@ def check_epoch(discarded_epoch: int | None, epoch: int) -> None:
             "The Loader will not resume from the saved position: the loaded state was saved in epoch "
             f'{discarded_epoch}, but set_epoch({epoch}) was called. Start the training loop at state["epoch"] instead '
             "of computing the epoch from the step count.",
+            ResumeWarning,
+        )
+
+
+def check_state_of_other_rank(state: Mapping[str, Any], rank: int, own: OwnSampler | None) -> None:
+    """Warn if only the rank that saved a state can tell whether its custom sampler has moved on to the next epoch."""
+    if own is None or own.shown_epoch() is not None:  # every rank can read the sampler's epoch
+        return
+    has_digest_of_other_rank = "indices" in state and state.get("rank", rank) != rank
+    if has_digest_of_other_rank and note_of(state).last:
+        warn(
+            f"Rank {rank} has loaded the state that rank {state['rank']} saved at the last batch of an epoch. With a "
+            "custom sampler, the ranks may then resume in different epochs, and end at different steps. Save "
+            "shardfeed.AllRanks(loader) instead, or save with state_dict(end_epoch=True) at the last batch.",
             ResumeWarning,
         )
 
@@ -96,12 +112,7 @@ def _unsharded_sampler_warning(sampler: OwnSampler, rows: int, world_size: int) 
     indices_per_rank, batch_size = sampler.estimate_indices()
     if world_size == 1 or sampler.has_rank():
         return ""
-    # A sampler that shards yields each row once over all ranks, plus less than one batch of padding on each rank.
-    padding_limit = batch_size * world_size
-    total_exceeds_dataset = indices_per_rank * world_size >= rows + padding_limit
-    # In a tiny dataset, the repeated rows could pass for padding, so also look at one rank alone.
-    each_rank_reads_all = rows > 1 and indices_per_rank >= rows
-    if not total_exceeds_dataset and not each_rank_reads_all:
+    if not exceeds_share(indices_per_rank, batch_size, rows, world_size):
         return ""
     return (
         f"The sampler yields {indices_per_rank} indices on each of {world_size} ranks, but the dataset has only {rows} "

@@ -25,8 +25,10 @@ from .._base.warning import ResumeWarning, warn
 from .._pace.pacer import bytes_in
 from .._base.system import require_unix
 from . import accumulation as accumulating
-from . import advice, arguments, counting, iteration, states, status
+from . import advice, arguments, counting, iteration, numbered, states, status
 from .._running.lifetime import Loop
+from .._running.numbered.delivery import start_and_count
+from .._running.numbered.refusals import check_inherits
 from .position import Claim, Position
 from .._running.ranks import Ranks, warn_if_launched
 from .reader import Reader, has_streams, is_endless
@@ -162,6 +164,7 @@ class Loader:
     _informed = False  # whether a state was loaded, or the program was warned that there is none
     _offered: Optional[Mapping[str, Any]] = None  # a Stream's state from the checkpoint of a framework, until it is used
     _warned_of_one_state = False  # in a distributed checkpoint
+    _warned_of_unsharded = False  # whether batches() has warned that the sampler does not shard the data
 
     @arguments.noting_keywords
     def __init__(
@@ -307,7 +310,26 @@ class Loader:
 
     def __iter__(self) -> Iterator[Any]:
         _frameworks.install()  # Lightning calls this before it shards, also on a Loader from a pickle
-        return Loop(self._followed_pass() if self._count is None else self._counted_pass(self._count), self._reader.lifetime)
+        loop = Loop(self._followed_pass() if self._count is None else self._counted_pass(self._count), self._reader.lifetime)
+        self._position.save_check.note_iterator(loop)
+        return loop
+
+    def batches(self, start: int = 0, stop: Optional[int] = None) -> Generator[Any, None, None]:
+        """Yield this rank's batches from number `start` up to, but not including, `stop`. Without it, they are endless.
+
+        The numbers continue across epochs, so a count of batches is all that a checkpoint needs::
+
+            for batch in loader.batches(start=step, stop=total_steps):
+                train(batch)
+                step += 1  # save it with the model
+
+        For a stateless Dataset, a batch and its augmentation depend only on the Loader's arguments and the batch's
+        number. The program's generators, the sampler and state_dict() are not affected. A custom sampler follows the
+        rules of DataLoader.batches. Raises ValueError if a number cannot describe the position, as with a Stream.
+        """
+        check_inherits(self, Loader, "__iter__")
+        self._locate_for_reading()
+        return numbered.batches(self, *start_and_count(start, stop))
 
     def epoch(self, epoch: int, skip: int = 0) -> Iterator[Any]:
         """Return the batches of an epoch without the first skip.
@@ -417,7 +439,7 @@ class Loader:
         finish = self._batch_finisher()
         checked = self._checked
         shows_stats = are_shown()
-        name = f"Loader of {type(reader.source.dataset).__name__}"
+        name = status.name_in_stats(reader)
         with active, closing(batches), position.running(claim, reader):
             for step, batch in batches if self._mover is None else self._mover(batches, next_is_ready):
                 if seed_epoch != epoch:
@@ -440,6 +462,8 @@ class Loader:
                     position.check(claim, reader)
         if position.owner is active:
             position.advance(None)
+        if claim is not None:
+            position.save_check.note_next(claim, has_batch=False, may_be_peek=False)
         times.give_nothing(is_recent=False)
         if not self._keeps_position():
             _frameworks.resumes.note_end(times)
@@ -449,12 +473,8 @@ class Loader:
 
     def _begin_pass(self, named: Optional[Tuple[int, int]]) -> iteration.Start:
         """Find where an iteration starts. Unless that is named, let the position follow the iteration."""
-        self._locate()
+        self._locate_for_reading()
         reader, position = self._reader, self._position
-        if not reader.place.known and self._own is None:
-            warn_if_launched()
-        if self._own is None:
-            reader.ranks.warn_of_mesh()
         sampler_epoch = self._sampler_epoch()  # before the first index, since some samplers count it on
         if named:
             epoch, skip = named
@@ -471,7 +491,7 @@ class Loader:
             self._runner.note_start(epoch, skip, position.is_loaded())
         steps = None
         if self._own is not None:
-            epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0)
+            epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0, position.is_named())
         active = _frameworks.ActiveIteration(reader.request, reader.table, reader.place.world_size)
         active.told_length = self._length if reader.place.world_size > 1 else None
         claim = None
@@ -482,6 +502,15 @@ class Loader:
         if has_streams(reader):
             reader.begin(epoch, skip, self._workers)
         return iteration.Start(epoch, skip, steps, active, claim)
+
+    def _locate_for_reading(self) -> None:
+        """Find the rank again, and warn if it may be the wrong one for sharding."""
+        self._locate()
+        if self._own is not None:
+            return
+        if not self._reader.place.known:
+            warn_if_launched()
+        self._reader.ranks.warn_of_mesh()
 
     def _keeps_position(self) -> bool:
         """Report whether an epoch continues where the previous one ended, as with a mixture or a Stream."""
@@ -515,7 +544,7 @@ class Loader:
         if self._runner is not None:
             batches = self._runner.batches(reader, seed_epoch, steps or reader.steps(epoch, skip, reads_ahead), self._times)
         elif steps is not None:
-            batches = reader.batches_of(steps, seed_epoch, skip)
+            batches = reader.batches_of(steps)
         else:
             batches = reader.batches(epoch, skip, reads_ahead)
         return batches, lookahead.next_is_ready
@@ -636,17 +665,19 @@ class Loader:
         """Return where the time of all passes has gone, and what would help."""
         return status.stats_of(self._reader, self._runner, self._times)
 
-    def state_dict(self, back: int = 0) -> Dict[str, Any]:
+    def state_dict(self, back: int = 0, *, end_epoch: bool = False) -> Dict[str, Any]:
         """Return the position after the last batch that the loop got, as JSON.
 
         A loop that reads ahead passes back=1 for the position before the latest call of next, and
         so on up to 16. The call that ended a pass counts too.
+        Pass end_epoch=True if the rest of this epoch will not be read, as after a break or a zip(). The state then
+        resumes with the next epoch. If training continues elsewhere than the state would, the Loader issues a ResumeWarning.
         The state of a Stream has only this rank's bookmarks, so save that of AllRanks. This call doesn't wait for other ranks.
         """
         if not self._warned_of_one_state and sys._getframe(1).f_globals.get("__name__") == advice.DISTRIBUTED_SAVER:
             self._warned_of_one_state = advice.check_distributed_save(self._reader)
         self._position.warn_if_unfollowed()
-        return self._position.state(self._reader, integer("back", back, 0))
+        return self._position.save(self._reader, integer("back", back, 0), bool(end_epoch))
 
     def load_state_dict(self, state: Union[Mapping[str, Any], Sequence[Mapping[str, Any]]]) -> None:
         """Start the next pass at the position of a state, of that of AllRanks, or of a list with the states of all ranks.
@@ -663,6 +694,7 @@ class Loader:
         if self._offered is not None:  # Accelerate keeps only rank 0's state of a registered Loader
             loaded = states.with_bookmarks(loaded, [self._offered])
         self._position.load(loaded, self._reader, self._sampler_epoch() is not None)
+        advice.check_state_of_other_rank(loaded, self._reader.place.rank, self._own)
         self._discard_overlap()
         self._count = None
         self._offered = None

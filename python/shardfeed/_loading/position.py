@@ -41,6 +41,7 @@ from .._batches.step import Step
 from .._frameworks import ActiveIteration
 from .._options.checks import integer
 from .._running.lifetime import OLD_ITERATOR
+from .._running.save_check import Expect, SaveCheck
 from .bookmarks import as_own
 from .reader import Reader, has_streams, is_endless
 from .resuming import ResumePoint, apply_data_change, resume_point, saved_sampler_epoch
@@ -59,7 +60,7 @@ _UNTRACKED_BATCHES = (
 )
 
 
-@dataclass
+@dataclass(eq=False)
 class Claim:
     """The progress of one iteration, kept so that the position can return to it after following another one."""
 
@@ -70,6 +71,10 @@ class Claim:
     step: Step | None = None  # the last step delivered
     batches_delivered: int = 0
     is_running: bool = True
+    ends_with_another: bool = False  # whether another running iteration was at its last batch too, as in zip(a, b)
+
+
+_at_last_batch: set[Claim] = set()  # the running iterations of all Loaders that have delivered their last batch
 
 
 class Position:
@@ -83,6 +88,7 @@ class Position:
     # The running iterations.
     _claim: Claim | None = None  # the owner's claim
     skipper: Claim | None = None  # the claim of the iteration that skip interrupted, which continues afterwards
+    _is_newly_loaded = False  # whether no iteration has begun since load_state_dict
     _loads = 0  # the number of loads so far, used to detect iterators that predate a load
 
     # The epoch of a custom sampler. Both are None if the Position counts epochs itself. That happens when no sampler
@@ -196,6 +202,9 @@ class Position:
         sampler_epoch: int | None,
     ) -> Claim:
         """Make a new iteration the owner, consume the loaded state, and return the iteration's claim."""
+        if self._is_newly_loaded:
+            self.save_check.warn_if_cycled()
+            self._is_newly_loaded = False
         resumes_at_epoch_end = note_of(self._loaded).last and first_batch > 0
         tracks_sampler_epoch = self.sampler_epoch is not None
         if tracks_sampler_epoch:
@@ -209,8 +218,9 @@ class Position:
         repeat = _count_repeats(epoch, last_set_epoch=self._told)
         note = SamplerNote(self.sampler_epoch, last=resumes_at_epoch_end, repeat=repeat)
         self._state = build_state(epoch, first_batch, self._settings, digest, note)
-        self._claim = Claim(owner, self._settings, self._loads, outer=self._running_claim())
-        return self._claim
+        claim = self._claim = Claim(owner, self._settings, self._loads, outer=self._running_claim())
+        self.save_check.note_start(claim, lambda: claim.is_running)
+        return claim
 
     def _running_claim(self) -> Claim | None:
         """Return the owner's claim if its iteration is still running."""
@@ -225,6 +235,11 @@ class Position:
         claim.step = step
         claim.batches_delivered += 1
         self.advance(step)
+        if step.last:
+            claim.ends_with_another = bool(_at_last_batch)
+            _at_last_batch.add(claim)
+        if self.save_check.unconfirmed:
+            self.save_check.note_next(claim, has_batch=True, may_be_peek=not is_several_steps(claim.batches_delivered))
 
     def _return_to(self, claim: Claim) -> None:
         """Make the claim's iteration the owner again."""
@@ -277,6 +292,7 @@ class Position:
         """Release a claim. After a peek, next(iter(loader)) inside a loop, return the position to the outer loop."""
         outer, claim.outer = claim.outer, None
         claim.is_running = False
+        _at_last_batch.discard(claim)
         if outer is None or not outer.is_running:
             return
         if is_endless(reader):  # an endless Stream never yields a batch twice
@@ -309,9 +325,52 @@ class Position:
 
     # Saving the position.
 
-    def state(self, reader: Reader, back: int = 0) -> State:
-        """Return the state dict, as it was `back` calls to next() ago."""
+    def save(self, reader: Reader, back: int, end_epoch: bool) -> State:
+        """Return the state for Loader.state_dict, and have it checked against what training does next."""
+        if not is_endless(reader):
+            self._note_save(back, end_epoch)
+        elif end_epoch:
+            raise ValueError(
+                "end_epoch=True cannot be used with an endless Stream, which has no epochs. Call state_dict() without "
+                "it, because the next iteration continues after the last batch anyway."
+            )
+        return self.state(reader, back, end_epoch)
+
+    def _note_save(self, back: int, end_epoch: bool) -> None:
+        """Tell the SaveCheck what the state assumes about the current iteration."""
+        step, *_ = self._snapshot_before(back)
+        claim, check = self._claim, self.save_check
+        if step is None or claim is None:
+            check.note_save(None, Expect.NOTHING)
+        elif not step.last:
+            check.note_save(claim, Expect.STOPS if end_epoch else Expect.CONTINUES)
+        elif end_epoch or not self._could_end_next_epoch(claim):
+            check.note_save(claim, Expect.NOTHING)
+        elif claim.is_running:
+            check.note_save(claim, Expect.CONTINUES)
+        else:
+            check.warn_of_abandoned_iteration()
+
+    def _could_end_next_epoch(self, claim: Claim) -> bool:
+        """Report whether the empty iteration with which a state from the last batch resumes could come an epoch late.
+
+        zip(a, b) stops when `a` ends, without asking `b`. So the empty iteration of `b` would end the next epoch at
+        once, unless set_epoch moves past it.
+        """
+        sets_epochs = self._named or self.sampler_epoch is not None
+        return claim.ends_with_another and not sets_epochs
+
+    @cached_property
+    def save_check(self) -> SaveCheck:
+        """The check of saved states. It is created on first use, so that pickles do not contain it."""
+        return SaveCheck()
+
+    def state(self, reader: Reader, back: int = 0, end_epoch: bool = False) -> State:
+        """Return the state dict, as it was `back` calls to next() ago. end_epoch skips the rest of a begun epoch."""
         step, start, settings, sampler_epoch, last_set_epoch = self._snapshot_before(back)
+        epoch, batch = _epoch_and_batch(step, start)
+        if end_epoch and batch > 0:
+            step, start = None, {"epoch": epoch + 1, "batch": 0}
         if step is not None:  # the position is just after the last delivered batch
             note = SamplerNote(sampler_epoch, last=step.last, repeat=_count_repeats(step.epoch, last_set_epoch))
             return with_bookmarks(build_state(step.epoch, step.number + 1, settings, step.digest, note), reader)
@@ -349,8 +408,7 @@ class Position:
 
     def epoch_and_batch(self) -> tuple[int, int]:
         """Return the state dict's "epoch" and "batch" without calling the reader process."""
-        step, state = self.step, self._state
-        return (state["epoch"], state["batch"]) if step is None else (step.epoch, step.number + 1)
+        return _epoch_and_batch(self.step, self._state)
 
     def warn_if_unfollowed(self) -> None:
         """Warn once if the state is saved inside a Loader.epoch loop, whose batches the state does not track.
@@ -376,8 +434,8 @@ class Position:
         other._loaded = with_own_bookmarks(state)
         other._told = self._told
         other.has_skipped = self.has_skipped
-        is_loaded_by_user = bool(self._loaded) and not self._copied
-        other._copied = not is_loaded_by_user  # a state from load_state_dict counts as such in the copy too
+        other._is_newly_loaded = self._is_newly_loaded
+        other._copied = not self.is_set_by_program()  # a state from load_state_dict counts as such in the copy too
         other._named = self._named and bool(self._loaded)
         other._go_to(other._loaded["epoch"])
         return other
@@ -394,6 +452,7 @@ class Position:
         self._history.clear()
         self._named = False
         self.has_skipped = False
+        self._is_newly_loaded = loaded["epoch"] > 0 or loaded["batch"] > 0
 
         # A state from epoch 4 with repeat=1 means that the program last set epoch 3.
         self.sampler_epoch = saved_sampler_epoch(loaded) if has_epoch else None
@@ -416,6 +475,7 @@ class Position:
         self._claim = None
         self.skipper = None
         self._loads += 1
+        self.save_check.forget_saves()
         self.unfollowed = 0
         self._go_to(loaded["epoch"])
         return loaded
@@ -427,6 +487,10 @@ class Position:
         if self._copied:
             return bool(self._loaded["batch"] > 0)
         return True
+
+    def is_set_by_program(self) -> bool:
+        """Report whether load_state_dict or skip has set a position that no iteration has used yet."""
+        return bool(self._loaded) and not self._copied
 
     def left_behind(self, reader: Reader) -> int | None:
         """Return the loaded state's epoch if set_epoch has probably moved away from it by mistake, or None otherwise.
@@ -503,6 +567,11 @@ class Position:
         if has_streams(reader):  # keep the bookmarks, which also have the counts of delivered rows
             state[BOOKMARKS] = as_own(self.state(reader)[BOOKMARKS])
         self._store_loaded(state, reader)
+
+
+def _epoch_and_batch(step: Step | None, start: State) -> tuple[int, int]:
+    """Return the position after the last delivered step or, if there is none, at the start of the iteration."""
+    return (start["epoch"], start["batch"]) if step is None else (step.epoch, step.number + 1)
 
 
 def _count_repeats(epoch: int, last_set_epoch: int | None) -> int:

@@ -276,32 +276,38 @@ class Reader:
         """Report whether the next batch is ready."""
         return self.feed is not None and self.feed.has_batch()
 
-    def batches_of(self, steps: Iterator[Step], epoch: int, skip: int) -> Generator[tuple[Step, Batch], None, None]:
-        """Send a custom sampler's steps to the reader process, and yield the resulting batches."""
+    def batches_of(self, steps: Iterator[Step]) -> Generator[tuple[Step, Batch], None, None]:
+        """Send a custom sampler's steps, which may span epochs, to the reader process, and yield their batches."""
         feed = self.ready()
         steps = checked_steps(self, steps)
-        queue = feed.start(epoch, skip, epoch + 1)
+        queues: dict[int, BatchQueue] = {}  # by epoch
         waiting: deque[Step] = deque()  # steps that were sent, but whose batches have not been yielded
         try:
             while True:
                 free_slots = self.table["prefetch"] + 1 - len(waiting)  # the 1 is the step that is yielded next
                 for step in itertools.islice(steps, free_slots):
-                    feed.add_step(queue, step.samples)
+                    if step.epoch not in queues:
+                        queues[step.epoch] = feed.start(step.epoch, step.number, step.epoch + 1)
+                    feed.add_step(queues[step.epoch], step.samples)
                     waiting.append(step)
                 if not waiting:
                     return
                 step = waiting.popleft()
+                queue = queues[step.epoch]
                 if self.source.skip_bad and feed.asks(queue, step.number):
                     # Go has found a bad row, and asks which rows may replace it.
                     feed.allow(queue, ALL if step.allowed is None else step.allowed.found().rows)
                 batch = self._layout.batch(*feed.take(queue))
-                batch.epoch, batch.index = epoch, step.number
+                batch.epoch, batch.index = step.epoch, step.number
                 yield step._replace(samples=batch._samples, origins=batch._origins, dropped=batch.dropped), batch
                 del batch
+                if step.last:
+                    feed.end(queues.pop(step.epoch))
         finally:
-            feed.end(queue)
+            for queue in queues.values():
+                feed.end(queue)
 
-    def steps(self, epoch: int, skip: int, prefetch_next: bool) -> Iterator[Step]:
+    def steps(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[Step, None, None]:
         """Yield the steps of Go's sampler, with the position that seeds each sample (see steps.py)."""
         place = self.place
         with closing(self.batches(epoch, skip, prefetch_next)) as batches:

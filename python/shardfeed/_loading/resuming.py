@@ -100,6 +100,9 @@ def _digest_to_verify(saved: State, note: SamplerNote | None, rank: int) -> str 
         prefers_note = in_group() or "indices" not in saved
         if prefers_note:
             return note.indices if note.rank == rank else None
+    # After the last batch, another rank's digest would not raise an error, but start the next epoch on this rank alone.
+    if note is not None and note.last and saved["rank"] != rank:
+        return None
     # Otherwise use "indices", unless this rank has loaded rank 0's state, which rank 0 of the group verifies itself.
     is_copy_of_rank_0 = saved["rank"] == 0 and rank != 0
     return None if is_copy_of_rank_0 and in_group() else saved.get("indices")

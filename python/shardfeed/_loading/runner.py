@@ -62,6 +62,7 @@ class Runner:
 
     grows = False  # whether the prefetch depth may grow, because prefetch_factor was not set
     overlaps = False  # the overlap_epochs option: prefetch the next epoch before this one ends
+    _reseeds_each_batch = False  # whether generators from worker_init_fn are seeded for each batch even without "auto"
     finding = Finding()  # the strongest evidence so far that the transform is stateful
     _epochs: epochs.EpochWatch | None = None  # detects changes to epoch attributes that persistent workers cannot see
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest iteration
@@ -96,6 +97,18 @@ class Runner:
         """The number of bad rows so far."""
         return len(self._skipped)
 
+    def for_numbered_batches(self) -> Runner:
+        """Return a Runner for one call of Loader.batches. It has its own workers, but shares the count of bad rows."""
+        runner = Runner(self._workers, self._ahead, self._timeout, self._method, self._init, persistent=False)
+        runner.grows = self.grows
+        runner._reseeds_each_batch = True
+        runner._skipped = self._skipped
+        return runner
+
+    def wants_workers(self) -> bool:
+        """Report whether the user's code is to run in worker processes."""
+        return self._worker_options().are_wanted()
+
     def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
         """Record that the next iteration starts at batch `skip` of an epoch. is_loaded is true if a state was loaded.
 
@@ -114,7 +127,7 @@ class Runner:
         feed = reader.ready()
         spec = self._batch_spec(reader, epoch, times)
         steps = resolved_steps(reader, steps)  # validates and completes a custom sampler's steps
-        in_process = not self._worker_options().are_wanted()
+        in_process = not self.wants_workers()
         if not in_process:
             _prepare_native_for_fork(spec)
         is_first = True
@@ -227,7 +240,9 @@ class Runner:
         pacer.begin(self._pacer_settings(reader))
         if pacer.settings.auto and not spec.own_sampler:
             pacer.start_with_at_most(reader.table["batches"])
-        spec.reseeding = Reseeding(for_each_batch=pacer.settings.auto, resumed_at=self._resumed_at)
+        spec.reseeding = Reseeding(
+            for_each_batch=pacer.settings.auto or self._reseeds_each_batch, resumed_at=self._resumed_at
+        )
         return self._new_dealer(spec, feed, pacer)
 
     def _register_workers(self, dealer: Dealer, feed: Feed, source: Source, reader: Reader) -> None:

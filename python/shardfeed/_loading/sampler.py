@@ -16,13 +16,13 @@ from collections.abc import Iterable, Iterator, Sized
 from hashlib import blake2b
 from typing import Any
 
+from .._base.hints import UserDataset
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
-from .._running.samplers import SampledRows, known_rows, nested_samplers
+from .._running.numbered.epochs import Epochs
+from .._running.samplers import SampledRows, has_rank, known_rows, nested_samplers
 
 _MAX_NESTED = 16  # the maximum number of nested samplers to inspect
-# A sampler with one of these attributes is assumed to shard the data across ranks.
-_RANK_ATTRIBUTES = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")
 
 
 class OwnSampler:
@@ -34,15 +34,17 @@ class OwnSampler:
         self._sampler: Any = sampler
         self._size, self._drop_last = size, drop_last
 
-    def resume(self, epoch: int, skip: int, digest: str | None, rows: int = 0) -> tuple[int, int, Iterator[Step]]:
+    def resume(
+        self, epoch: int, skip: int, digest: str | None, rows: int, is_epoch_set: bool
+    ) -> tuple[int, int, Iterator[Step]]:
         """Start an epoch and replay its first `skip` steps. Return (epoch, number of the next batch, remaining steps).
 
         Raise ValueError if digest is set and does not match the replayed steps.
 
         rows is the dataset length if skip_bad is set, and 0 otherwise. It is used to find the rows that may replace a
-        bad row: see _running/samplers.py.
+        bad row: see _running/samplers.py. is_epoch_set is true if the program has called Loader.set_epoch.
         """
-        steps = self._steps(epoch, rows)
+        steps = self.steps(epoch, rows)
         replayed = None  # the last replayed step
         for step in itertools.islice(steps, skip):
             replayed = step
@@ -51,17 +53,18 @@ class OwnSampler:
         if replayed and replayed.digest == digest:
             return epoch, skip, steps
         # A mismatch is expected if the state was saved after the epoch's last batch, because the sampler may already
-        # have the next epoch's order. Nothing is left of the saved epoch, so start the next one.
+        # have the next epoch's order. Nothing is left of the saved epoch, so start the next one, unless the program
+        # has asked for the saved one.
         saved_at_epoch_end = replayed and replayed.last and replayed.number == skip - 1
         if saved_at_epoch_end:
-            return epoch + 1, 0, self._steps(epoch + 1, rows)
+            return (epoch, skip, steps) if is_epoch_set else (epoch + 1, 0, self.steps(epoch + 1, rows))
         raise ValueError(
             f"Cannot resume: the sampler's first {skip} batches of epoch {epoch} differ from the saved run. Seed the "
             f"sampler before each epoch, for example with sampler.set_epoch({epoch}). Also check that the batch size "
             "is unchanged, and that each rank loads its own state."
         )
 
-    def _steps(self, epoch: int, rows_if_skip_bad: int) -> Iterator[Step]:
+    def steps(self, epoch: int, rows_if_skip_bad: int) -> Iterator[Step]:
         """Yield the steps of an epoch, each with the digest of all indices so far."""
         if rows_if_skip_bad:
             batches, allowed = self._batches_and_allowed_rows(row_count=rows_if_skip_bad)
@@ -116,6 +119,14 @@ class OwnSampler:
     def _apply_drop_last(self, batches: Iterator[list[Any]]) -> Iterator[list[Any]]:
         """Omit the partial batch if drop_last is set."""
         return (batch for batch in batches if len(batch) == self._size or not self._drop_last)
+
+    def epochs(self, dataset: UserDataset, seed: int) -> Epochs:
+        """Return the sampler's epochs for Loader.batches."""
+        return Epochs(self._sampler, dataset, seed)
+
+    def with_sampler(self, sampler: object) -> OwnSampler:
+        """Return a wrapper that groups another sampler's indices in the same way."""
+        return OwnSampler(sampler, self._size, self._drop_last)
 
     def frozen(self) -> OwnSampler:
         """Return a sampler that yields the same batches in every epoch."""
@@ -184,7 +195,7 @@ class OwnSampler:
 
     def has_rank(self) -> bool:
         """Report whether the sampler, or one that it wraps, appears to shard the data across ranks."""
-        return any(hasattr(sampler, name) for sampler in self._nested() for name in _RANK_ATTRIBUTES)
+        return has_rank(self._nested())
 
     def _nested(self) -> list[Any]:
         """Return the sampler and those that it wraps, from the outside in."""

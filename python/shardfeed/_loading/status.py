@@ -38,6 +38,11 @@ def of_loader(loader: object, batch_size: int | None, reader: Reader, position: 
     yield "closed" if reader.lifetime.closed else ""
 
 
+def name_in_stats(reader: Reader) -> str:
+    """Return a Loader's name for printed statistics."""
+    return f"Loader of {type(reader.source.dataset).__name__}"
+
+
 def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     """Return the result of Loader.stats. Any thread may call this."""
     if times.at_close is not None:  # the Loader is closed, and these are its final statistics

@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from hashlib import blake2b
+from typing import Any
 
 import numpy.random
 
@@ -94,6 +95,24 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
     RANDOM.gauss_next = None  # discards the number that random.gauss may have cached
     numpy.random.seed(for_numpy)
     seed_torch(for_torch & torch_mask)
+
+
+def seed_generator(generator: Any, key: str) -> None:
+    """Seed a generator of random, numpy or torch from a key. Resumed runs rely on these exact values."""
+    seed = int.from_bytes(blake2b(key.encode(), digest_size=4).digest(), "little")
+    if isinstance(generator, numpy.random.Generator):
+        generator.bit_generator.state = type(generator.bit_generator)(seed).state
+    elif _is_legacy_with_another_algorithm(generator):  # RandomState.seed supports only MT19937
+        seeded = numpy.random.RandomState(type(generator._bit_generator)(seed))
+        generator.set_state(seeded.get_state(legacy=False))
+    else:  # the method is named manual_seed in torch, and seed elsewhere
+        getattr(generator, "manual_seed", generator.seed)(seed)
+
+
+def _is_legacy_with_another_algorithm(generator: Any) -> bool:
+    if not isinstance(generator, numpy.random.RandomState):
+        return False
+    return not isinstance(generator._bit_generator, numpy.random.MT19937)
 
 
 def torch_seed(text: bytes, torch_mask: int = 2**64 - 1) -> int:

@@ -6,6 +6,8 @@ meshes.py     reads them from a DeviceMesh
 launchers.py  reads what srun, mpirun and torchrun say about this machine
 gathering.py  collects a value from every rank
 samplers.py   inspects custom samplers
+numbered/     yields batches by their number, for batches()
+save_check.py checks a saved state against what training does next
 lifetime.py   lets any thread close a loader
 stats.py      measures where the time goes, for stats()
 diagnosis.py  turns those measurements into advice

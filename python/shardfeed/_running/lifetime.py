@@ -135,7 +135,7 @@ class Lifetime:
 
 
 class Loop(Generator[Any, None, None]):
-    """A Loader's iterator, which raises an error on every next() once the Loader is closed.
+    """An iterator over batches, which raises an error on every next() once its loader is closed.
 
     A plain generator would raise only once, and then appear to be exhausted.
     """
@@ -149,7 +149,7 @@ class Loop(Generator[Any, None, None]):
         profiler = sys.modules.get("torch.autograd.profiler")
         if profiler is not None and getattr(profiler, "_is_profiler_enabled", False):
             # Profile viewers recognize data loading by the prefix of this name.
-            with profiler.record_function("enumerate(DataLoader)#shardfeed.Loader.__next__"):
+            with profiler.record_function(f"enumerate(DataLoader)#shardfeed.{self._lifetime._name}.__next__"):
                 return self._lifetime.run(self._batches.__next__)
         return self._lifetime.run(self._batches.__next__)
 

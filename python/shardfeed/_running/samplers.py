@@ -20,17 +20,23 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from itertools import repeat
 from numbers import Integral
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy
 
 from .._data.bad_rows import ALL, as_set, set_of
+from .._data.wrappers import torch_class
 
 # A sampler may be endless, so an epoch examines only this many indices per dataset row, within the two bounds below.
 _INDICES_PER_ROW = 4
 _MIN_INDICES = 1 << 12
 _MAX_INDICES = 1 << 23
+# A sampler with one of these attributes is assumed to shard the data across ranks.
+_RANK_ATTRIBUTES = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")
+
+_Item = TypeVar("_Item")
 
 
 def nested_samplers(
@@ -50,6 +56,51 @@ def nested_samplers(
             if inner is not None and has_room and not any(inner is each for each in found):
                 found.append(inner)
     return found
+
+
+def wrapped_samplers(member: object) -> list[object]:
+    """Return an object's attributes that are samplers, judging by name or class. The list may include None."""
+    attributes = instance_dict(member)
+    inner = [
+        value
+        for name, value in attributes.items()
+        if name.endswith("sampler") or issubclass(type(value), torch_class("Sampler"))
+    ]
+    # To shard a custom sampler, Lightning wraps it in a Dataset.
+    inner.append(instance_dict(attributes.get("dataset")).get("_sampler"))
+    return inner
+
+
+def instance_dict(value: object) -> dict[str, Any]:
+    """Return an object's instance attributes, which may be none."""
+    return getattr(value, "__dict__", {})
+
+
+def getattr_or_none(member: object, name: str) -> object:
+    """Return an attribute, or None if reading it fails."""
+    with suppress(Exception):  # a custom __getattr__ may raise anything
+        return getattr(member, name)
+    return None
+
+
+def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
+    """Wrap a sampler's iterator so that only __next__ is called. Its __iter__ may be missing, or may restart it."""
+    return map(next, repeat(iterator))  # calls next(iterator) until that raises StopIteration
+
+
+def has_rank(samplers: Iterable[object]) -> bool:
+    """Report whether any of the samplers appears to shard the data across ranks."""
+    return any(hasattr(sampler, name) for sampler in samplers for name in _RANK_ATTRIBUTES)
+
+
+def exceeds_share(indices_per_rank: int, batch_size: int, rows: int, world_size: int) -> bool:
+    """Report whether a sampler yields more indices than one rank's share of a dataset with this many rows."""
+    # A sampler that shards yields each row once over all ranks, plus less than one batch of padding on each rank.
+    padding_limit = batch_size * world_size
+    total_exceeds_dataset = indices_per_rank * world_size >= rows + padding_limit
+    # In a tiny dataset, the repeated rows could pass for padding, so also look at one rank alone.
+    each_rank_reads_all = rows > 1 and indices_per_rank >= rows
+    return total_exceeds_dataset or each_rank_reads_all
 
 
 def known_rows(sampler: Any, row_count: int) -> bytes | None:

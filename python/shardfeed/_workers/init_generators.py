@@ -16,12 +16,12 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager
-from hashlib import blake2b
 from typing import Any, NamedTuple
 
 import numpy
 
 from .._base.hints import RandomGenerator, WorkerInit
+from .._random.seeds import seed_generator
 from .._random.states import generator_state, set_generator_state
 from .generators import Snapshot, is_non_global_generator
 from .reach import reachable
@@ -108,22 +108,8 @@ class InitGenerators:
 
     def _seed(self, key: str) -> None:
         """Give each recorded generator a different seed that is derived from key."""
-        generator: Any
         for number, generator in self._generators.items():
-            seed = int.from_bytes(blake2b(f"{key} generator {number}".encode(), digest_size=4).digest(), "little")
-            if isinstance(generator, numpy.random.Generator):
-                generator.bit_generator.state = type(generator.bit_generator)(seed).state
-            elif _is_legacy_with_another_algorithm(generator):  # RandomState.seed supports only MT19937
-                seeded = numpy.random.RandomState(type(generator._bit_generator)(seed))
-                generator.set_state(seeded.get_state(legacy=False))
-            else:  # the method is named manual_seed in torch, and seed elsewhere
-                getattr(generator, "manual_seed", generator.seed)(seed)
-
-
-def _is_legacy_with_another_algorithm(generator: Any) -> bool:
-    if not isinstance(generator, numpy.random.RandomState):
-        return False
-    return not isinstance(generator._bit_generator, numpy.random.MT19937)
+            seed_generator(generator, f"{key} generator {number}")
 
 
 class _MarkedGenerator:

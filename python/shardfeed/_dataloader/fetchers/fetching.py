@@ -26,8 +26,10 @@ from ..._running.lifetime import Lifetime
 from ..._workers.errors import Failure
 from ..._workers.read_ahead.scheduler import Scheduler
 from ..reading.reader_spec import ReaderSpec, ReaderTask, Result
+from ..state.sampler_stack import TorchLoader
+from ..tracking.position import Position
 from .iteration import Iteration
-from .worker_fetcher import WorkerFetcher
+from .worker_fetcher import AutoWorkerFetcher, WorkerFetcher
 
 
 class InLoopFetcher:
@@ -102,6 +104,17 @@ class InLoopFetcher:
 
 
 Fetcher = Union[InLoopFetcher, WorkerFetcher]
+
+
+def new_fetcher(
+    loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, warning: ThreadWarning | None, position: Position
+) -> Fetcher:
+    """Start a loader's workers, or a reader in this process. `warning` is as in InLoopFetcher."""
+    pacer = position.times.pacer
+    if loader.num_workers == 0:
+        return InLoopFetcher(spec, pin_memory, warning, position.lifetime, pacer)
+    fetcher_class = AutoWorkerFetcher if pacer.settings.auto else WorkerFetcher
+    return fetcher_class(loader, spec, pin_memory, pacer)
 
 
 def _end_idle_when_loader_closes(lifetime: Lifetime) -> None:

@@ -8,13 +8,23 @@ from __future__ import annotations
 from typing import Protocol
 
 from ..reading.reader_spec import ReaderTask, Result
-from ..state.record import Record
+from ..state.record import Progress
+
+
+class IterationCounts(Protocol):
+    """The fields of a Record that a fetcher reads."""
+
+    iterable: bool
+    drawn: int
+    progress: Progress
 
 
 class Iteration(Protocol):
     """The source of tasks. Without workers, the main process counts as worker 0."""
 
-    record: Record
+    @property
+    def record(self) -> IterationCounts:
+        """How far the iteration has come."""
 
     def is_live(self, worker: int) -> bool:
         """Report whether a worker still accepts tasks. It stops when its IterableDataset is exhausted."""

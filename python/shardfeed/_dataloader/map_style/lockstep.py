@@ -17,13 +17,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
-from ..._base.warning import ResumeWarning
 from ..._base.hints import Index
+from ..._base.warning import ResumeWarning
 from ..._random.seeds import keeping_seeds
 from ..._random.threads import owns_generators
+from ..._running.samplers import remaining_items
 from ..state import rank_sharding, sampler_states
 from ..state.record import Record
-from ..state.sampler_stack import SamplerStack, remaining_items
+from ..state.sampler_stack import SamplerStack
 from ..tracking.position import Position
 from ..tracking.resume_rules import Stage, calls_of_each_stage
 from .sampler_backup import Backup

@@ -64,10 +64,11 @@ class MapIteration:
         self._samplers = samplers
         self._position = position
         self._unrestored_generators = unrestored_generators
-        self._shard = _shard(loader, samplers, record.rank)
+        runs_worker_init = loader.num_workers and loader.worker_init_fn
+        self._shard = shard_of(loader, samplers, record.rank if runs_worker_init else 0)
         self._indices: Iterator[Index] = iter(())  # yields batches of indices; set by a replay, and by begin()
         self._pending: deque[BatchTask] = deque()  # tasks drawn while resuming, which are submitted first
-        self._is_large = _has_many_rows(samplers)
+        self._is_large = has_many_rows(samplers)
         self._is_running = False  # False until begin(), and so while a saved iteration is being replayed
         # For stateful samplers, record.recent keeps the indices of recent batches, so that state_dict can save them.
         self._delivered: deque[int] = deque()  # the numbers of the delivered batches that are still in record.recent
@@ -219,7 +220,7 @@ class MapIteration:
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
 
 
-def _has_many_rows(samplers: SamplerStack) -> bool:
+def has_many_rows(samplers: SamplerStack) -> bool:
     """Report whether a sampler has so many rows that its indices should be stored compactly (compact_orders.py)."""
     return any(
         rows_in(vars(member).get(name)) >= LARGE
@@ -234,16 +235,16 @@ def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:
     yield from sampler
 
 
-def _shard(loader: TorchLoader, samplers: SamplerStack, global_rank: int) -> str:
+def shard_of(loader: TorchLoader, samplers: SamplerStack, default_rank: int) -> str:
     """Return the key's SHARD, which identifies this rank's data.
 
-    Ranks with the same data get the same seeds, as tensor parallelism requires.
+    Ranks with the same data get the same seeds, as tensor parallelism requires. default_rank applies if no sampler
+    has a rank. Pass the global rank if there is a worker_init_fn, which commonly seeds each rank differently.
+    Otherwise pass 0, so that all ranks get the same seeds.
     """
     rank = samplers.rank()
     if rank is None:
-        # The sampler has no rank. If a worker_init_fn runs, use the global rank, because such a function commonly
-        # seeds each rank differently. Otherwise all ranks get the same seeds.
-        rank = global_rank if loader.num_workers and loader.worker_init_fn else 0
+        rank = default_rank
     if isinstance(loader.dataset, Subset):  # each rank may have a different Subset; 4 indices identify it
         return f"{rank}/{fingerprint(list(itertools.islice(loader.dataset.indices, 4)))}"
     return str(rank)

@@ -27,11 +27,12 @@ from typing import NamedTuple
 
 from ..._base.hints import Index
 from ..._base.warning import ResumeWarning, warn
+from ..._running.samplers import remaining_items
 from ..._workers.copying import copy_row
 from ..state import sampler_states
 from ..state.fingerprint import fingerprint
 from ..state.record import Record
-from ..state.sampler_stack import SamplerStack, remaining_items
+from ..state.sampler_stack import SamplerStack
 from ..tracking.resume_rules import Stage
 from .lockstep import Lockstep
 

@@ -8,7 +8,7 @@ To detect this, the saved state contains each generator's origins: checksums of 
 iterations. After resuming, a generator counts as unrestored in two cases:
 
  1. The program has seeded it as at the start of the run. Its state then matches one of its origins, and differs from
-    the saved state.
+    the saved state. It also counts if only an iter(loader) before load_state_dict has advanced it from there.
  2. The program has left torch's generator with a different seed. For example, the saved seed is 1, but the seed was 2
     at load_state_dict and is still 2. This is checked only in a run with one rank.
 
@@ -40,6 +40,10 @@ class Shuffling:
         self.origins: dict[str, list[int]] | None = None
         # The generator states from the checkpoint, which advance as the loader uses them. None until a state is loaded.
         self._loaded_states: States | None = None
+        # For case 1: maps a generator's checksum after one of the first calls of iter(loader) to the one before it.
+        self._before_iterator: dict[int, int] = {}
+        self._at_begin: dict[str, int] = {}  # the checksums that begin() has left for note_iterator()
+        self._iterators = 0
         # For case 2: torch's seed at load_state_dict, or None if that case does not apply.
         self._unrestored_torch_seed: int | None = None
 
@@ -71,7 +75,17 @@ class Shuffling:
             self.origins = {name: [checksum] for name, checksum in current.items()}
         elif not is_resumed:  # a resumed run keeps the origins of the original run
             self.origins = _extend_origins(self.origins, current)
+        self._iterators += 1
+        if not is_resumed and self._iterators <= _MAX_ORIGINS:
+            self._at_begin = current
         return self.unrestored_generators()
+
+    def note_iterator(self) -> None:
+        """Record how iter(loader) has advanced the generators since begin(), in case a state is loaded afterwards."""
+        at_begin, self._at_begin = self._at_begin, {}
+        if at_begin:
+            for name, after in checksums(get_states()).items():
+                self._before_iterator[after] = self._before_iterator.get(at_begin[name], at_begin[name])
 
     def unrestored_generators(self) -> list[str]:
         """Return the names of the global generators that the program has not restored from its checkpoint."""
@@ -81,7 +95,8 @@ class Shuffling:
         loaded = checksums(self._loaded_states)
         unrestored = []
         for name, origins in self.origins.items():
-            if current[name] in origins and current[name] != loaded[name]:  # case 1
+            is_at_origin = current[name] in origins or self._before_iterator.get(current[name]) in origins
+            if is_at_origin and current[name] != loaded[name]:  # case 1
                 unrestored.append(name)
         if torch.initial_seed() == self._unrestored_torch_seed:  # case 2
             unrestored.append("torch")

@@ -9,22 +9,20 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Sized
 from contextlib import contextmanager, suppress
-from itertools import repeat
 from numbers import Integral
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import torch
-from torch.utils.data import DataLoader, IterableDataset, Sampler
+from torch.utils.data import DataLoader, IterableDataset
 
 from ..._base.hints import RandomGenerator, Sample, UserDataset
 from ..._random.states import States, generator_state, get_states, set_generator_state, set_states
 from ..._random.threads import settable_torch_generator
-from ..._running.samplers import nested_samplers
+from ..._running.samplers import getattr_or_none, instance_dict, nested_samplers, wrapped_samplers
 from ..._workers.generators import is_non_global_generator
 
 TorchLoader = DataLoader[Sample]  # PyTorch's class or ours
 _GeneratorState = Any  # the format depends on the type of generator
-_Item = TypeVar("_Item")
 
 
 class Snapshot(NamedTuple):
@@ -55,7 +53,7 @@ class SamplerStack:
             outer = outer.batch_sampler
         self.outer = outer
         self.generator = generator
-        self.members = nested_samplers(outer, _wrapped_samplers)
+        self.members = nested_samplers(outer, wrapped_samplers)
         self.epoch_sampler: Any = _find_epoch_sampler(self.members)  # the member that has set_epoch, or None
         self._has_epoch_attribute = _integer(self.epoch_sampler, "epoch") is not None
 
@@ -98,7 +96,7 @@ class SamplerStack:
 
     def attribute_values(self) -> list[Any]:
         """Return the values of all members' instance attributes."""
-        return [value for member in self.members for value in _instance_dict(member).values()]
+        return [value for member in self.members for value in instance_dict(member).values()]
 
     def generators(self) -> list[RandomGenerator]:
         """Return the own generators, each once: the loader's self.generator, and those that the members have."""
@@ -141,44 +139,18 @@ class SamplerStack:
                 self.restore(snapshot)
 
 
-def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
-    """Wrap a sampler's iterator so that only __next__ is called. Its __iter__ may be missing, or may restart it."""
-    return map(next, repeat(iterator))  # calls next(iterator) until that raises StopIteration
-
-
 def _find_epoch_sampler(members: list[Any]) -> Any:
     """Return the first member that has set_epoch, or None. Prefer one that also has an `epoch` attribute."""
-    candidates = [member for member in members if callable(_getattr_or_none(member, "set_epoch"))]
+    candidates = [member for member in members if callable(getattr_or_none(member, "set_epoch"))]
     for member in candidates:
         if _integer(member, "epoch") is not None:
             return member
     return candidates[0] if candidates else None
 
 
-def _wrapped_samplers(member: object) -> list[object]:
-    """Return an object's attributes that are samplers, judging by name or class. The list may include None."""
-    attributes = _instance_dict(member)
-    inner = [
-        value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)
-    ]
-    # To shard a custom sampler, Lightning wraps it in a Dataset.
-    inner.append(_instance_dict(attributes.get("dataset")).get("_sampler"))
-    return inner
-
-
-def _instance_dict(value: object) -> dict[str, Any]:
-    return getattr(value, "__dict__", {})
-
-
-def _getattr_or_none(member: object, name: str) -> object:
-    with suppress(Exception):  # a custom __getattr__ may raise anything
-        return getattr(member, name)
-    return None
-
-
 def _integer(member: object, name: str) -> int | None:
     """Return an attribute's value if it is an integer, or else None."""
-    value = _getattr_or_none(member, name)
+    value = getattr_or_none(member, name)
     return int(value) if isinstance(value, Integral) else None
 
 

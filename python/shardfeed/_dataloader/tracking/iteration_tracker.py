@@ -79,6 +79,10 @@ class IterationTracker:
         assert self.current is not None
         return self._rewind_log.rewound(self.current, back, prefetched=self.calls_ahead)
 
+    def is_in_first_step(self) -> bool:
+        """Report whether the training loop has received at most one step of the current iteration."""
+        return not is_several_steps(self._batches_received(), self.calls_ahead)
+
     def forget_peek(self) -> None:
         """If the newest iteration was a peek inside another running iteration, make the outer one current again."""
         outer = self._previous

@@ -25,6 +25,7 @@ from ..._frameworks import resumes
 from ..._random.seeds import ThreadWarning
 from ..._running import ranks
 from ..._running.lifetime import Lifetime
+from ..._running.save_check import Expect, SaveCheck
 from ..._running.stats import Times
 from ..seeding.run_seeds import RunSeeds, restore_repeats
 from ..seeding.seed_warnings import SeedComparer
@@ -65,6 +66,7 @@ class Position:
         # These objects are kept here because they must outlive each iteration.
         self.times = Times()  # for stats()
         self.lifetime = Lifetime("DataLoader")  # for close()
+        self.save_check = SaveCheck()  # warns if training does not continue where a saved state would
         self.seeds = RunSeeds()
         self.shuffling = Shuffling()  # lends the sampler the saved global generators, if the program didn't load them
         self.history = History()  # decides whether resuming must run the sampler again
@@ -113,6 +115,7 @@ class Position:
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""
         self.iterations.begin(record, iterator)
+        self.shuffling.note_iterator()
         resumed_at = record.given if self.loaded is not None else 0
         resumes.note_start(self.times, record.epoch, resumed_at)  # informs the framework hooks
 
@@ -135,11 +138,13 @@ class Position:
 
     def use_loaded(self, record: Record) -> None:
         """Consume the pending state, when the resumed iteration is about to deliver its first batch."""
-        if self.loaded is not None and record.given:
-            self.iterations.note_resume(record)
+        if self.loaded is not None:
+            self.save_check.warn_if_cycled()
+            if record.given:
+                self.iterations.note_resume(record)
         self.pending = None
 
-    def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
+    def state(self, samplers: SamplerStack, back: int, end_epoch: bool) -> dict[str, Any]:
         """Return the state_dict, rewound by `back` calls to next() and by any batches that a framework prefetched."""
         self.iterations.forget_peek()
         if self.is_untracked and self.pending is None:
@@ -150,13 +155,24 @@ class Position:
             )
             return to_state(None)
         if isinstance(self.pending, TorchdataState):
-            return self.pending.state
+            return {**self.pending.state, "_iterator_finished": True} if end_epoch else self.pending.state
         if self.pending is not None:
-            return to_state(self.pending)
+            skips_rest = end_epoch and _is_mid_epoch(self.pending)
+            return to_state(replace(self.pending, left=True) if skips_rest else self.pending)
         if self.current is None:  # no iteration has begun
+            self.save_check.note_save(None, Expect.NOTHING)
             return to_state(None)
         record, progress = self.iterations.rewound(back)
-        return to_state(self._record_to_save(record, progress, samplers))
+        saved = self._record_to_save(record, progress, samplers)
+        expect = Expect.NOTHING
+        if _is_mid_epoch(saved):
+            expect = Expect.STOPS if end_epoch else Expect.CONTINUES
+        # If a loop was left after its last batch, the sampler never runs the code after its last yield. A resumed run
+        # must not either, because that code may draw random numbers.
+        was_left_at_last_batch = saved.over and not saved.ended and self.iterations.iterator() is None
+        saved.left = end_epoch and (_is_mid_epoch(saved) or was_left_at_last_batch)
+        self.save_check.note_save(self.current, expect, samplers.epoch())
+        return to_state(saved)
 
     def _record_to_save(self, record: Record, progress: Progress, samplers: SamplerStack) -> Record:
         """Return a copy of a record at `progress`, with the fields that are filled in only for saving.
@@ -217,6 +233,7 @@ class Position:
         if not isinstance(self.pending, Record):
             self._warn_if_dataset_continues(samplers)
         self.iterations.clear()
+        self.save_check.forget_saves()
         if isinstance(self.pending, Record):
             self._restore_from(self.pending, samplers, rank, world_size)
 
@@ -270,6 +287,12 @@ class Position:
         # After a resume, the samplers use saved copies of any global generators that the program has not restored.
         with self.shuffling.drawing(self.shuffling.unrestored_generators()):
             return samplers.snapshot()
+
+
+def _is_mid_epoch(record: Record) -> bool:
+    """Report whether an iteration has delivered some of its batches, but not all."""
+    has_begun = record.given > 0 or bool(record.progress.early)
+    return has_begun and not record.over
 
 
 def _measure(record: Record, samplers: SamplerStack) -> None:

@@ -71,7 +71,8 @@ def check_epoch_is_later(saved: Record, epoch: int | None) -> bool:
         warn(
             f"The state was saved after {saved.given} batches of epoch {saved.epoch}, but set_epoch({epoch}) was "
             f"called after loading it, so the rest of epoch {saved.epoch} is skipped. To train on the remaining "
-            f"batches, start the training loop at epoch {saved.epoch}. {SKIP_ADVICE}",
+            f"batches, start the training loop at epoch {saved.epoch}. {SKIP_ADVICE} If the saved run left the epoch "
+            "on purpose, as with break, save state_dict(end_epoch=True) instead.",
             ResumeWarning,
         )
     return epoch > max(epochs)

@@ -45,7 +45,7 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
     `position` is shardfeed's state for the loader. While PyTorch's iterator is in use, state_dict has no position to
     save, and warns with the advice that is stored here in position.tracking_advice.
     """
-    if _has_threads_as_workers(loader):
+    if has_threads_as_workers(loader):
         reason = "its multiprocessing_context does not start real processes"
         fix = "remove the multiprocessing_context argument"
     elif patch := _find_patch(loader):
@@ -82,7 +82,7 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
     return dataloader._MultiProcessingDataLoaderIter(loader)
 
 
-def _has_threads_as_workers(loader: TorchLoader) -> bool:
+def has_threads_as_workers(loader: TorchLoader) -> bool:
     """Report whether the multiprocessing_context's Process class is a substitute, such as a thread."""
     context = loader.multiprocessing_context
     if context is None or loader.num_workers == 0:

@@ -1,0 +1,181 @@
+"""Implement DataLoader.batches: turn the indices of _running/numbered into tasks for the usual fetchers."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice, repeat
+from typing import Any
+
+import torch
+from torch.utils.data import IterableDataset
+
+from .._base.hints import Collated, Index
+from .._frameworks import resumes
+from .._random.seeds import torch_seed
+from .._random.threads import owns_generators
+from .._running import ranks
+from .._running.lifetime import Loop
+from .._running.numbered.delivery import deliver
+from .._running.numbered.epochs import UNSHARDED, Epochs
+from .._running.numbered.refusals import Refusal, check_dataset
+from .._running.samplers import remaining_items
+from .._running.stats import are_shown
+from .._workers.init_generators import Reseeding
+from . import pacing
+from .base_iterator import WithoutSampler
+from .fetchers.fetching import Fetcher, new_fetcher
+from .iterator import check_worker_options, name_in_stats, note_result
+from .map_style.compact_orders import compact_orders
+from .map_style.map_iteration import has_many_rows, shard_of
+from .map_style.map_reader import MapReader
+from .reading import reader_settings
+from .reading.reader_spec import ReaderSpec, Result
+from .seeding.batch_seeds import BatchTask
+from .state.fingerprint import fingerprint, rows_in
+from .state.record import Progress
+from .state.sampler_stack import SamplerStack, TorchLoader
+from .tracking.position import Position
+from .tracking.torch_iterator import TorchIterator, has_threads_as_workers
+
+
+def batches(loader: TorchLoader, position: Position, start: int, count: int | None, seed: int) -> Loop:
+    """Return `count` batches from number `start` on. If count is None, they are endless."""
+    _check_loader(loader, position)
+    _check_request(loader, position)
+    epochs = Epochs(loader._index_sampler, loader.dataset, seed)
+    rank, world_size = ranks.rank_and_world_size()
+    if not epochs.is_sharded(rows_in(loader.dataset), world_size):
+        position.warn_once(UNSHARDED)
+    shard = shard_of(loader, SamplerStack.of(loader), rank if loader.worker_init_fn else 0)
+    sampled = position.times.sampled(islice(epochs.batches(start, len, _batches_of), count))
+    tasks = (
+        # The key is the same as in an ordinary loop that calls set_epoch: see batch_seeds.py.
+        BatchTask(number, indices, fingerprint(indices), f"{seed} {epoch} 0 {shard} {number_in_epoch}")
+        for number, (epoch, number_in_epoch, indices) in enumerate(sampled, start)
+    )
+    fetched = _fetch(loader, position, tasks, seed)
+    return Loop(deliver(fetched, position.times, partial(_check_request, loader, position)), position.lifetime)
+
+
+def _check_loader(loader: TorchLoader, position: Position) -> None:
+    if position.is_in_framework or position.rebuilt is not None:
+        raise Refusal.IN_FRAMEWORK.error()
+    if isinstance(loader.dataset, IterableDataset):
+        raise Refusal.NO_RANDOM_ACCESS.error(loader.dataset)
+    if not getattr(loader, "in_order", True):
+        raise Refusal.OUT_OF_ORDER.error()
+    if pacing.wants_torch_seeds():
+        raise Refusal.TORCH_SEEDS.error()
+    if has_threads_as_workers(loader):
+        raise Refusal.OTHER_THREAD.error()
+    check_dataset(loader.dataset)
+    check_worker_options(loader)
+
+
+def _check_request(loader: TorchLoader, position: Position) -> None:
+    """Check what can change between two batches."""
+    if position.has_loaded():
+        raise Refusal.PENDING_POSITION.error()
+    if loader.num_workers == 0 and not owns_generators():
+        raise Refusal.OTHER_THREAD.error()
+
+
+def _batches_of(sampler: Any, epoch: int) -> Iterator[Index]:
+    """Return a sampler's batches of indices. The order of a large dataset is stored compactly."""
+    with compact_orders():
+        indices = remaining_items(iter(sampler))
+    if not has_many_rows(SamplerStack(sampler)):
+        return indices
+    return map(_next_compactly, repeat(indices))
+
+
+def _next_compactly(indices: Iterator[Index]) -> Index:
+    with compact_orders():
+        return next(indices)
+
+
+def _fetch(
+    loader: TorchLoader, position: Position, tasks: Iterator[BatchTask], seed: int
+) -> Generator[Collated, None, None]:
+    """Start the workers, if any, and yield the batch of each task."""
+    times = position.times
+    times.runs_code = True
+    position.save_check.note_numbered_batches()
+    resumes.positioned.add(times)  # the program has named the position, so a framework need not restore one
+    fetcher = _start_fetcher(loader, position, seed)
+    try:
+        fetcher.begin(_NumberedIteration(tasks))
+        is_first = True
+        while (result := fetcher.next()) is not None:
+            note_result(position, result, is_first)
+            if times.batches == 0 and are_shown():
+                stats = partial(times.stats, pacing.setup_of(loader, times.pacer.settings))
+                times.show_first(position, name_in_stats(loader.dataset), ranks.rank_and_world_size()[0], stats)
+            is_first = False
+            yield fetcher.batch(result)
+            del result  # lets the batch buffer be reused
+    finally:
+        fetcher.close()
+
+
+def _start_fetcher(loader: TorchLoader, position: Position, seed: int) -> Fetcher:
+    rank, world_size = ranks.rank_and_world_size()
+    position.times.pacer.begin(pacing.settings_of(loader, SamplerStack.of(loader), position))
+    spec = ReaderSpec(
+        reader=MapReader,
+        dataset=loader.dataset,
+        collate_fn=loader.collate_fn,
+        batched=loader._auto_collation,
+        drop_last=loader.drop_last,
+        reseeding=Reseeding(for_each_batch=True),
+        init=loader.worker_init_fn,
+        base_seed=torch_seed(b"workers %d" % seed, 2**62 - 1),  # a worker's number is added, and must fit in an int64
+        shared_seed=None,
+        rank=rank,
+        world_size=world_size,
+        watches=True,
+        native=reader_settings.native_settings(loader, position.times.native),
+        sampled=reader_settings.sampled_rows(loader),
+    )
+    fetcher = new_fetcher(loader, spec, _can_pin_memory(loader), None, position)
+    position.lifetime.own(fetcher, release=lambda each: each.abort(), wake=lambda each: each.wake())
+    return fetcher
+
+
+def _can_pin_memory(loader: TorchLoader) -> bool:
+    """Let PyTorch's base iterator decide whether to pin memory, since the rule differs between its versions."""
+    proxy: Any = WithoutSampler(loader)
+    proxy.generator = torch.Generator()  # the iterator draws a seed, which must not come from the program's generator
+    with torch.device("cpu"):
+        return bool(TorchIterator(proxy)._pin_memory)
+
+
+@dataclass
+class _Counts:
+    """The IterationCounts of a _NumberedIteration."""
+
+    drawn: int = 0
+    iterable: bool = False
+    progress: Progress = Progress()
+
+
+class _NumberedIteration:
+    """An Iteration (fetchers/iteration.py) that spans all epochs, and records no position."""
+
+    def __init__(self, tasks: Iterator[BatchTask]) -> None:
+        self.record = _Counts()
+        self._tasks = tasks
+
+    def is_live(self, worker: int) -> bool:
+        return True
+
+    def task(self) -> BatchTask | None:
+        task = next(self._tasks, None)
+        if task is not None:
+            self.record.drawn += 1
+        return task
+
+    def note(self, task: BatchTask, worker: int, result: Result) -> bool:
+        return True

@@ -1,0 +1,117 @@
+"""Implement Loader.batches: read the steps of consecutive epochs as one sequence. A step describes one batch."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from .._base.warning import warn
+from .._batches.step import Step
+from .._frameworks import resumes
+from .._random.threads import owns_generators
+from .._running.lifetime import Loop
+from .._running.numbered.delivery import deliver
+from .._running.numbered.epochs import UNSHARDED
+from .._running.numbered.refusals import Refusal, check_dataset
+from .._running.stats import are_shown
+from . import status
+from .reader import Reader, has_streams
+from .runner import Runner
+from .sampler import OwnSampler
+
+if TYPE_CHECKING:
+    from .loader import Loader
+
+_Item = TypeVar("_Item")
+_Batches = Generator[tuple[Step, Any], None, None]
+
+
+def batches(loader: Loader, start: int, count: int | None) -> Loop:
+    """Return `count` batches from number `start` on. If count is None, they are endless."""
+    reader, times = loader._reader, loader._times
+    runner = None if loader._runner is None else loader._runner.for_numbered_batches()
+    _check_data(reader)
+    _check_request(loader, runner)
+    reader.source = reader.source.with_collate_fn(loader.collate_fn)
+    if loader._own is not None:
+        steps = times.sampled(itertools.islice(_custom_steps(loader, loader._own, start), count))
+        read = reader.batches_of(steps) if runner is None else runner.batches(reader, 0, steps, times)
+    elif runner is not None:
+        read = runner.batches(reader, 0, _across_epochs(reader.steps, reader.table["batches"], start, count), times)
+    else:
+        read = _across_epochs(reader.batches, reader.table["batches"], start, count)
+    finished = _finished(loader, read, next_is_ready=(runner or reader).has_batch)
+    return Loop(deliver(finished, times, partial(_check_request, loader, runner)), reader.lifetime)
+
+
+def _check_data(reader: Reader) -> None:
+    request = reader.request
+    if has_streams(reader):
+        raise Refusal.NO_RANDOM_ACCESS.error(reader.source.dataset)
+    if request["Order"] == "streaming:auto" and not request["OwnSampler"]:
+        raise Refusal.AUTOMATIC_LANES.error()
+    if request.get("AllowChanges") or reader.parse_order(reader.table["order"]).staged:
+        raise Refusal.CHANGED_DATA.error()
+    if reader.table["batches"] == 0 and not request["OwnSampler"]:
+        raise Refusal.EMPTY.error(detail=0)
+    check_dataset(reader.source.dataset)
+
+
+def _check_request(loader: Loader, runner: Runner | None) -> None:
+    """Check what can change between two batches."""
+    has_deferred_skip = loader._count is not None and (loader._count.skip or loader._count.skipped)
+    if loader._position.is_set_by_program() or has_deferred_skip:
+        raise Refusal.PENDING_POSITION.error()
+    if runner is not None and not owns_generators() and not runner.wants_workers():
+        raise Refusal.OTHER_THREAD.error()
+
+
+def _across_epochs(
+    read_epoch: Callable[[int, int, bool], Generator[_Item, None, None]], length: int, start: int, count: int | None
+) -> Generator[_Item, None, None]:
+    """Chain the epochs of Go's sampler, which have `length` batches. read_epoch is Reader.batches or Reader.steps."""
+    first_epoch, skip = divmod(start, length)
+    for epoch in itertools.count(first_epoch):
+        needs_next_epoch = count is None or count > length - skip
+        with closing(read_epoch(epoch, skip, True)) as items:
+            yield from itertools.islice(items, count)
+        if not needs_next_epoch:
+            return
+        if count is not None:
+            count -= length - skip
+        skip = 0
+
+
+def _custom_steps(loader: Loader, own: OwnSampler, start: int) -> Iterator[Step]:
+    """Return the steps of a custom sampler from number `start` on."""
+    reader = loader._reader
+    epochs = own.epochs(reader.source.dataset, reader.request["Seed"])
+    if not loader._warned_of_unsharded and not epochs.is_sharded(reader.table["rows"], reader.place.world_size):
+        loader._warned_of_unsharded = True
+        warn(UNSHARDED)
+    rows_if_skip_bad = reader.table["rows"] if reader.source.skip_bad else 0
+    numbered = epochs.batches(
+        start,
+        length_of=lambda sampler: own.with_sampler(sampler).batches(),
+        batches_of=lambda sampler, epoch: own.with_sampler(sampler).steps(epoch, rows_if_skip_bad),
+    )
+    return (step for _, _, step in numbered)
+
+
+def _finished(loader: Loader, read: _Batches, next_is_ready: Callable[[], bool]) -> Generator[Any, None, None]:
+    """Yield each batch on its device, after the Loader's collate_fn."""
+    reader, times = loader._reader, loader._times
+    loader._position.save_check.note_numbered_batches()
+    resumes.positioned.add(times)  # the program has named the position, so a framework need not restore one
+    finish = loader._batch_finisher()
+    with closing(read):
+        for step, batch in read if loader._mover is None else loader._mover(read, next_is_ready):
+            loader._step = step  # for loader.samples and similar attributes
+            if times.batches == 0 and are_shown():
+                stats = partial(status.stats_of, reader, loader._runner, times)
+                times.show_first(loader, status.name_in_stats(reader), reader.place.rank, stats)
+            yield batch if finish is None else finish(batch)
+            del batch  # lets the batch buffer be reused

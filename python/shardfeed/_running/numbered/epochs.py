@@ -1,0 +1,170 @@
+"""Run a sampler through the epochs of a run, starting at any batch number.
+
+Users rely on the seeds as on a stored format, so they must not change. docs/reference/stored-formats.md defines them.
+"""
+
+from __future__ import annotations
+
+import itertools
+import pickle
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
+from typing import Any, TypeVar
+
+from ..._base.hints import Index, RandomGenerator, UserDataset
+from ..._base.warning import ResumeWarning, warn
+from ..._random.seeds import keeping_seeds, seed_from, seed_generator, torch_seed
+from ..._random.states import States, generator_state, get_states, set_generator_state, set_states
+from ..._random.threads import owns_generators, private_generator, settable_torch_generator
+from ..._workers.copying import copy_row
+from ..samplers import exceeds_share, has_rank, remaining_items
+from .refusals import Refusal, check_sampler
+from .sampler_copies import SamplerTemplate, samplers_in
+
+_Batch = TypeVar("_Batch")
+
+_CHUNK = 64  # the items to take from a custom sampler at once, since swapping the global generators takes time
+
+UNSHARDED = (
+    "No sampler divides the data among the ranks, so batches() yields the same rows on all ranks that have the same "
+    "seed and Dataset. Use a DistributedSampler. If each rank already reads different rows, add a `rank` attribute to "
+    "the sampler to silence this warning."
+)
+_UNSEEDED_IN_THREAD = (
+    "The global generator of random or numpy was used while batches() ran a custom sampler outside the main thread, "
+    "where shardfeed cannot seed it. If the sampler used it, a resumed run gets different rows. Store a generator as "
+    "an attribute of the sampler, or read the batches in the main thread."
+)
+
+
+class Epochs:
+    """The epochs of one sampler and seed. Raises ValueError if the epoch cannot determine the sampler's order."""
+
+    def __init__(self, sampler: object, dataset: UserDataset, seed: int) -> None:
+        check_sampler(sampler)
+        try:
+            self._template = SamplerTemplate(sampler, dataset)
+        except (TypeError, RuntimeError, pickle.PicklingError) as error:
+            raise Refusal.SAMPLER_NOT_COPYABLE.error(samplers_in(sampler)[-1], error) from error
+        self._originals = samplers_in(sampler)
+        self._seed = seed
+
+    def sampler(self, epoch: int) -> Any:
+        """Return a new sampler for one iteration over an epoch."""
+        key = f"sampler {self._seed} {epoch}"
+        sampler, generators = self._template.copy()
+        for number, generator in enumerate(generators):
+            seed_generator(generator, f"{key} generator {number}")
+        if not self._template.is_standard:
+            return _IsolatedSampler(sampler, generators, epoch, key.encode())
+        _set_epoch(sampler, epoch)
+        return sampler
+
+    def batches(
+        self, start: int, length_of: Callable[[Any], int], batches_of: Callable[[Any, int], Iterator[_Batch]]
+    ) -> Iterator[tuple[int, int, _Batch]]:
+        """Return the epoch, the number within that epoch and the indices of every batch from number `start` on.
+
+        length_of(sampler) counts the batches of an epoch's sampler, and batches_of(sampler, epoch) yields them.
+        """
+        epoch, skip = 0, start
+        if self._template.is_standard:  # all epochs are equally long
+            epoch, skip = divmod(start, _nonzero(length_of(self.sampler(0)), epoch))
+        return self._batches_from(epoch, skip, length_of, batches_of)
+
+    def _batches_from(
+        self,
+        first_epoch: int,
+        skip: int,
+        length_of: Callable[[Any], int],
+        batches_of: Callable[[Any, int], Iterator[_Batch]],
+    ) -> Iterator[tuple[int, int, _Batch]]:
+        for epoch in itertools.count(first_epoch):
+            sampler = self.sampler(epoch)
+            length = _nonzero(length_of(sampler), epoch)
+            if skip < length:
+                yield from itertools.islice(_numbered(batches_of(sampler, epoch), epoch, length), skip, None)
+            skip = max(0, skip - length)
+
+    def is_sharded(self, rows: int, world_size: int) -> bool:
+        """Report whether the sampler appears to give each rank its own share of a dataset with this many rows."""
+        if world_size == 1 or has_rank(self._originals):
+            return True
+        # Only a different seed on each rank would make a RandomSampler or WeightedRandomSampler draw different rows.
+        if self._template.is_standard and hasattr(self._originals[-1], "replacement"):
+            return False
+        batch_size = getattr(self._originals[0], "batch_size", None)
+        batch_size = batch_size if isinstance(batch_size, int) else 1
+        return not exceeds_share(len(self.sampler(0)) * batch_size, batch_size, rows, world_size)
+
+
+def _nonzero(length: int, epoch: int) -> int:
+    if length == 0:
+        raise Refusal.EMPTY.error(detail=epoch)
+    return length
+
+
+def _numbered(batches: Iterator[_Batch], epoch: int, length: int) -> Iterator[tuple[int, int, _Batch]]:
+    """Yield each batch with its epoch and number. Raise ValueError unless there are exactly `length` batches."""
+    count = 0
+    for count, batch in enumerate(batches, 1):
+        if count > length:
+            break
+        yield epoch, count - 1, batch
+    if count != length:
+        raise ValueError(
+            f"According to the sampler's len(), epoch {epoch} has {length} batches, but the sampler yielded "
+            f"{'more' if count > length else count}. batches() needs exact lengths to find a batch by its number. "
+            "Correct __len__, or iterate over the loader itself and resume with state_dict()."
+        )
+
+
+def _set_epoch(sampler: object, epoch: int) -> None:
+    """Set the epoch from the inside out, so that a wrapper can choose the epoch of the samplers in it."""
+    for each in reversed(samplers_in(sampler)):
+        if hasattr(each, "set_epoch"):
+            each.set_epoch(epoch)
+
+
+class _IsolatedSampler:
+    """Runs one epoch of a custom sampler with its own states of the global generators, which `key` seeds."""
+
+    def __init__(self, sampler: Any, generators: list[RandomGenerator], epoch: int, key: bytes) -> None:
+        self._sampler = sampler
+        self._states: States = get_states()
+        with self._own_global_generators():
+            seed_from(key)
+            if (private := private_generator()) is not None:
+                private.manual_seed(torch_seed(key))
+            _set_epoch(sampler, epoch)
+            # A sampler may shuffle to compute its length. Let __iter__ draw the same random numbers again.
+            states = [generator_state(generator) for generator in generators]
+            with keeping_seeds():
+                self._length = len(sampler)
+            for generator, state in zip(generators, states):
+                set_generator_state(generator, state)
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[Index]:
+        with self._own_global_generators():
+            items = map(copy_row, remaining_items(iter(self._sampler)))  # the sampler may reuse its list of indices
+        while True:
+            with self._own_global_generators():
+                chunk = list(itertools.islice(items, _CHUNK))
+            yield from chunk
+            if len(chunk) < _CHUNK:
+                return
+
+    @contextmanager
+    def _own_global_generators(self) -> Iterator[None]:
+        """Swap in this sampler's states. Outside the main thread, that is possible only for torch's generator."""
+        with settable_torch_generator() if "torch" in sys.modules else nullcontext(), keeping_seeds():
+            set_states(self._states)
+            before = None if owns_generators() else get_states()
+            yield
+            self._states = after = get_states()
+        if before is not None and (before.random, before.numpy) != (after.random, after.numpy):
+            warn(_UNSEEDED_IN_THREAD, ResumeWarning)

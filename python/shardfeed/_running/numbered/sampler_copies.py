@@ -1,0 +1,135 @@
+"""Copy a sampler for each epoch, so that nothing it does in one epoch affects another epoch or the program."""
+
+from __future__ import annotations
+
+import copy
+import io
+import pickle
+import random
+import sys
+from collections.abc import Iterable
+from types import FunctionType, ModuleType
+from typing import Any
+
+import numpy
+
+from ..._base.hints import RandomGenerator, UserDataset
+from ..._data.dataset import Dataset
+from ..._data.wrappers import nested_datasets
+from ..samplers import nested_samplers, wrapped_samplers
+
+_STANDARD_MODULES = (
+    "torch.utils.data.sampler",
+    "torch.utils.data.distributed",
+    "torchdata.stateful_dataloader.sampler",
+    "shardfeed._dataloader.stateful",
+)
+_SAMPLER_METHODS = {"__iter__", "__len__", "num_samples", "set_epoch", "state_dict"}
+
+
+def samplers_in(outer: object) -> list[Any]:
+    """Return a sampler and those that it wraps, from the outside in."""
+    found = nested_samplers(outer, wrapped_samplers)
+    return [each for each in found if isinstance(each, Iterable) and not isinstance(each, (str, dict))]
+
+
+def is_standard(sampler: object) -> bool:
+    """Report whether a sampler is a fixed sequence of indices, or runs only the code of PyTorch or torchdata."""
+    if type(sampler) in (list, tuple, range, numpy.ndarray, *_imported("torch", "Tensor")):
+        return True
+    custom_classes = [cls for cls in type(sampler).__mro__ if cls.__module__ not in _STANDARD_MODULES]
+    return all(_SAMPLER_METHODS.isdisjoint(vars(cls)) for cls in custom_classes)
+
+
+class SamplerTemplate:
+    """Makes copies of a sampler as it was when the template was created.
+
+    The template is a pickle, because loading a long list of indices is many times faster than copy.deepcopy. Random
+    number generators, and the objects that all copies share, stay outside it as pickle's persistent IDs.
+    """
+
+    def __init__(self, sampler: object, dataset: UserDataset) -> None:
+        samplers = samplers_in(sampler)
+        self.is_standard = all(map(is_standard, samplers))
+        shared = list(nested_datasets(dataset))
+        if self.is_standard:  # these samplers never modify their data, which may be large
+            shared += [
+                getattr(each, name, None)
+                for each in samplers
+                for name in ("dataset", "data_source", "indices", "weights")
+            ]
+        file = io.BytesIO()
+        pickler = _Pickler(file, shared)
+        pickler.dump(sampler)
+        self._pickled = file.getvalue()
+        self._shared = pickler.shared
+        self._generators = pickler.generators
+
+    def copy(self) -> tuple[Any, list[RandomGenerator]]:
+        """Return a new copy of the sampler, and its generators, which the caller must seed."""
+        copies = {key: _new_like(generator) for key, generator in self._generators.items()}
+        sampler = _Unpickler(self._pickled, {**self._shared, **copies}).load()
+        generators = list(copies.values())
+        # Give a standard sampler the same order whether or not the program has passed it a generator.
+        for each in filter(is_standard, samplers_in(sampler)):
+            if hasattr(each, "generator") and each.generator is None:
+                each.generator = sys.modules["torch"].Generator()
+                generators.append(each.generator)
+        return sampler, generators
+
+
+class _Pickler(pickle.Pickler):
+    """Writes the id of each generator and shared object in its place, and collects these objects by id."""
+
+    def __init__(self, file: io.BytesIO, shared: list[object]) -> None:
+        super().__init__(file, pickle.HIGHEST_PROTOCOL)
+        self.shared = {id(each): each for each in shared}
+        self.generators: dict[int, RandomGenerator] = {}
+        self._generator_types = (
+            random.Random,
+            numpy.random.Generator,
+            numpy.random.RandomState,
+            *_imported("torch", "Generator"),
+        )
+        self._shared_types = (
+            type,
+            FunctionType,
+            ModuleType,
+            numpy.memmap,
+            Dataset,
+            *_imported("torch.utils.data", "Dataset"),
+            *_imported("torch.distributed", "ProcessGroup"),
+        )
+
+    def persistent_id(self, value: Any) -> int | None:
+        if type(value) is int:  # by far the most common case
+            return None
+        if type(value) in self._generator_types:
+            self.generators[id(value)] = value
+            return id(value)
+        if id(value) in self.shared or isinstance(value, self._shared_types):
+            self.shared[id(value)] = value
+            return id(value)
+        return None
+
+
+class _Unpickler(pickle.Unpickler):
+    def __init__(self, pickled: bytes, by_id: dict[int, object]) -> None:
+        super().__init__(io.BytesIO(pickled))
+        self._by_id = by_id
+
+    def persistent_load(self, key: int) -> object:
+        return self._by_id[key]
+
+
+def _new_like(generator: Any) -> Any:
+    """Return a separate generator with the same algorithm and device."""
+    if type(generator) in _imported("torch", "Generator"):  # older versions of torch cannot copy one
+        return type(generator)(generator.device)
+    return copy.deepcopy(generator)
+
+
+def _imported(module: str, name: str) -> tuple[type, ...]:
+    """Return a tuple with a class, or an empty one if the program has not imported its module."""
+    cls = getattr(sys.modules.get(module), name, None)
+    return () if cls is None else (cls,)

@@ -1,0 +1,166 @@
+"""Check a saved state against what training does next, so that a wrong checkpoint is reported before it is needed.
+
+A loader infers its position from its latest iteration (one `for batch in loader`). It cannot know whether the program
+will continue that iteration, but it sees the answer a moment later. So each state_dict() leaves an expectation here,
+which the following next() calls confirm or contradict.
+
+Loader and DataLoader each have an object that describes an iteration. This module uses only its identity.
+"""
+
+from __future__ import annotations
+
+import gc
+import itertools
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from enum import Enum
+from typing import NamedTuple
+from weakref import WeakSet
+
+from .._base.warning import ResumeWarning, warn
+
+_USE_BATCHES = "read the data with loader.batches(start=step), and save only the step number"
+_FIXES = (
+    f"To resume exactly, {_USE_BATCHES}. Alternatively, save before any peek with next(iter(loader)), and call "
+    "state_dict(end_epoch=True) if the rest of the epoch will not be read."
+)
+_OTHER_ITERATOR = (
+    "After state_dict() saved the position of one iterator, training continued with another iterator over the same "
+    f"loader. Resuming from that state would lose or repeat rows. {_FIXES}"
+)
+_ABANDONED = (
+    "state_dict() saved the position of an iteration that the program left unfinished, as happens with break, zip() "
+    f"or a peek. A resumed run would finish that iteration first, and so lose or repeat rows. {_FIXES}"
+)
+_NOT_ENDED = (
+    "Training continued with the same epoch after state_dict(end_epoch=True). Resuming from that state would lose the "
+    f"rest of the epoch. Pass end_epoch=True only after the epoch's last step, or {_USE_BATCHES}."
+)
+_ONLY_NUMBERED = (
+    "state_dict() does not track the batches from batches(), so this state describes the start of the run. Save the "
+    "number of batches that you have trained on instead, and pass it to batches() as start."
+)
+_CYCLED = (
+    "itertools.cycle(loader) cannot resume, because it stores the batches of one iteration and repeats only those. "
+    f"After load_state_dict(), they may be just the rest of the saved epoch. Instead of cycle(), {_USE_BATCHES}."
+)
+
+_MAX_SAVES = 4  # the number of unconfirmed states to remember
+
+
+class Expect(Enum):
+    """What a saved state assumes about its iteration."""
+
+    CONTINUES = 1  # the program asks it for another batch
+    STOPS = 2  # the program reads none of its remaining batches, as end_epoch=True says
+    NOTHING = 3  # either is fine, for example because it has no batches left
+
+
+class _Started(NamedTuple):
+    iteration: object
+    is_open: Callable[[], bool]  # reports whether the program can still continue it
+
+
+@dataclass
+class _Save:
+    iteration: object
+    expect: Expect
+    epoch: int | None  # the sampler's epoch, if setting a later one makes a resumed run skip the saved iteration
+    started: list[_Started]  # the iterations that had begun when the state was saved
+    has_extra_batch: bool = False  # whether the iteration has returned one more batch, despite Expect.STOPS
+
+
+class SaveCheck:
+    """Warns once if a loader's state would not resume where training really continues."""
+
+    def __init__(self) -> None:
+        self.unconfirmed: list[_Save] = []  # while this is empty, the loader may omit its calls of note_next
+        self._started: list[_Started] = []
+        self._iterators: WeakSet[object] = WeakSet()
+        self._has_numbered_batches = False
+        self._is_enabled = True
+
+    def disable(self) -> None:
+        """Stop checking, for a framework that counts the epochs and corrects the states that it loads."""
+        self._is_enabled = False
+        self.forget_saves()
+
+    @contextmanager
+    def ignoring_saves(self) -> Iterator[None]:
+        """Return a context for saving a state that a framework corrects when it loads it."""
+        was_enabled, self._is_enabled = self._is_enabled, False
+        try:
+            yield
+        finally:
+            self._is_enabled = was_enabled
+
+    def forget_saves(self) -> None:
+        """Drop all expectations, because the program has moved the position on purpose."""
+        self.unconfirmed = []
+
+    def note_numbered_batches(self) -> None:
+        """Record that the program reads the loader through batches()."""
+        self._has_numbered_batches = True
+
+    def note_iterator(self, iterator: object) -> None:
+        """Record an iterator that the program receives, for warn_if_cycled."""
+        self._iterators.add(iterator)
+
+    def note_start(self, iteration: object, is_open: Callable[[], bool]) -> None:
+        """Record that an iteration is asked for its first batch."""
+        self._started = [*(each for each in self._started if each.is_open()), _Started(iteration, is_open)]
+
+    def note_save(self, iteration: object, expect: Expect, epoch: int | None = None) -> None:
+        """Record a call of state_dict. `iteration` is the one that the state describes, or None."""
+        if not self._is_enabled:
+            return
+        if self._has_numbered_batches and not self._started:
+            warn(_ONLY_NUMBERED, ResumeWarning)
+        # A state replaces an earlier one from the same position.
+        earlier = [save for save in self.unconfirmed if save.iteration is not iteration or save.has_extra_batch]
+        self.unconfirmed = [*earlier, _Save(iteration, expect, epoch, self._started)][-_MAX_SAVES:]
+
+    def note_next(self, iteration: object, has_batch: bool, may_be_peek: bool, epoch: int | None = None) -> None:
+        """Compare a next() call with the saved states. `epoch` is the sampler's epoch in this iteration."""
+        saves, self.unconfirmed = self.unconfirmed, []
+        for save in saves:
+            if iteration is save.iteration:
+                self._check_saved_iteration(save, has_batch)
+            elif has_batch and any(each.iteration is iteration for each in save.started):
+                self._warn_once(_OTHER_ITERATOR)
+            elif may_be_peek or _is_open(save):
+                self.unconfirmed.append(save)
+            elif save.expect is Expect.CONTINUES and not _is_later(epoch, save.epoch):
+                self.warn_of_abandoned_iteration()
+
+    def _check_saved_iteration(self, save: _Save, has_batch: bool) -> None:
+        """Handle a next() call of the iteration that a state describes."""
+        if save.has_extra_batch:
+            self._warn_once(_NOT_ENDED)
+        elif save.expect is Expect.STOPS and has_batch:
+            # One more batch proves nothing: zip() discards one, and so does a break at the top of the loop.
+            save.has_extra_batch = True
+            self.unconfirmed.append(save)
+
+    def warn_of_abandoned_iteration(self) -> None:
+        """Warn that a state expects an iteration to continue, although the program has left it."""
+        self._warn_once(_ABANDONED)
+
+    def warn_if_cycled(self) -> None:
+        """Warn if itertools.cycle holds an iterator of the loader. This scans the heap, so call it once per load."""
+        if any(type(holder) is itertools.cycle for holder in gc.get_referrers(*self._iterators)):
+            warn(_CYCLED, ResumeWarning)
+
+    def _warn_once(self, message: str) -> None:
+        if self._is_enabled:
+            warn(message, ResumeWarning)
+            self.disable()
+
+
+def _is_open(save: _Save) -> bool:
+    return any(each.iteration is save.iteration and each.is_open() for each in save.started)
+
+
+def _is_later(epoch: int | None, saved_epoch: int | None) -> bool:
+    return epoch is not None and saved_epoch is not None and epoch > saved_epoch

@@ -1,0 +1,78 @@
+"""Tests of batches() and of the check of saved states under Accelerate and Lightning."""
+
+from itertools import cycle, islice
+
+import pytest
+
+import shardfeed
+from warned import does_not_warn, warns_once
+
+torch = pytest.importorskip("torch")
+accelerate = pytest.importorskip("accelerate")
+
+
+@pytest.fixture
+def accelerator():
+    yield accelerate.Accelerator(cpu=True)
+    accelerate.state.AcceleratorState._reset_state(reset_partial_state=True)
+
+
+def shuffled(cls=shardfeed.DataLoader):
+    return cls(range(12), 2, shuffle=True, num_workers=0)
+
+
+def test_batches_refuses_a_prepared_dataloader(accelerator):
+    with pytest.raises(ValueError, match="has prepared this DataLoader"):
+        accelerator.prepare(shuffled()).batches(seed=0)
+
+
+def test_only_the_programs_own_saves_are_checked_under_accelerate(accelerator, tmp_path):
+    loader = accelerator.prepare(shuffled())
+    with does_not_warn():
+        list(islice(loader, 3))
+        accelerator.save_state(tmp_path)
+        list(islice(loader, 3))
+        loader.state_dict()
+        next(iter(loader))
+    with warns_once("left unfinished"):
+        list(loader)
+
+
+def test_end_epoch_under_accelerate(accelerator):
+    loader = accelerator.prepare(shuffled())
+    with does_not_warn():
+        list(islice(loader, 3))
+        loader.load_state_dict(loader.state_dict(end_epoch=True))
+        assert len(list(loader)) == 6
+
+
+def test_a_resumed_cycle_of_a_prepared_loader_warns(accelerator):
+    loader = accelerator.prepare(shuffled())
+    list(islice(loader, 3))
+    loader.load_state_dict(loader.state_dict())
+    with warns_once("itertools.cycle"):
+        next(cycle(loader))
+
+
+@pytest.mark.parametrize("cls", [shardfeed.DataLoader, shardfeed.Loader])
+def test_lightning_may_end_epochs_early(cls, tmp_path, monkeypatch):
+    lightning = pytest.importorskip("lightning")
+
+    class Model(lightning.LightningModule):
+        def __init__(self):
+            super().__init__()
+            self.weight = torch.nn.Parameter(torch.ones(1))
+
+        def training_step(self, batch):
+            return (self.weight * batch).sum()
+
+        def configure_optimizers(self):
+            return torch.optim.SGD(self.parameters(), 0.1)
+
+    monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
+    trainer = lightning.Trainer(
+        accelerator="cpu", max_epochs=2, limit_train_batches=3, default_root_dir=tmp_path, logger=False
+    )
+    trainer.fit(Model(), shuffled(cls))
+    assert trainer.global_step == 6
+    assert list(tmp_path.glob("checkpoints/*.ckpt"))

@@ -1,0 +1,395 @@
+"""Tests of DataLoader.batches and Loader.batches."""
+
+import hashlib
+import itertools
+import multiprocessing
+import os
+import random
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+import shardfeed
+from augmented_rows import ByEpoch, Rows, as_rank, lists, rows_of, seed_globals
+from shardfeed import DataLoader, Loader, ResumeWarning
+from shardfeed._random.states import get_states
+from torch.utils import data
+from warned import warns_once
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
+both_loaders = pytest.mark.parametrize("cls", [DataLoader, Loader])
+
+
+def make(cls, dataset, **options):
+    defaults = {} if "batch_sampler" in options else {"batch_size": 3}
+    if issubclass(cls, Loader):
+        defaults["seed"] = 5
+    return cls(dataset, **{"num_workers": 0, **defaults, **options})
+
+
+def numbered(loader, *span):
+    return loader.batches(*span) if isinstance(loader, Loader) else loader.batches(*span, seed=5)
+
+
+def in_thread(function):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function).result()
+
+
+class ShufflesInPlace(ByEpoch):
+    def __init__(self, count):
+        super().__init__(count)
+        self.rows, self.helpers = list(range(count)), {"rng": numpy.random.default_rng()}
+
+    def __iter__(self):
+        self.helpers["rng"].shuffle(self.rows)
+        return iter(self.rows)
+
+
+class DrawsLazily(ByEpoch):
+    def __iter__(self):
+        for _ in range(self.count):
+            yield (random.randrange(999) + numpy.random.randint(999) + int(torch.randint(999, ()))) % self.count
+
+
+class RandomLength(ByEpoch):
+    """A batch sampler that draws its length in both methods, and reuses its list."""
+
+    def __init__(self, count):
+        super().__init__(count)
+        self.rng = random.Random()
+
+    def __len__(self):
+        return random.randint(1, 3) + self.rng.randint(0, 2)
+
+    def __iter__(self):
+        batch = []
+        for number in range(len(self)):
+            batch[:] = number, self.epoch % self.count
+            yield batch
+
+
+def torchdata():
+    return pytest.importorskip("torchdata.stateful_dataloader.sampler")
+
+
+SAMPLERS = {
+    "shuffle": lambda: dict(shuffle=True),
+    "drop_last": lambda: dict(shuffle=True, drop_last=True),
+    "distributed": lambda: dict(sampler=data.DistributedSampler(range(11), 2, 1)),
+    "weighted": lambda: dict(sampler=data.WeightedRandomSampler(range(11), 11)),
+    "subset": lambda: dict(sampler=data.SubsetRandomSampler(range(2, 11), torch.Generator())),
+    "torchdata": lambda: dict(batch_sampler=torchdata().BatchSampler(torchdata().RandomSampler(range(11)), 3, False)),
+    "torchdata distributed": lambda: dict(sampler=torchdata().StatefulDistributedSampler(range(11), 1, 0)),
+    "by epoch": lambda: dict(sampler=ByEpoch(11)),
+    "in place": lambda: dict(sampler=ShufflesInPlace(11)),
+    "lazy": lambda: dict(sampler=DrawsLazily(11)),
+    "random length": lambda: dict(batch_sampler=RandomLength(11)),
+}
+
+
+@both_loaders
+@pytest.mark.parametrize("sampler", SAMPLERS)
+def test_resumes_from_every_number(cls, sampler):
+    with make(cls, Rows(11), **SAMPLERS[sampler]()) as loader:
+        whole = lists(numbered(loader, 0, 13))
+        length = len(loader)
+    assert len(whole) == 13
+    assert rows_of(whole[:length]) != rows_of(whole[length : 2 * length])
+    with make(cls, Rows(11), **SAMPLERS[sampler]()) as loader:
+        for start in range(15):
+            seed_globals(start)
+            before = get_states()
+            loader.dataset.reads.clear()
+            assert lists(numbered(loader, start, 13)) == whole[start:]
+            assert loader.dataset.reads == rows_of(whole[start:])
+            assert get_states() == before
+        assert lists(itertools.islice(numbered(loader, 2), 11)) == whole[2:]
+
+
+@both_loaders
+def test_equals_the_ordinary_loop_with_set_epoch(cls):
+    torch.manual_seed(5)
+    with make(cls, Rows(15), sampler=data.DistributedSampler(range(15), 2, 1, seed=4)) as loader:
+        wanted = []
+        for epoch in range(3):
+            loader.sampler.set_epoch(epoch)
+            wanted += lists(loader)
+        state = loader.state_dict()
+        assert lists(numbered(loader, 1, 9)) == wanted[1:]
+        assert lists(numbered(loader, 0, 1)) == wanted[:1]
+        assert (loader.sampler.epoch, loader.state_dict()) == (2, state)
+
+
+@pytest.mark.parametrize("kind", ["files", "transform", "sampler", "mixture", "accumulation"])
+def test_loader_of_files_equals_its_epochs(table, kind):
+    options = {
+        "transform": dict(transform={"label": lambda label: int(label) + random.randrange(999)}, num_workers=1),
+        "sampler": dict(sampler=ByEpoch(11)),
+        "accumulation": dict(accumulation=2),
+    }.get(kind, {})
+    source = shardfeed.Dataset(table(11))
+    if kind == "mixture":
+        source = shardfeed.mix([source, shardfeed.Dataset(table(7))], [1, 2], length=11)
+    with make(Loader, source, **options) as loader:
+
+        def describe(batches):
+            return [(batch.epoch, batch.index, batch["label"].tolist(), loader.samples) for batch in batches]
+
+        wanted = []
+        for epoch in range(3):
+            loader.set_epoch(epoch)
+            wanted += describe(loader)
+        for start, stop in (0, 12), (3, 4), (4, 8), (2, 11), (5, 5):
+            assert describe(loader.batches(start, stop)) == wanted[start:stop]
+
+
+def test_epochs_may_differ_in_length():
+    class Growing(ByEpoch):
+        def __len__(self):
+            return self.epoch + 1
+
+        def __iter__(self):
+            batch = []
+            for number in range(len(self)):
+                batch[:] = self.epoch, number
+                yield batch
+
+    loader = DataLoader(range(9), batch_sampler=Growing(9))
+    assert lists(numbered(loader, 2, 7)) == [[1, 1], [2, 0], [2, 1], [2, 2], [3, 0]]
+
+
+def test_a_long_epoch_continues_the_samplers_random_numbers():
+    def rows(between_batches):
+        loader = DataLoader(range(200), None, sampler=DrawsLazily(200))
+        return [(row, between_batches())[0] for row in numbered(loader, 0, 200)]
+
+    alone = rows(lambda: None)
+    assert rows(random.random) == alone
+    assert alone[:64] != alone[64:128]
+
+
+def test_seeds_are_derived_as_documented():
+    seed = int.from_bytes(hashlib.blake2b(b"sampler 5 2 generator 0", digest_size=4).digest(), "little")
+    wanted = torch.randperm(9, generator=torch.Generator().manual_seed(seed)).tolist()
+    for cls, generator in itertools.product([DataLoader, shardfeed.StatefulDataLoader], [None, torch.Generator()]):
+        assert rows_of(numbered(make(cls, Rows(9), shuffle=True, generator=generator), 6, 9)) == wanted
+
+
+# Batch 9 with seed 5. Users' checkpoints depend on these values, so they must never change.
+GOLDEN = {
+    (DataLoader, "shuffle"): [[9, 56, 131, 300], [4, 410, 998, 780], [1, 178, 496, 533]],
+    (DataLoader, "in place"): [[9, 158, 583, 323], [6, 95, 803, 260], [4, 177, 659, 516]],
+    (DataLoader, "lazy"): [[9, 32, 643, 117], [1, 782, 264, 186], [1, 353, 319, 326]],
+    (Loader, "shuffle"): [[4, 150, 64, 21], [3, 516, 34, 156], [5, 50, 529, 442]],
+    (Loader, "in place"): [[9, 57, 281, 325], [6, 164, 105, 809], [4, 614, 324, 83]],
+    (Loader, "lazy"): [[9, 57, 281, 325], [1, 164, 105, 809], [1, 614, 324, 83]],
+}
+
+
+@pytest.mark.parametrize("cls, sampler", GOLDEN)
+def test_golden_batches(cls, sampler):
+    with make(cls, Rows(11), **SAMPLERS[sampler]()) as loader:
+        assert next(numbered(loader, 9)).tolist() == GOLDEN[cls, sampler]
+
+
+@both_loaders
+def test_other_iterators_change_nothing(cls):
+    generator = torch.Generator()
+    with make(cls, Rows(11), sampler=data.RandomSampler(range(11), generator=generator)) as loader:
+        before = generator.get_state()
+        wanted = lists(numbered(loader, 0, 12))
+        assert torch.equal(generator.get_state(), before)
+        for number, pair in enumerate(zip(numbered(loader, 0, 9), numbered(loader, 3))):
+            assert lists(pair) == [wanted[number], wanted[number + 3]]
+            next(iter(loader))
+            list(loader)
+
+
+@both_loaders
+def test_a_late_start_is_computed(cls):
+    with make(cls, Rows(1000), shuffle=True) as loader:
+        assert rows_of([next(numbered(loader, 10**12 + 70))]) == loader.dataset.reads
+
+
+class SeededInWorkers(Rows):
+    def __getitem__(self, row):
+        return torch.cat([super().__getitem__(row), torch.tensor([self.rng.randrange(1000)])])
+
+    def seed(self, worker):
+        self.rng = random.Random(worker)
+
+
+@both_loaders
+def test_workers_change_nothing(cls):
+    def read(start, workers):
+        dataset = SeededInWorkers(11)
+        with make(cls, dataset, shuffle=True, num_workers=workers, worker_init_fn=dataset.seed) as loader:
+            batches = lists(numbered(loader, start, 10))
+            assert loader.stats()["batches"] == 10 - start
+            return batches
+
+    whole = read(0, 1)
+    assert read(3, 2) == read(3, "auto") == whole[3:]
+    with make(cls, Rows(11), shuffle=True) as loader:
+        assert lists(numbered(loader, 0, 10)) == [[sample[:4] for sample in batch] for batch in whole]
+
+
+@both_loaders
+def test_one_call_keeps_its_workers_and_prefetches_across_epochs(cls):
+    reads = multiprocessing.Semaphore(0)
+
+    class Reporting(Rows):
+        def __getitem__(self, row):
+            reads.release()
+            return os.getpid()
+
+    with make(cls, Reporting(3), num_workers=1, persistent_workers=False) as loader:
+        batches = numbered(loader)
+        worker = next(batches)[0].item()  # the whole first epoch
+        assert all(reads.acquire(timeout=60) for _ in range(6))
+        assert lists(itertools.islice(batches, 4)) == [[worker] * 3] * 4
+        del batches
+        with pytest.raises(ProcessLookupError):
+            os.kill(worker, 0)
+
+
+@both_loaders
+def test_closing_the_loader_ends_the_call(cls, left):
+    with make(cls, Rows(11), num_workers=1) as loader:
+        batches = numbered(loader)
+        next(batches)
+    with pytest.raises(RuntimeError, match="is closed"):
+        next(batches)
+    assert not [each for each in left() if each.startswith("child")]
+
+
+@both_loaders
+def test_read_ahead_works(cls):
+    class Marked(Rows):
+        @shardfeed.read_ahead
+        def read(self, row):
+            return row
+
+        def __getitem__(self, row):
+            return super().__getitem__(self.read(row))
+
+    with make(cls, Marked(12), num_workers=1) as loader, make(cls, Rows(12)) as plain:
+        assert lists(numbered(loader, 2, 10)) == lists(numbered(plain, 2, 10))
+        assert loader.stats()["read_ahead"]["reads"] == 24
+
+
+@both_loaders
+def test_a_thread_needs_workers(cls):
+    class UsesTorch(ByEpoch):
+        def __iter__(self):
+            return iter(torch.randperm(self.count).tolist())
+
+    with make(cls, Rows(11), sampler=UsesTorch(11)) as loader:
+        wanted = lists(numbered(loader, 0, 9))
+        batches = numbered(loader)
+        next(batches)
+        with pytest.raises(ValueError, match="outside the main thread"):
+            in_thread(lambda: next(batches))
+    with make(cls, Rows(11), sampler=UsesTorch(11), num_workers=1) as loader:
+        assert in_thread(lambda: lists(numbered(loader, 0, 9))) == wanted
+    with make(cls, Rows(11), sampler=DrawsLazily(11), num_workers=1) as loader:
+        with pytest.warns(ResumeWarning, match="outside the main thread"):
+            in_thread(lambda: next(numbered(loader)))
+
+
+def subclass(base, **attributes):
+    return type("Custom", (base,), attributes)
+
+
+def with_lock(sampler):
+    sampler.lock = threading.Lock()
+    return sampler
+
+
+@both_loaders
+@pytest.mark.parametrize(
+    "dataset, options, message",
+    [
+        (Rows(9), dict(sampler=subclass(ByEpoch, set_epoch=None)(9)), "Custom has no set_epoch"),
+        (Rows(9), dict(sampler=subclass(ByEpoch, __len__=None)(9)), "Custom has no __len__"),
+        (Rows(9), dict(sampler=subclass(data.RandomSampler, __iter__=iter)(range(9))), "Custom has no set_epoch"),
+        (Rows(9), dict(sampler=subclass(ByEpoch, state_dict=dict)(9)), "Custom has a state_dict"),
+        (Rows(9), dict(sampler=with_lock(ByEpoch(9))), "ByEpoch cannot be copied"),
+        (Rows(9), dict(sampler=subclass(ByEpoch, __len__=lambda _: 12)(9)), "has 4 batches, but .* yielded 3"),
+        (Rows(9), dict(sampler=subclass(ByEpoch, __len__=lambda _: 6)(9)), "has 2 batches, but .* yielded more"),
+        (subclass(Rows, set_epoch=print)(9), {}, "Custom has a set_epoch"),
+        (Rows(2) + data.Subset(subclass(Rows, state_dict=dict)(9), [1]), {}, "Custom has a state_dict"),
+        (Rows(9), dict(sampler=ByEpoch(0)), "no batches in epoch 0"),
+        (Rows(9), dict(sampler=[1], drop_last=True), "no batches in epoch 0"),
+    ],
+)
+def test_refused_samplers_and_datasets(cls, dataset, options, message):
+    with make(cls, dataset, **options) as loader, pytest.raises(ValueError, match=message):
+        list(numbered(loader, 0, 9))
+
+
+@both_loaders
+def test_refuses_a_loaded_state_and_an_overridden_iterator(cls):
+    with make(cls, Rows(9)) as loader:
+        next(iter(loader))
+        running = numbered(loader)
+        next(running)
+        loader.load_state_dict(loader.state_dict())
+        for call in lambda: numbered(loader), lambda: next(running):
+            with pytest.raises(ValueError, match="load_state_dict.. or skip"):
+                call()
+    with make(subclass(cls, __iter__=iter), Rows(9)) as loader, pytest.raises(ValueError, match="Custom.__iter__"):
+        numbered(loader)
+
+
+def test_refusals_of_dataloader(monkeypatch):
+    with pytest.raises(ValueError, match="IterableDataset"):
+        numbered(DataLoader(data.ChainDataset([])))
+    unordered = DataLoader(Rows(9))
+    unordered.in_order = False
+    with pytest.raises(ValueError, match="in_order=False"):
+        numbered(unordered)
+    with pytest.raises(ValueError, match="start must be at least 0"):
+        numbered(DataLoader(Rows(9)), -1)
+    monkeypatch.setenv("SHARDFEED_SEEDS", "pytorch")
+    with pytest.raises(ValueError, match="SHARDFEED_SEEDS=pytorch"):
+        numbered(DataLoader(Rows(9)))
+
+
+def test_refusals_of_loader(table, tmp_path):
+    (tmp_path / "rows.jsonl").write_text('{"id": 1}\n' * 9)
+    skipped = make(Loader, table(11))
+    skipped.skip(1)
+    for loader, message in [
+        (make(Loader, shardfeed.Stream(str(tmp_path), length=9)), "a Stream"),
+        (make(Loader, table(11), allow_changes=True), "allow_changes"),
+        (make(Loader, table(11), batch_size=1, order="streaming:auto"), "streaming:N"),
+        (skipped, "skip"),
+    ]:
+        with loader, pytest.raises(ValueError, match=message):
+            loader.batches()
+
+
+@both_loaders
+def test_warns_once_if_no_sampler_shards(cls):
+    with as_rank(1, 2):
+        for sampler in data.SequentialSampler(range(40)), data.RandomSampler(range(40), num_samples=20):
+            with make(cls, Rows(40), sampler=sampler) as loader, warns_once("No sampler divides the data"):
+                next(numbered(loader))
+                next(numbered(loader))
+        for sampler in data.DistributedSampler(range(40)), data.SubsetRandomSampler(range(1, 40, 2)):
+            with make(cls, Rows(40), sampler=sampler) as loader:
+                next(numbered(loader))
+
+
+@both_loaders
+def test_state_dict_warns_if_only_batches_was_used(cls):
+    with make(cls, Rows(9)) as loader:
+        loader.state_dict()
+        next(numbered(loader))
+        with pytest.warns(ResumeWarning, match="does not track the batches"):
+            loader.state_dict()

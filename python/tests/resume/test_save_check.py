@@ -1,0 +1,263 @@
+"""Tests of the check of saved states against what training does next, and of state_dict(end_epoch=True)."""
+
+import itertools
+import warnings
+
+import pytest
+
+torch = pytest.importorskip("torch")
+import shardfeed
+from augmented_rows import Rows, as_rank, lists
+from shardfeed import AllRanks, DataLoader, Loader, ResumeWarning
+from torch.utils import data
+from warned import warns_once
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+both_loaders = pytest.mark.parametrize("cls", [DataLoader, Loader])
+
+
+def shuffled(cls, batches=6, seed=1, **options):
+    seeding = dict(seed=seed) if cls is Loader else dict(generator=torch.Generator().manual_seed(seed))
+    return cls(Rows(2 * batches), 2, shuffle=True, **{"num_workers": 0, **seeding, **options})
+
+
+def take(batches, count):
+    return lists(itertools.islice(batches, count))
+
+
+def resumed(loader, state):
+    loader.load_state_dict(state)
+    return loader
+
+
+@both_loaders
+@pytest.mark.parametrize("options", [{}, dict(num_workers=1, persistent_workers=True)], ids=["", "persistent"])
+def test_an_abandoned_iteration_warns_once_even_if_every_step_is_saved(cls, options):
+    with shuffled(cls, **options) as loader, warns_once("left unfinished", "batches(", "end_epoch=True"):
+        for _ in range(3):
+            for _ in itertools.islice(loader, 3):
+                loader.state_dict()
+
+
+@both_loaders
+def test_a_peek_between_epochs_warns(cls):
+    loader = shuffled(cls)
+    list(loader)
+    next(iter(loader))
+    loader.state_dict()
+    next(iter(loader))  # another peek proves nothing
+    with pytest.warns(ResumeWarning, match="left unfinished"):
+        take(loader, 2)
+
+
+@both_loaders
+@pytest.mark.parametrize("steps, keeps_peek", [(1, False), (3, True)])
+def test_an_older_iteration_that_continues_warns(cls, steps, keeps_peek):
+    loader = shuffled(cls)
+    training = iter(loader)
+    take(training, steps)
+    peek = iter(loader)
+    next(peek)
+    if not keeps_peek:
+        del peek
+    loader.state_dict()
+    with warns_once("another iterator", "batches(", "end_epoch=True"):
+        next(training)
+
+
+@both_loaders
+def test_one_loader_twice_in_a_zip_warns(cls):
+    loader = shuffled(cls)
+    with warns_once("another iterator"):
+        for _ in zip(loader, loader):
+            loader.state_dict()
+
+
+@both_loaders
+def test_a_loop_that_continues_its_saved_iteration_is_quiet(cls):
+    loader = shuffled(cls)
+    for step, _ in enumerate(loader):
+        if step:
+            next(iter(loader))
+        state = loader.state_dict()
+        list(loader)  # an evaluation on the training data
+    take(loader, 2)
+    state = loader.state_dict()
+    assert len(list(resumed(loader, state))) == 4  # a rollback
+
+
+def test_a_later_epoch_of_the_sampler_is_quiet_until_the_resume():
+    loader = DataLoader(Rows(12), 2, sampler=data.DistributedSampler(range(12), 1, 0))
+    take(loader, 3)
+    marked, unmarked = loader.state_dict(end_epoch=True), loader.state_dict()
+    loader.sampler.set_epoch(1)
+    wanted = lists(loader)
+    resumed(loader, marked).sampler.set_epoch(1)
+    assert lists(loader) == wanted
+    resumed(loader, unmarked).sampler.set_epoch(1)
+    with warns_once("end_epoch=True"):
+        assert lists(loader) == wanted
+
+
+@both_loaders
+@pytest.mark.parametrize("lengths", [(4, 4), (4, 6), (6, 4)])
+def test_end_epoch_resumes_a_zip(cls, lengths):
+    def make():
+        return [shuffled(cls, length, seed) for seed, length in enumerate(lengths)]
+
+    loaders = make()
+    list(zip(*loaders))
+    states = [AllRanks(loader).state_dict(end_epoch=True) for loader in loaders]
+    assert states[0].keys() == make()[0].state_dict().keys()
+    assert list(map(lists, zip(*map(resumed, make(), states)))) == list(map(lists, zip(*loaders)))
+
+
+@both_loaders
+def test_end_epoch_changes_nothing_between_epochs(cls):
+    loader = shuffled(cls)
+    assert loader.state_dict(end_epoch=True) == loader.state_dict()
+    iterator = iter(loader)
+    assert loader.state_dict(end_epoch=True) == loader.state_dict()
+    list(iterator)
+    assert loader.state_dict(end_epoch=True) == loader.state_dict()
+
+
+@both_loaders
+def test_end_epoch_applies_to_a_loaded_state(cls):
+    loader = shuffled(cls)
+    take(loader, 2)
+    restarted = resumed(shuffled(cls), loader.state_dict())
+    assert restarted.state_dict(end_epoch=True) == loader.state_dict(end_epoch=True)
+    assert len(list(restarted)) == 4
+
+
+@both_loaders
+@pytest.mark.parametrize("saves_again", [False, True])
+def test_an_epoch_that_continues_after_end_epoch_warns(cls, saves_again):
+    loader = shuffled(cls)
+    iterator = iter(loader)
+    take(iterator, 2)
+    loader.state_dict(end_epoch=True)
+    next(iterator)  # a loop may fetch this batch and discard it
+    if saves_again:
+        loader.state_dict(end_epoch=True)
+    with warns_once("continued with the same epoch"):
+        next(iterator)
+
+
+def test_end_epoch_with_streams(tmp_path):
+    (tmp_path / "rows.jsonl").write_text("".join(f'{{"id": {row}}}\n' for row in range(99)))
+
+    def make(length):
+        return Loader(shardfeed.Stream(str(tmp_path), length=length), 2, collate_fn=lambda batch: batch["id"])
+
+    with make(12) as loader, make(12) as other:
+        take(loader, 2)
+        assert lists(resumed(other, loader.state_dict(end_epoch=True))) == lists(loader)
+    with make(None) as loader, make(None) as other:
+        take(loader, 2)
+        assert take(resumed(other, loader.state_dict()), 3) == take(loader, 3)
+        with pytest.raises(ValueError, match="endless Stream"):
+            loader.state_dict(end_epoch=True)
+
+
+def test_a_zip_of_equal_loaders_warns_when_it_is_saved_after_the_epoch():
+    first, second = shuffled(Loader), shuffled(Loader)
+    list(zip(first, second))
+    first.state_dict()
+    with warns_once("left unfinished"):
+        second.state_dict()
+
+
+def test_a_zip_of_equal_loaders_warns_after_it_is_saved_at_the_last_batch():
+    first, second = shuffled(Loader), shuffled(Loader)
+    for _ in zip(first, second):
+        second.state_dict()
+    with warns_once("left unfinished"):
+        list(zip(first, second))
+
+
+def test_a_zip_of_equal_loaders_with_set_epoch_is_exact():
+    def epoch(number, loaders):
+        for loader in loaders:
+            loader.set_epoch(number)
+        return list(map(lists, zip(*loaders)))
+
+    loaders = shuffled(Loader), shuffled(Loader)
+    epoch(0, loaders)
+    assert epoch(1, [resumed(shuffled(Loader), each.state_dict()) for each in loaders]) == epoch(1, loaders)
+
+
+def test_a_single_loaders_last_batch_resumes_with_an_empty_iteration():
+    loader = shuffled(Loader)
+    take(loader, 6)
+    other = resumed(shuffled(Loader), loader.state_dict())
+    assert lists(other) == []
+    assert lists(other) == lists(loader)
+
+
+@both_loaders
+def test_a_resumed_cycle_warns(cls, monkeypatch):
+    loader = shuffled(cls)
+    take(itertools.cycle(loader), 4)
+    other = resumed(shuffled(cls), loader.state_dict())
+    with warns_once("itertools.cycle", "batches("):
+        take(itertools.cycle(other), 9)
+    monkeypatch.delattr("gc.get_referrers")  # the heap is scanned only once
+    take(itertools.cycle(other), 9)
+
+
+def test_strict_mode_ignores_the_programs_filters(monkeypatch):
+    monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
+    warnings.simplefilter("ignore")
+    loader = shuffled(DataLoader)
+    take(loader, 2)
+    loader.state_dict()
+    with pytest.raises(ResumeWarning, match="left unfinished"):
+        list(loader)
+
+
+def saved_by_rank_0_at_last_batch(make):
+    loader = make(0)
+    take(loader, 4)
+    return loader.state_dict()
+
+
+def test_rank_0s_state_keeps_ranks_with_a_random_sampler_together():
+    def make(rank):
+        sampler = data.SubsetRandomSampler(range(rank, 16, 2))
+        return Loader(Rows(16), 2, sampler=sampler, rank=rank, world_size=2, num_workers=0)
+
+    torch.manual_seed(0)
+    state = saved_by_rank_0_at_last_batch(make)
+    with warns_once("Rank 1 has loaded the state that rank 0 saved", "AllRanks"):
+        for rank in range(2):
+            with as_rank(rank, 2):
+                loader = resumed(make(rank), state)
+                loader.set_epoch(state["epoch"])
+                assert lists(loader) == []
+
+
+def test_rank_0s_state_keeps_ranks_together_without_a_process_group():
+    def make(rank):
+        sampler = data.DistributedSampler(range(16), 2, rank)
+        return Loader(Rows(16), 2, sampler=sampler, rank=rank, world_size=2, num_workers=0)
+
+    state = saved_by_rank_0_at_last_batch(make)
+    assert [lists(resumed(make(rank), state)) for rank in range(2)] == [[], []]
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_an_unused_iterator_before_the_load_does_not_change_later_shuffles(workers):
+    def start():
+        torch.manual_seed(0)
+        loader = DataLoader(Rows(12), 2, shuffle=True, num_workers=workers)
+        return loader, itertools.chain(iter(loader), loader, loader, loader)
+
+    loader, batches = start()
+    take(batches, 8)
+    state = loader.state_dict()
+    wanted = take(batches, 16)
+    loader, batches = start()
+    loader.load_state_dict(state)
+    assert take(batches, 16) == wanted

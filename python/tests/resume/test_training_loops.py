@@ -1,0 +1,67 @@
+"""Property tests: random training programs must resume as their uninterrupted runs continue."""
+
+import collections
+import warnings
+
+import pytest
+
+pytest.importorskip("torch")
+from augmented_rows import as_rank, rows_of
+from random_seeds import seeds
+from shardfeed import DataLoader, Loader, ResumeWarning
+from training_loops import EPOCH_STEPS, Habits, WithBatches, WithStates, train
+
+pytestmark = pytest.mark.parametrize("cls", [DataLoader, Loader])
+
+
+@pytest.mark.filterwarnings("ignore:No sampler divides", "error::shardfeed.ResumeWarning")
+def test_every_loop_with_batches_resumes_exactly(cls):
+    for habits in map(Habits.draw, seeds("SHARDFEED_TEST_LOOPS", "0:60")):
+        with as_rank(habits.ranks - 1, habits.ranks):
+            assert train(WithBatches, habits, cls, habits.save_steps()) == train(WithBatches, habits, cls, []), habits
+
+
+def rows_by_epoch(habits, log):
+    """Describe what a run has trained on, in a way that a different shuffle of a later epoch does not change.
+
+    An epoch that began before the first checkpoint has its rows, and a later one has its number of distinct rows.
+    """
+    epochs = [len(log)]
+    for source, batches in enumerate(zip(*log)):
+        steps = habits.lengths()[1] if source and habits.second == "endless" else EPOCH_STEPS
+        for start in range(0, len(batches), steps):
+            rows = rows_of(batches[start : start + steps])
+            if start < habits.save_steps()[0] or habits.sampler == "sequential":
+                epochs.append(sorted(rows))
+            else:
+                epochs.append(len(rows) if habits.sampler == "weighted" else len(set(rows)))
+    return epochs
+
+
+def outcome_with_states(habits, cls):
+    wanted = train(WithStates, habits, cls, [])
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        try:
+            got = train(WithStates, habits, cls, habits.save_steps())
+        except ValueError:
+            return "raised"
+    messages = [str(each.message) for each in caught if issubclass(each.category, ResumeWarning)]
+    if got == wanted:
+        # The warnings of the check of saved states are those that recommend batches().
+        return "warned in vain" if any("batches(" in message for message in messages) else "exact"
+    if messages:
+        return "warned"
+    return "reshuffled" if rows_by_epoch(habits, got) == rows_by_epoch(habits, wanted) else "silently wrong rows"
+
+
+def test_loops_with_states_resume_exactly_or_warn(cls):
+    programs = list(map(Habits.draw, seeds("SHARDFEED_TEST_LOOPS", "0:200")))
+    outcomes = collections.defaultdict(list)
+    for habits in programs:
+        with as_rank(habits.ranks - 1, habits.ranks):
+            outcomes[outcome_with_states(habits, cls)].append(habits)
+    print({outcome: len(each) for outcome, each in outcomes.items()})
+    assert len(outcomes["silently wrong rows"]) <= 0.01 * len(programs), outcomes["silently wrong rows"]
+    assert len(outcomes["warned in vain"]) <= 0.01 * len(programs), outcomes["warned in vain"]
+    assert len(outcomes["exact"]) >= 0.8 * len(programs)
