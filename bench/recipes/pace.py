@@ -51,12 +51,14 @@ def loop(
     warm: int = 1,
     pause: float = 0.05,
     check: Callable[[Any], None] = data.check_numbers,
+    by_number: bool = False,
     **options: Any,
 ) -> Work:
-    """Return a training loop whose first warm seconds don't count."""
+    """Return a training loop whose first warm seconds don't count. With by_number, it calls DataLoader.batches."""
 
     def work(job: Job, folder: Path, *_: object) -> Turn:
-        batches = warmed(job, shuffled(kind, dataset(folder), **options), warm, lambda batch: time.sleep(pause))
+        loader = shuffled(kind, dataset(folder), **options)
+        batches = warmed(job, loader.batches(seed=0) if by_number else loader, warm, lambda batch: time.sleep(pause))
         return {"wait": wait_share(next(batches), batches, check, job.size(steps, 2), pause)}
 
     return work
@@ -199,6 +201,7 @@ OPENING = too_few_workers(data.OwnPhotos, size=data.PHOTO_BATCH, check=data.chec
 SHORT_EPOCHS = {
     "shardfeed": short_epochs(LOADER, overlap_epochs=True),
     "shardfeed without overlap_epochs": short_epochs(LOADER),
+    "shardfeed DataLoader with batches()": short_epochs(OURS, by_number=True),
     "DataLoader": short_epochs(TORCH, persistent_workers=True),
 }
 COMPUTING: dict[str, Work] = {
