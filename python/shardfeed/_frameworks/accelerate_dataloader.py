@@ -13,7 +13,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._base.importing import ACCELERATE
-from .._base.warning import warn
+from .._base.warning import ResumeWarning, warn
 from . import resumes
 from .epochs import next_epoch, note_epoch
 from .protocols import Adapter, DataLoaderLike
@@ -88,7 +88,8 @@ def _keep_iterator(source: Any, built: Any) -> bool:
         )
         return False
     if type(new) is not sys.modules["torch.utils.data"].DataLoader and dataloader_class(new) is None:
-        warn_of_version(ACCELERATE, f"Accelerate created a loader of unexpected type {type(new).__name__}", LOSS)
+        reason = f"Accelerate created a loader of unexpected type {type(new).__name__}"
+        warn_of_version(ACCELERATE, reason, LOSS, ResumeWarning)
         return False
     if dataloader_class(new) is None:  # under python -m shardfeed, it has our iterator already
         new.__class__ = ours

@@ -54,7 +54,7 @@ def apply(feature: Feature, package: str) -> None:
     patches = [patch for patch in feature.patches if not is_before(library, patch.since)]
     reason = next(filter(None, (mismatch(package, patch) for patch in patches)), "")
     if reason:
-        warn_of_version(package, reason, feature.loss)
+        warn_of_version(package, reason, feature.loss, feature.category)
     else:
         for patch in patches:
             if patch.wrapper is not None:

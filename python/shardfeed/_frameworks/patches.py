@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from .._base.importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER
+from .._base.warning import ResumeWarning
 from . import (
     accelerate,
     accelerate_checkpoints,
@@ -36,6 +37,7 @@ class Feature(NamedTuple):
     loss: str  # what goes wrong without the patches
     patches: list[Patch]
     module: str = ""  # the module to wait for, if the package doesn't import it
+    category: type[UserWarning] = UserWarning  # ResumeWarning if the loss concerns the rows of a resumed run
 
 
 # PyTorch and albumentations
@@ -57,6 +59,7 @@ _ITERATOR = Feature(
             },
         ),
     ],
+    category=ResumeWarning,
 )
 
 _AUGMENTERS = Feature(
@@ -112,6 +115,7 @@ _ACCELERATE_PREPARES = Feature(
             in_place=True,
         ),
     ],
+    category=ResumeWarning,
 )
 
 _ACCELERATE_SKIPS = Feature(
@@ -127,6 +131,7 @@ _ACCELERATE_SKIPS = Feature(
             in_place=True,
         ),
     ],
+    category=ResumeWarning,
 )
 
 _ACCELERATE_GATHERS = Feature(
@@ -199,6 +204,7 @@ _ACCELERATE_SAVES = Feature(
             in_place=True,
         ),
     ],
+    category=ResumeWarning,
 )
 
 _ACCELERATE_ADAPTS = Feature(
@@ -290,6 +296,7 @@ _ACCELERATE_ADAPTS = Feature(
             needs={_SKIPPER: "skip_batches"},
         ),
     ],
+    category=ResumeWarning,
 )
 
 # The Trainer of transformers
@@ -322,6 +329,7 @@ _TRAINER_SAVES = Feature(
             "Only then does the handler know a Loader.",
         ),
     ],
+    category=ResumeWarning,
 )
 
 # The image processors of transformers. _deferred/processors.py diverts these, and each processor's method preprocess.
@@ -436,6 +444,7 @@ _LIGHTNING_RESUMES_LOADER = Feature(
             "The same, for validation.",
         ),
     ],
+    category=ResumeWarning,
 )
 
 _LIGHTNING_GATHERS = Feature(
@@ -455,6 +464,7 @@ _LIGHTNING_GATHERS = Feature(
             },
         ),
     ],
+    category=ResumeWarning,
 )
 
 _FABRIC_GATHERS = Feature(
@@ -469,6 +479,7 @@ _FABRIC_GATHERS = Feature(
             "Only the state of rank 0 is written.",
         ),
     ],
+    category=ResumeWarning,
 )
 
 _LIGHTNING_OVERFITS = Feature(
@@ -631,6 +642,7 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(
             "It runs a copy in place of the user's loader.",
         ),
     ],
+    category=ResumeWarning,
 )
 
 _FABRIC_RESUMES = Feature(
@@ -654,6 +666,7 @@ _FABRIC_RESUMES = Feature(
             needs={_WRAPPER: "_dataloader _num_iter_calls"},
         ),
     ],
+    category=ResumeWarning,
 )
 
 # The check of resumes.py
@@ -668,6 +681,7 @@ _ACCELERATE_CHECKS = Feature(
             _ACCELERATOR, "backward", "self loss", resumes.checking, "It shows that the last batch was for training."
         ),
     ],
+    category=ResumeWarning,
 )
 
 _LIGHTNING_CHECKS = Feature(
@@ -683,6 +697,7 @@ _LIGHTNING_CHECKS = Feature(
             needs=_PROGRESS,
         ),
     ],
+    category=ResumeWarning,
 )
 
 _FABRIC_CHECKS = Feature(
@@ -711,6 +726,7 @@ _FABRIC_CHECKS = Feature(
             "It shows that the last batch was for training.",
         ),
     ],
+    category=ResumeWarning,
 )
 
 _CHECKS = [_ACCELERATE_CHECKS, _LIGHTNING_CHECKS, _FABRIC_CHECKS]

@@ -154,14 +154,15 @@ class Count:
         """Warn if resuming at (epoch, batch) repeats more batches than prefetching can explain."""
         repeated = (state["epoch"] - epoch) * epoch_length + state["batch"] - batch
         if repeated > _READ_AHEAD:
-            # If the program has skipped nothing, defer the warning: its training loop may yet discard those batches.
-            program_has_skipped = self.skip != 0
-            give_warning = warn if program_has_skipped else resumes.warn_unless_loop_skips
-            give_warning(
+            message = (
                 f"Some rows will be repeated, because training resumes after {batch} batches of epoch {epoch}, but the "
                 f"Loader's state was saved after {state['batch']} batches of epoch {state['epoch']}. Pass the number "
                 "of batches to skip_first_batches, not the number of optimizer steps."
             )
+            if self.skip != 0:
+                warn(message, ResumeWarning)
+            else:  # the training loop may yet discard those batches itself
+                resumes.warn_unless_loop_skips(message)
 
     def _try_load(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Load a state and return True. If it is incompatible, either raise ValueError, or warn and return False."""

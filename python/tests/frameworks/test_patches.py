@@ -94,6 +94,15 @@ def apply(**more):
     installing.apply(patches.Feature(("library",), "It is lost", [step, reset]), "library")
 
 
+def test_strict_mode_raises_only_if_the_loss_concerns_resuming(loop, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
+    for _ in range(2):
+        with pytest.raises(shardfeed.ResumeWarning, match="not compatible with library"):
+            installing.apply(patches._TRAINER_SAVES, "library")
+    with pytest.warns(UserWarning, match="not compatible with library"):
+        installing.apply(patches._ACCELERATE_SCHEDULES, "library")
+
+
 def test_a_missing_attribute_stops_the_whole_feature(loop):
     with pytest.warns(
         UserWarning, match=r"not compatible with library 1.5.0rc1: Loop._counter is missing\. It is lost"
