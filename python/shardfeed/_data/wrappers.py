@@ -57,6 +57,6 @@ def row_of_concatenation(concatenation: UserDataset, index: Index) -> tuple[User
     return concatenation.datasets[part], index_in_part
 
 
-def torch_class(name: str) -> type | tuple[()]:
-    """Return a class of torch.utils.data for isinstance, or (), which matches nothing, if torch is not imported."""
-    return getattr(sys.modules.get("torch.utils.data"), name, ())
+def torch_class(name: str, module: str = "torch.utils.data") -> type | tuple[()]:
+    """Return a class of torch for isinstance, or (), which matches nothing, if its module is not imported."""
+    return getattr(sys.modules.get(module), name, ())

@@ -32,7 +32,7 @@ from .map_style.map_iteration import has_many_rows, shard_of
 from .map_style.map_reader import MapReader
 from .reading import reader_settings
 from .reading.reader_spec import ReaderSpec, Result
-from .seeding.batch_seeds import BatchTask
+from .seeding.batch_seeds import BatchTask, batch_key
 from .state.fingerprint import fingerprint, rows_in
 from .state.record import Progress
 from .state.sampler_stack import SamplerStack, TorchLoader
@@ -52,7 +52,7 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     sampled = position.times.sampled(islice(epochs.batches(start, len, _batches_of), count))
     tasks = (
         # The key is the same as in an ordinary loop that calls set_epoch: see batch_seeds.py.
-        BatchTask(number, indices, fingerprint(indices), f"{seed} {epoch} 0 {shard} {number_in_epoch}")
+        BatchTask(number, indices, fingerprint(indices), batch_key(seed, epoch, 0, shard, number_in_epoch))
         for number, (epoch, number_in_epoch, indices) in enumerate(sampled, start)
     )
     fetched = _fetch(loader, position, tasks, seed)
@@ -69,7 +69,7 @@ def _check_loader(loader: TorchLoader, position: Position) -> None:
     if pacing.wants_torch_seeds():
         raise Refusal.TORCH_SEEDS.error()
     if has_threads_as_workers(loader):
-        raise Refusal.OTHER_THREAD.error()
+        raise Refusal.THREADS_AS_WORKERS.error()
     check_dataset(loader.dataset)
     check_worker_options(loader)
 

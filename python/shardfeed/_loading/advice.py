@@ -48,7 +48,7 @@ def check_epoch(discarded_epoch: int | None, epoch: int) -> None:
 
 def check_state_of_other_rank(state: Mapping[str, Any], rank: int, own: OwnSampler | None) -> None:
     """Warn if only the rank that saved a state can tell whether its custom sampler has moved on to the next epoch."""
-    if own is None or own.shown_epoch() is not None:  # every rank can read the sampler's epoch
+    if own is None or own.is_distributed_sampler():  # its epoch, which every rank can read, determines its order
         return
     has_digest_of_other_rank = "indices" in state and state.get("rank", rank) != rank
     if has_digest_of_other_rank and note_of(state).last:

@@ -315,7 +315,7 @@ class Loader:
         return loop
 
     def batches(self, start: int = 0, stop: Optional[int] = None) -> Generator[Any, None, None]:
-        """Yield this rank's batches from number `start` up to, but not including, `stop`. Without it, they are endless.
+        """Yield this rank's batches with the numbers in range(start, stop). Without `stop`, they are endless.
 
         The numbers continue across epochs, so a count of batches is all that a checkpoint needs::
 
@@ -463,7 +463,7 @@ class Loader:
         if position.owner is active:
             position.advance(None)
         if claim is not None:
-            position.save_check.note_next(claim, has_batch=False, may_be_peek=False)
+            position.save_check.note_end(claim, claim.chosen_epoch)
         times.give_nothing(is_recent=False)
         if not self._keeps_position():
             _frameworks.resumes.note_end(times)

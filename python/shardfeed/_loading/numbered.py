@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from .._base.warning import warn
 from .._batches.step import Step
 from .._frameworks import resumes
+from .._random.seeds import keeping_seeds, seeder
 from .._random.threads import owns_generators
 from .._running.lifetime import Loop
 from .._running.numbered.delivery import deliver
@@ -43,8 +44,8 @@ def batches(loader: Loader, start: int, count: int | None) -> Loop:
         read = runner.batches(reader, 0, _across_epochs(reader.steps, reader.table["batches"], start, count), times)
     else:
         read = _across_epochs(reader.batches, reader.table["batches"], start, count)
-    finished = _finished(loader, read, next_is_ready=(runner or reader).has_batch)
-    return Loop(deliver(finished, times, partial(_check_request, loader, runner)), reader.lifetime)
+    ready = _moved_and_collated(loader, read, next_is_ready=(runner or reader).has_batch)
+    return Loop(deliver(ready, times, partial(_check_request, loader, runner)), reader.lifetime)
 
 
 def _check_data(reader: Reader) -> None:
@@ -101,7 +102,9 @@ def _custom_steps(loader: Loader, own: OwnSampler, start: int) -> Iterator[Step]
     return (step for _, _, step in numbered)
 
 
-def _finished(loader: Loader, read: _Batches, next_is_ready: Callable[[], bool]) -> Generator[Any, None, None]:
+def _moved_and_collated(
+    loader: Loader, read: _Batches, next_is_ready: Callable[[], bool]
+) -> Generator[Any, None, None]:
     """Yield each batch on its device, after the Loader's collate_fn."""
     reader, times = loader._reader, loader._times
     loader._position.save_check.note_numbered_batches()
@@ -113,5 +116,12 @@ def _finished(loader: Loader, read: _Batches, next_is_ready: Callable[[], bool])
             if times.batches == 0 and are_shown():
                 stats = partial(status.stats_of, reader, loader._runner, times)
                 times.show_first(loader, status.name_in_stats(reader), reader.place.rank, stats)
-            yield batch if finish is None else finish(batch)
+            yield batch if finish is None else _call_with_seeds(finish, batch, step, reader)
             del batch  # lets the batch buffer be reused
+
+
+def _call_with_seeds(collate: Callable[[Any], Any], batch: Any, step: Step, reader: Reader) -> Any:
+    """Call a collate_fn for files, which runs in this process, with the global generators seeded for its batch."""
+    with reader.thread_warning.watching(), keeping_seeds():
+        seeder("collate_fn", reader.request["Seed"], step.epoch, reader.place.rank)(step.number)
+        return collate(batch)

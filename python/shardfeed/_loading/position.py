@@ -60,7 +60,7 @@ _UNTRACKED_BATCHES = (
 )
 
 
-@dataclass(eq=False)
+@dataclass
 class Claim:
     """The progress of one iteration, kept so that the position can return to it after following another one."""
 
@@ -71,10 +71,8 @@ class Claim:
     step: Step | None = None  # the last step delivered
     batches_delivered: int = 0
     is_running: bool = True
-    ends_with_another: bool = False  # whether another running iteration was at its last batch too, as in zip(a, b)
-
-
-_at_last_batch: set[Claim] = set()  # the running iterations of all Loaders that have delivered their last batch
+    is_zipped: bool = False  # whether it began right after another loader's iteration, as for b in zip(a, b)
+    chosen_epoch: int | None = None  # its epoch, if the program has set that since the previous iteration
 
 
 class Position:
@@ -88,6 +86,7 @@ class Position:
     # The running iterations.
     _claim: Claim | None = None  # the owner's claim
     skipper: Claim | None = None  # the claim of the iteration that skip interrupted, which continues afterwards
+    _chosen_epoch: int | None = None  # the epoch that the program has set for the next iteration
     _is_newly_loaded = False  # whether no iteration has begun since load_state_dict
     _loads = 0  # the number of loads so far, used to detect iterators that predate a load
 
@@ -118,6 +117,7 @@ class Position:
     def set_epoch(self, epoch: int) -> None:
         """Set the epoch of the next iteration. A loaded position within that epoch is kept."""
         self._go_to(epoch)
+        self._chosen_epoch = epoch
         self._named = True  # the program has chosen an epoch explicitly
         counts_repeats = self._told is not None
         if counts_repeats and self._next_start()["batch"] == 0:
@@ -155,6 +155,7 @@ class Position:
             self._loaded = {**self._loaded, "epoch": new_epoch, "batch": 0}
         self.sampler_epoch = new_epoch
         self._told = new_epoch  # the program has set this epoch, so repeats are counted from it
+        self._chosen_epoch = new_epoch
         self._go_to(new_epoch)
 
     def start(self, reader: Reader) -> ResumePoint:
@@ -202,7 +203,7 @@ class Position:
         sampler_epoch: int | None,
     ) -> Claim:
         """Make a new iteration the owner, consume the loaded state, and return the iteration's claim."""
-        if self._is_newly_loaded:
+        if self._is_newly_loaded and not is_endless(reader):
             self.save_check.warn_if_cycled()
             self._is_newly_loaded = False
         resumes_at_epoch_end = note_of(self._loaded).last and first_batch > 0
@@ -219,6 +220,8 @@ class Position:
         note = SamplerNote(self.sampler_epoch, last=resumes_at_epoch_end, repeat=repeat)
         self._state = build_state(epoch, first_batch, self._settings, digest, note)
         claim = self._claim = Claim(owner, self._settings, self._loads, outer=self._running_claim())
+        claim.chosen_epoch, self._chosen_epoch = self._chosen_epoch, None
+        claim.is_zipped = self.save_check.follows_other_loader()
         self.save_check.note_start(claim, lambda: claim.is_running)
         return claim
 
@@ -235,11 +238,9 @@ class Position:
         claim.step = step
         claim.batches_delivered += 1
         self.advance(step)
-        if step.last:
-            claim.ends_with_another = bool(_at_last_batch)
-            _at_last_batch.add(claim)
         if self.save_check.unconfirmed:
-            self.save_check.note_next(claim, has_batch=True, may_be_peek=not is_several_steps(claim.batches_delivered))
+            may_be_peek = not is_several_steps(claim.batches_delivered)
+            self.save_check.note_next(claim, has_batch=True, may_be_peek=may_be_peek, epoch=claim.chosen_epoch)
 
     def _return_to(self, claim: Claim) -> None:
         """Make the claim's iteration the owner again."""
@@ -292,7 +293,6 @@ class Position:
         """Release a claim. After a peek, next(iter(loader)) inside a loop, return the position to the outer loop."""
         outer, claim.outer = claim.outer, None
         claim.is_running = False
-        _at_last_batch.discard(claim)
         if outer is None or not outer.is_running:
             return
         if is_endless(reader):  # an endless Stream never yields a batch twice
@@ -341,24 +341,25 @@ class Position:
         step, *_ = self._snapshot_before(back)
         claim, check = self._claim, self.save_check
         if step is None or claim is None:
-            check.note_save(None, Expect.NOTHING)
+            check.note_save(claim if back else None, Expect.NOTHING)  # `back` may rewind to the iteration's start
         elif not step.last:
             check.note_save(claim, Expect.STOPS if end_epoch else Expect.CONTINUES)
-        elif end_epoch or not self._could_end_next_epoch(claim):
-            check.note_save(claim, Expect.NOTHING)
-        elif claim.is_running:
-            check.note_save(claim, Expect.CONTINUES)
+        elif claim.is_zipped and not end_epoch:
+            self._note_save_at_end_of_zip(claim, step.epoch)
         else:
-            check.warn_of_abandoned_iteration()
+            check.note_save(claim, Expect.NOTHING)
 
-    def _could_end_next_epoch(self, claim: Claim) -> bool:
-        """Report whether the empty iteration with which a state from the last batch resumes could come an epoch late.
+    def _note_save_at_end_of_zip(self, claim: Claim, epoch: int) -> None:
+        """Handle a state from the last batch of b in zip(a, b), which resumes with an empty iteration.
 
-        zip(a, b) stops when `a` ends, without asking `b`. So the empty iteration of `b` would end the next epoch at
-        once, unless set_epoch moves past it.
+        zip stops when `a` ends, and never asks `b` again. The empty iteration would therefore come in the next epoch,
+        and end it at once, unless set_epoch moves past it.
         """
-        sets_epochs = self._named or self.sampler_epoch is not None
-        return claim.ends_with_another and not sets_epochs
+        may_set_epochs = self._named or self.sampler_epoch is not None
+        if claim.is_running or may_set_epochs:
+            self.save_check.note_save(claim, Expect.CONTINUES, epoch)
+        else:
+            self.save_check.warn_of_abandoned_iteration()
 
     @cached_property
     def save_check(self) -> SaveCheck:

@@ -20,6 +20,7 @@ from .._base.hints import UserDataset
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
 from .._running.numbered.epochs import Epochs
+from .._running.numbered.sampler_copies import is_standard
 from .._running.samplers import SampledRows, has_rank, known_rows, nested_samplers
 
 _MAX_NESTED = 16  # the maximum number of nested samplers to inspect
@@ -192,6 +193,10 @@ class OwnSampler:
             if sampler is not None and hasattr(sampler, "set_epoch"):
                 sampler.set_epoch(epoch)
                 return
+
+    def is_distributed_sampler(self) -> bool:
+        """Report whether the order comes from an unmodified DistributedSampler."""
+        return self.shown_epoch() is not None and all(map(is_standard, self._nested()))
 
     def has_rank(self) -> bool:
         """Report whether the sampler, or one that it wraps, appears to shard the data across ranks."""

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple
-from weakref import WeakSet
+from weakref import WeakSet, ref
 
 from .._base.warning import ResumeWarning, warn
 
@@ -66,7 +66,7 @@ class _Started(NamedTuple):
 class _Save:
     iteration: object
     expect: Expect
-    epoch: int | None  # the sampler's epoch, if setting a later one makes a resumed run skip the saved iteration
+    epoch: int | None  # the saved epoch, if setting a later one makes a resumed run skip the saved iteration
     started: list[_Started]  # the iterations that had begun when the state was saved
     has_extra_batch: bool = False  # whether the iteration has returned one more batch, despite Expect.STOPS
 
@@ -74,10 +74,13 @@ class _Save:
 class SaveCheck:
     """Warns once if a loader's state would not resume where training really continues."""
 
+    _last_to_start: ref[SaveCheck] | None = None  # the check of the loader that has most recently begun an iteration
+
     def __init__(self) -> None:
         self.unconfirmed: list[_Save] = []  # while this is empty, the loader may omit its calls of note_next
         self._started: list[_Started] = []
         self._iterators: WeakSet[object] = WeakSet()
+        self._has_iterated = False
         self._has_numbered_batches = False
         self._is_enabled = True
 
@@ -110,19 +113,33 @@ class SaveCheck:
     def note_start(self, iteration: object, is_open: Callable[[], bool]) -> None:
         """Record that an iteration is asked for its first batch."""
         self._started = [*(each for each in self._started if each.is_open()), _Started(iteration, is_open)]
+        self._has_iterated = True
+        SaveCheck._last_to_start = ref(self)
+
+    def follows_other_loader(self) -> bool:
+        """Report whether the latest iteration to begin is another loader's and is still open, as for b in zip(a, b)."""
+        other = None if SaveCheck._last_to_start is None else SaveCheck._last_to_start()
+        if other is None or other is self:
+            return False
+        return any(each.is_open() for each in other._started)
+
+    def note_end(self, iteration: object, epoch: int | None) -> None:
+        """Record that a next() call has found no batch. `epoch` is as in note_next."""
+        self._started = [each for each in self._started if each.iteration is not iteration]
+        self.note_next(iteration, has_batch=False, may_be_peek=False, epoch=epoch)
 
     def note_save(self, iteration: object, expect: Expect, epoch: int | None = None) -> None:
         """Record a call of state_dict. `iteration` is the one that the state describes, or None."""
         if not self._is_enabled:
             return
-        if self._has_numbered_batches and not self._started:
+        if self._has_numbered_batches and not self._has_iterated:
             warn(_ONLY_NUMBERED, ResumeWarning)
         # A state replaces an earlier one from the same position.
         earlier = [save for save in self.unconfirmed if save.iteration is not iteration or save.has_extra_batch]
         self.unconfirmed = [*earlier, _Save(iteration, expect, epoch, self._started)][-_MAX_SAVES:]
 
     def note_next(self, iteration: object, has_batch: bool, may_be_peek: bool, epoch: int | None = None) -> None:
-        """Compare a next() call with the saved states. `epoch` is the sampler's epoch in this iteration."""
+        """Compare a next() call with the saved states. `epoch` is the one that the program has set, if any."""
         saves, self.unconfirmed = self.unconfirmed, []
         for save in saves:
             if iteration is save.iteration:

@@ -393,3 +393,19 @@ def test_state_dict_warns_if_only_batches_was_used(cls):
         next(numbered(loader))
         with pytest.warns(ResumeWarning, match="does not track the batches"):
             loader.state_dict()
+
+
+def test_a_collate_fn_for_files_is_seeded(table):
+    with make(Loader, table(11), collate_fn=lambda batch: random.getrandbits(32)) as loader:
+        before = get_states()
+        got = list(loader.batches(3, 6))
+        assert get_states() == before
+    digests = [hashlib.blake2b(b"collate_fn 5 %d 0 %d" % divmod(n, 4), digest_size=24).digest() for n in range(3, 6)]
+    assert got == [random.Random(int.from_bytes(digest[:8], "little")).getrandbits(32) for digest in digests]
+
+
+def test_ranks_with_the_same_rows_augment_alike_unless_there_is_a_worker_init_fn():
+    with as_rank(1, 2), pytest.warns(match="No sampler divides"):
+        plain = next(numbered(make(DataLoader, Rows(11), shuffle=True), 9)).tolist()
+        with_init = next(numbered(make(DataLoader, Rows(11), shuffle=True, worker_init_fn=id), 9)).tolist()
+    assert plain == GOLDEN[DataLoader, "shuffle"] != with_init

@@ -7,10 +7,10 @@ import pytest
 
 torch = pytest.importorskip("torch")
 import shardfeed
-from augmented_rows import Rows, as_rank, lists
+from augmented_rows import ByEpoch, Rows, as_rank, lists
 from shardfeed import AllRanks, DataLoader, Loader, ResumeWarning
 from torch.utils import data
-from warned import warns_once
+from warned import does_not_warn, warns_once
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 both_loaders = pytest.mark.parametrize("cls", [DataLoader, Loader])
@@ -156,13 +156,14 @@ def test_end_epoch_with_streams(tmp_path):
         assert lists(resumed(other, loader.state_dict(end_epoch=True))) == lists(loader)
     with make(None) as loader, make(None) as other:
         take(loader, 2)
-        assert take(resumed(other, loader.state_dict()), 3) == take(loader, 3)
+        assert take(itertools.cycle(resumed(other, loader.state_dict())), 3) == take(loader, 3)
         with pytest.raises(ValueError, match="endless Stream"):
             loader.state_dict(end_epoch=True)
 
 
-def test_a_zip_of_equal_loaders_warns_when_it_is_saved_after_the_epoch():
-    first, second = shuffled(Loader), shuffled(Loader)
+@both_loaders
+def test_a_zip_of_equal_loaders_warns_when_it_is_saved_after_the_epoch(cls):
+    first, second = shuffled(cls), shuffled(Loader)
     list(zip(first, second))
     first.state_dict()
     with warns_once("left unfinished"):
@@ -261,3 +262,38 @@ def test_an_unused_iterator_before_the_load_does_not_change_later_shuffles(worke
     loader, batches = start()
     loader.load_state_dict(state)
     assert take(batches, 16) == wanted
+
+
+def test_an_abandoned_iteration_warns_if_the_samplers_epoch_stays_the_same():
+    loader = DataLoader(Rows(12), 2, sampler=ByEpoch(12))
+    take(loader, 3)
+    loader.state_dict()
+    with warns_once("left unfinished"):
+        list(loader)
+
+
+@pytest.mark.parametrize("next_epoch", [0, 1])
+def test_a_zip_of_loaders_with_samplers_warns_unless_their_epoch_advances(next_epoch):
+    loaders = [Loader(Rows(8), 2, sampler=ByEpoch(8), num_workers=0) for _ in range(2)]
+    list(zip(*loaders))
+    for loader in loaders:
+        loader.state_dict()
+        loader.sampler.set_epoch(next_epoch)
+    with does_not_warn() if next_epoch else warns_once("left unfinished"):
+        list(zip(*loaders))
+
+
+@both_loaders
+def test_rewinding_to_the_start_of_an_epoch_is_quiet(cls):
+    iterator = iter(loader := shuffled(cls))
+    first = take(iterator, 1)
+    other = resumed(shuffled(cls), loader.state_dict(back=1))
+    assert first + lists(iterator) == lists(other)
+
+
+def test_rank_0s_state_warns_for_a_custom_sampler_with_an_epoch():
+    def make(rank):
+        return Loader(Rows(16), 2, sampler=ByEpoch(16, rank, 2), rank=rank, world_size=2, num_workers=0)
+
+    with warns_once("Rank 1 has loaded the state that rank 0 saved"):
+        resumed(make(1), saved_by_rank_0_at_last_batch(make))

@@ -24,7 +24,7 @@ from ..._base.hints import Index
 from ..._workers.copying import copy_row
 from ..fetchers.fetching import Fetcher
 from ..reading.reader_spec import Result
-from ..seeding.batch_seeds import BatchTask
+from ..seeding.batch_seeds import BatchTask, batch_key
 from ..seeding.run_seeds import count_repeat
 from ..state import sampler_states
 from ..state.fingerprint import extend, fingerprint, rows_in
@@ -194,7 +194,7 @@ class MapIteration:
             extra_epochs, number_in_epoch = divmod(record.drawn, self._batches_per_epoch)
         else:
             extra_epochs, number_in_epoch = 0, record.drawn
-        key = f"{root} {epoch + extra_epochs} {repeat} {self._shard} {number_in_epoch}"
+        key = batch_key(root, epoch + extra_epochs, repeat, self._shard, number_in_epoch)
         task = BatchTask(record.drawn, indices, fingerprint(indices), key)
         if task.number == 0:
             record.first_checksum = task.checksum

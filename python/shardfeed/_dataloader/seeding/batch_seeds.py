@@ -57,6 +57,11 @@ class BatchTask(NamedTuple):
         return f"batch {self.number}"
 
 
+def batch_key(root: int, epoch: int, repeat: int, shard: str, batch: int) -> str:
+    """Return the value of BatchTask.key."""
+    return f"{root} {epoch} {repeat} {shard} {batch}"
+
+
 def batch_seed_text(task: BatchTask) -> bytes:
     """Return the string that seeds a whole batch."""
     return f"{task.key} batch {task.checksum}".encode()

@@ -42,7 +42,7 @@ class Shuffling:
         self._loaded_states: States | None = None
         # For case 1: maps a generator's checksum after one of the first calls of iter(loader) to the one before it.
         self._before_iterator: dict[int, int] = {}
-        self._at_begin: dict[str, int] = {}  # the checksums that begin() has left for note_iterator()
+        self._at_begin: dict[str, int] = {}  # the checksums that begin() has left for note_draws_of_iter()
         self._iterators = 0
         # For case 2: torch's seed at load_state_dict, or None if that case does not apply.
         self._unrestored_torch_seed: int | None = None
@@ -80,7 +80,7 @@ class Shuffling:
             self._at_begin = current
         return self.unrestored_generators()
 
-    def note_iterator(self) -> None:
+    def note_draws_of_iter(self) -> None:
         """Record how iter(loader) has advanced the generators since begin(), in case a state is loaded afterwards."""
         at_begin, self._at_begin = self._at_begin, {}
         if at_begin:

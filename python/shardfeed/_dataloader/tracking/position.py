@@ -115,7 +115,7 @@ class Position:
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""
         self.iterations.begin(record, iterator)
-        self.shuffling.note_iterator()
+        self.shuffling.note_draws_of_iter()
         resumed_at = record.given if self.loaded is not None else 0
         resumes.note_start(self.times, record.epoch, resumed_at)  # informs the framework hooks
 

@@ -51,6 +51,7 @@ class Refusal(Enum):
         "the loader has no batches in epoch {detail}",
         "use a larger dataset, a smaller batch_size or drop_last=False",
     )
+    THREADS_AS_WORKERS = "shardfeed cannot seed workers that are threads", "remove multiprocessing_context"
     OTHER_THREAD = (
         "shardfeed cannot seed a Dataset that runs outside the main thread",
         "use at least one worker process, or read the batches in the main thread",

@@ -15,7 +15,7 @@ import numpy
 
 from ..._base.hints import RandomGenerator, UserDataset
 from ..._data.dataset import Dataset
-from ..._data.wrappers import nested_datasets
+from ..._data.wrappers import nested_datasets, torch_class
 from ..samplers import nested_samplers, wrapped_samplers
 
 _STANDARD_MODULES = (
@@ -35,7 +35,7 @@ def samplers_in(outer: object) -> list[Any]:
 
 def is_standard(sampler: object) -> bool:
     """Report whether a sampler is a fixed sequence of indices, or runs only the code of PyTorch or torchdata."""
-    if type(sampler) in (list, tuple, range, numpy.ndarray, *_imported("torch", "Tensor")):
+    if type(sampler) in (list, tuple, range, numpy.ndarray, torch_class("Tensor", "torch")):
         return True
     custom_classes = [cls for cls in type(sampler).__mro__ if cls.__module__ not in _STANDARD_MODULES]
     return all(_SAMPLER_METHODS.isdisjoint(vars(cls)) for cls in custom_classes)
@@ -89,7 +89,7 @@ class _Pickler(pickle.Pickler):
             random.Random,
             numpy.random.Generator,
             numpy.random.RandomState,
-            *_imported("torch", "Generator"),
+            torch_class("Generator", "torch"),
         )
         self._shared_types = (
             type,
@@ -97,8 +97,8 @@ class _Pickler(pickle.Pickler):
             ModuleType,
             numpy.memmap,
             Dataset,
-            *_imported("torch.utils.data", "Dataset"),
-            *_imported("torch.distributed", "ProcessGroup"),
+            torch_class("Dataset"),
+            torch_class("ProcessGroup", "torch.distributed"),
         )
 
     def persistent_id(self, value: Any) -> int | None:
@@ -124,12 +124,6 @@ class _Unpickler(pickle.Unpickler):
 
 def _new_like(generator: Any) -> Any:
     """Return a separate generator with the same algorithm and device."""
-    if type(generator) in _imported("torch", "Generator"):  # older versions of torch cannot copy one
+    if type(generator) is torch_class("Generator", "torch"):  # older versions of torch cannot copy one
         return type(generator)(generator.device)
     return copy.deepcopy(generator)
-
-
-def _imported(module: str, name: str) -> tuple[type, ...]:
-    """Return a tuple with a class, or an empty one if the program has not imported its module."""
-    cls = getattr(sys.modules.get(module), name, None)
-    return () if cls is None else (cls,)
