@@ -11,7 +11,7 @@ has_mpi() { command -v mpicc >/dev/null && command -v mpirun >/dev/null; }
 install_system_packages() {
 	local why="it could not be installed"
 	has_library libopenblas.so.0 || add libopenblas0-pthread || skip "the tests of OpenBLAS" "$why"
-	has_library libturbojpeg.so.0 || add libturbojpeg0 || skip "the tests of libjpeg-turbo" "$why"
+	has_library libturbojpeg.so.0 || add libturbojpeg0 || add libturbojpeg || skip "the tests of libjpeg-turbo" "$why"
 	has_library libdeflate.so.0 || add libdeflate0 || skip "the tests of libdeflate" "$why"
 	has_library libwebp.so.7 || add libwebp7 || skip "the tests of libwebp" "$why"
 	has_mpi || add libopenmpi-dev openmpi-bin || skip "the package openmpi-bin" "$why"

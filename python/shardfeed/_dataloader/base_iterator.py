@@ -30,7 +30,6 @@ from .._running import ranks
 from .._workers.init_generators import Reseeding
 from . import pacing
 from .fetchers.fetching import Fetcher, new_fetcher
-from .fetchers.iteration import Iteration
 from .fetchers.worker_fetcher import WorkerFetcher
 from .iterable.iterable_iteration import IterableIteration, can_restore_workers
 from .iterable.iterable_reader import IterableReader
@@ -54,7 +53,7 @@ class BaseIterator(_BaseDataLoaderIter):
     """Starts iterations, and owns their fetcher."""
 
     # _begin_iteration sets these attributes.
-    _iteration: Iteration
+    _iteration: MapIteration | IterableIteration
     _samplers: SamplerStack
     _setup: LoaderSetup  # identifies similar loaders, for warnings about seeds
     _began_from: Record | None  # the loaded state from which this iteration began, if any

@@ -42,7 +42,7 @@ class Refusal(Enum):
         "it would ignore the position that load_state_dict() or skip() has set",
         f"remove that call and pass the batch number as start, or {_USE_STATE}",
     )
-    OVERRIDDEN_ITERATOR = "it would bypass {name}.{detail}", _USE_STATE
+    OVERRIDDEN_ITERATOR = "it would bypass {name}.{detail}", f"wrap the batches() of a plain loader, or {_USE_STATE}"
     IN_FRAMEWORK = (
         "a framework such as Accelerate or Lightning has prepared this DataLoader",
         "resume with the framework's checkpoint, or call batches() on an unprepared loader with a DistributedSampler",

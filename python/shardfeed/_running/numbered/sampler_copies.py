@@ -124,6 +124,6 @@ class _Unpickler(pickle.Unpickler):
 
 def _new_like(generator: Any) -> Any:
     """Return a separate generator with the same algorithm and device."""
-    if type(generator) is torch_class("Generator", "torch"):  # older versions of torch cannot copy one
+    if hasattr(generator, "device"):  # a torch.Generator, which older versions of torch cannot copy
         return type(generator)(generator.device)
     return copy.deepcopy(generator)
