@@ -7,9 +7,27 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import suppress
 from typing import Any
 
 from . import meshes
+
+
+def model_parallel_framework(world_size: int) -> tuple[str, str] | None:
+    """Return DeepSpeed or Megatron if its data-parallel group has fewer than world_size ranks, or else None.
+
+    The result is the framework's name, and the name of its object that has get_data_parallel_rank.
+    """
+    candidates: list[tuple[str, str, Any]] = [
+        ("Megatron", "megatron.core.parallel_state", sys.modules.get("megatron.core.parallel_state")),
+        # DeepSpeed's own getters may create a process group, which is a collective call.
+        ("DeepSpeed", "deepspeed.utils.groups.mpu", getattr(sys.modules.get("deepspeed.utils.groups"), "mpu", None)),
+    ]
+    for framework, name, groups in candidates:
+        with suppress(AttributeError, AssertionError, RuntimeError):  # it is not in use, or has no groups yet
+            if 0 < (groups.get_data_parallel_world_size() or 0) < world_size:
+                return framework, name
+    return None
 
 
 def of_torch() -> tuple[int, int] | None:

@@ -114,6 +114,16 @@ class Ranks:
         """Warn once if every process reads different rows, although the program may be using model parallelism."""
         if self._has_warned or self._has_argument():
             return
+        if found := detection.model_parallel_framework(self.find().world_size):
+            framework, groups = found
+            self._has_warned = True
+            warn(
+                f"{framework} splits the model across ranks, but the Loader yields different rows in every process. "
+                "Pipeline- and tensor-parallel ranks must receive the same rows, or inputs and labels will not match. "
+                "Pass rank=mpu.get_data_parallel_rank() and world_size=mpu.get_data_parallel_world_size() to the "
+                f"Loader, where mpu is {groups}."
+            )
+            return
         # Never warn if Accelerate supplies the rank, since it knows which dimensions of its mesh are data-parallel.
         uses_global_rank = self.find().world_size == group_size() and not detection.of_accelerate()
         if uses_global_rank and meshes.may_share_rows():  # a mesh has a dimension that may not be data-parallel

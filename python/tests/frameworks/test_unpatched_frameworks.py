@@ -1,0 +1,51 @@
+"""The warnings for Ray Train, DeepSpeed and Megatron, whose modules are imitated."""
+
+import sys
+from types import ModuleType, SimpleNamespace
+
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from shardfeed import DataLoader, Loader, ResumeWarning
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+
+def add_module(monkeypatch, name, **attributes):
+    monkeypatch.setitem(sys.modules, name, ModuleType(name))
+    vars(sys.modules[name]).update(attributes)
+
+
+@pytest.mark.parametrize("framework", ["DeepSpeed", "Megatron"])
+def test_smaller_data_parallel_group(monkeypatch, framework):
+    def read(size, **options):
+        def get_size():
+            assert size, "data parallel group is not initialized"
+            return size
+
+        getters = {"get_data_parallel_world_size": get_size}
+        if framework == "DeepSpeed":
+            add_module(monkeypatch, "deepspeed.utils.groups", mpu=SimpleNamespace(**getters))
+        else:
+            add_module(monkeypatch, "megatron.core.parallel_state", **getters)
+        list(Loader(range(8), 2, num_workers=0, **options))
+
+    for name, value in {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "2"}.items():
+        monkeypatch.setenv(name, value)
+    with pytest.warns(UserWarning, match=f"{framework} splits .* rank=.* world_size="):
+        read(1)
+    read(1, rank=0, world_size=1)
+    read(2)
+    read(None)
+
+
+def test_saving_a_loader_that_ray_has_replaced(monkeypatch):
+    add_module(monkeypatch, "ray.train.torch")
+    used, new, loaded = (DataLoader(range(8), 2) for _ in range(3))
+    list(used)
+    loaded.load_state_dict(used.state_dict())
+    for loader in new, loaded:
+        with pytest.warns(ResumeWarning, match="Ray Train"):
+            loader.state_dict()
+    DataLoader(range(8), 2, sampler=torch.utils.data.DistributedSampler(range(8), 2, 0)).state_dict()
