@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from .._base.devices import default_device_type, is_forked_from_cuda
 from .._options.images import bfloat16
 from .batch import Batch
 from .stored import StoredList, stored_type
@@ -65,7 +66,12 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
             return [collate(values, collate_fn_map=functions) for values in zip(*samples)]
         return collate(samples, collate_fn_map=functions)
 
-    return join
+    def join_on_cpu(samples: Sequence[Any]) -> Any:
+        with torch.device("cpu"):
+            return join(samples)
+
+    # torch collates scalars on the default device, which a forked worker cannot use if it is a GPU.
+    return join_on_cpu if is_forked_from_cuda() and default_device_type() != "cpu" else join
 
 
 def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
@@ -321,7 +327,7 @@ def _concatenated(values: Sequence[Any], tensors: bool) -> object:
         if array.dtype.name == "bfloat16":
             return bfloat16(array.view("int16"), tensors)
         return sys.modules["torch"].from_numpy(array) if tensors else array
-    joined = torch.cat([torch.as_tensor(value) for value in values])
+    joined = torch.cat([value if torch.is_tensor(value) else torch.as_tensor(value, device="cpu") for value in values])
     if tensors:
         return joined
     return bfloat16(joined.view(torch.int16).numpy(), False) if joined.dtype == torch.bfloat16 else joined.numpy()

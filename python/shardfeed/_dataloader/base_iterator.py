@@ -99,6 +99,7 @@ class BaseIterator(_BaseDataLoaderIter):
     def _begin_epoch(self, loader: TorchLoader, samplers: SamplerStack, passes: int) -> None:
         """Start an iteration at its first batch. `passes` counts the previous iterations of the same workers."""
         position = self._position
+        samplers.tracks_cuda = True  # even if the previous epoch was resumed without the CUDA generators
         # If a resumed program has not restored the global generators, shuffle with saved copies of them.
         unrestored_generators = position.shuffling.begin()
         with position.shuffling.drawing(unrestored_generators), compact_orders():
@@ -159,6 +160,7 @@ class BaseIterator(_BaseDataLoaderIter):
         """
         resume_checks.check_kind(saved, isinstance(loader.dataset, IterableDataset))
         self._shutdown_workers()  # running workers were not started with the saved base seed
+        samplers.track_generators_of(saved.start)
         self._initialize_with_saved_seeds(loader, samplers, saved)
         record = self._new_record(loader, samplers, saved.passes, saved.start)
         # Two libraries expect the rest of the saved epoch even if it is empty: torchdata, and Accelerate with its

@@ -25,6 +25,7 @@ from contextlib import contextmanager
 from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
+from .._base.devices import default_device_type
 from .._base.hints import Sample
 from .._imaging.interception import Diversion, Handler, thread
 from .._imaging.report import Verdict
@@ -273,7 +274,7 @@ def _convert_to_tensors(
     torch = sys.modules.get("torch")
     skips = skip_tensor_conversion or getattr(self, "skip_tensor_conversion", None)
     # The program may have another default device.
-    if torch is not None and tensor_type == "pt" and not skips and torch.empty(0).is_cpu:
+    if torch is not None and tensor_type == "pt" and not skips and default_device_type() == "cpu":
         for key, value in list(self.items()):
             is_deferred = type(value) is list and all(_is_deferred(recording, array, _FIRST) for array in value)
             if is_deferred and len({(array.shape, array.dtype) for array in value}) == 1:

@@ -14,6 +14,7 @@ from contextlib import suppress
 from types import BuiltinFunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from .._base.devices import default_device_type
 from .._base.hints import Transform
 from .._base.oldest import upgrade_advice
 from . import causes, originals
@@ -209,8 +210,8 @@ def _changes_of_torch(torch: ModuleType) -> Iterator[str]:
     for mode in torch.overrides._get_current_function_mode_stack():
         if type(mode).__module__ != "torch.utils._device":
             yield (f"torch function mode {type(mode).__name__} is active")
-        elif mode.device.type != "cpu":
-            yield f"the default device is {mode.device}"
+    if default_device_type() != "cpu":
+        yield f"the default device is {default_device_type()}"
     if torch._C._len_torch_dispatch_stack():
         yield ("a torch dispatch mode is active")
 

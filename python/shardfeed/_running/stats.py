@@ -20,6 +20,7 @@ from contextlib import suppress
 from time import perf_counter
 from typing import Any, TypeVar
 
+from .._base.devices import is_cuda_in_use
 from .._base.hints import Json
 from .._imaging import Tally, describe
 from .._pace.advice import Setup
@@ -31,6 +32,7 @@ from .diagnosis import STAGES, Diagnosis
 
 _STALL = 0.1  # a wait that is still in progress is reported once it has lasted this many seconds
 _FIRST_REPORT = 60  # seconds until SHARDFEED_STATS prints its first full report
+_UPPER_BOUND = " With CUDA, the wait is an upper bound, because the GPU may still be busy while the host waits."
 _READ_AHEAD_LINE = "\nread_ahead: {threads} threads per worker; {ready_share:.0%} of {reads} reads were ready in time"
 
 _T = TypeVar("_T")
@@ -42,7 +44,8 @@ class Stats(dict[str, Any]):
     The statistics cover all iterations over the loader so far. The keys are:
 
     batches: The number of batches delivered.
-    wait_share: The fraction of time that the training loop waited for data, from 0 to 1.
+    wait_share: The fraction of time that the training loop waited for data, from 0 to 1. With CUDA, it is an upper
+        bound on the time that the GPU waited.
     recent_wait_share: The same fraction for roughly the last half of the run or the last minute, whichever is shorter.
         It excludes the start of each epoch.
     download, decode, gather, user_code: The seconds spent in each loading stage, summed over all workers.
@@ -171,6 +174,8 @@ class Times:
         stall = self._ongoing_stall()
         diagnosis = Diagnosis(self, stall, setup, go_stats)
         bottleneck, advice = diagnosis.bottleneck_and_advice()
+        if self.batches and is_cuda_in_use():
+            advice += _UPPER_BOUND
         wait = self.wait + stall.wait
         if go_stats is not None:
             wait += go_stats["opening"]  # the time that it took to open the data

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 import torch
 from torch.utils.data import dataloader, get_worker_info
 
+from ..._base.devices import default_device_type
 from ..._pace.pacer import Pacer
 from ..._pace.usage import Cost, Stopwatch
 from ..._workers.context import WorkerContext
@@ -48,7 +49,7 @@ class TorchPool:
             collate_fn=_unchanged,
             timeout=loader.timeout,
             multiprocessing_context=loader.multiprocessing_context,
-            generator=torch.Generator(),  # avoids consuming numbers from the global generator
+            generator=torch.Generator(default_device_type()),  # avoids consuming numbers from the global generator
             # Here this only caps the tasks in flight, so make it large enough for the real and the empty ones.
             prefetch_factor=(pacer.settings.factor + 2) * loader.num_workers,
         )

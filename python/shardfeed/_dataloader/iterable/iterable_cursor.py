@@ -33,7 +33,7 @@ from ..._workers.errors import Failure
 from ..reading.reader_spec import ReaderSpec
 from ..seeding import augmenters
 from ..state.dataset_state import DatasetState
-from ..state.fingerprint import extend, fingerprint
+from ..state.fingerprint import extend, fingerprint, full_fingerprint, matches
 from ..state.record import Bookmark, Mark
 from ..state.sampler_stack import SamplerStack, Snapshot
 from .bookmarks import mid_iteration_state
@@ -99,7 +99,7 @@ class Cursor:
         if rngs_before_first_batch is not None and not self.used_rng:
             self.used_rng = self.samplers.snapshot().has_drawn_since(rngs_before_first_batch)
         self.reads += 1
-        self.last_batch_checksum = fingerprint(batch)
+        self.last_batch_checksum = full_fingerprint(batch)
         self.checksum = extend(self.checksum, self.last_batch_checksum)
         return batch, failure
 
@@ -144,7 +144,7 @@ class Cursor:
 
     def is_at(self, mark: Mark) -> bool:
         """Report whether the batches read so far are those that a mark describes."""
-        return (self.reads, self.checksum) == (mark.reads, mark.checksum)
+        return self.reads == mark.reads and matches(mark.checksum, self.checksum)
 
     def replay(self, mark: Mark, task: ReadTask) -> None:
         """Restore a mark's bookmark, and read forward to the mark."""

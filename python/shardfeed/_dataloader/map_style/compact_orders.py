@@ -18,6 +18,8 @@ from typing import Any
 import torch
 from torch.utils.data import distributed, sampler
 
+from ..._base.devices import default_device_type
+
 LARGE = 1 << 18  # the number of rows at which the saving starts to matter
 _MAX_INT32 = 2**31 - 1
 
@@ -25,7 +27,7 @@ _MAX_INT32 = 2**31 - 1
 def randperm(count: int, **options: Any) -> torch.Tensor:
     """Call torch.randperm. For a large result, tolist() returns an array that shares the tensor's memory."""
     # The samplers pass only `generator`. An array cannot back a tensor if torch's default device is a GPU.
-    can_use_array = LARGE <= count <= _MAX_INT32 and set(options) == {"generator"} and torch.empty(0).is_cpu
+    can_use_array = LARGE <= count <= _MAX_INT32 and set(options) == {"generator"} and default_device_type() == "cpu"
     if not can_use_array:
         return torch.randperm(count, **options)
     # Let torch write the permutation into an array's memory, and override tolist on this one tensor.

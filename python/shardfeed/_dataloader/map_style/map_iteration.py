@@ -27,7 +27,7 @@ from ..reading.reader_spec import Result
 from ..seeding.batch_seeds import BatchTask, batch_key
 from ..seeding.run_seeds import count_repeat
 from ..state import sampler_states
-from ..state.fingerprint import extend, fingerprint, rows_in
+from ..state.fingerprint import extend, fingerprint, full_fingerprint, rows_in
 from ..state.record import Progress, Record
 from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
 from ..tracking.position import Position
@@ -195,7 +195,7 @@ class MapIteration:
         else:
             extra_epochs, number_in_epoch = 0, record.drawn
         key = batch_key(root, epoch + extra_epochs, repeat, self._shard, number_in_epoch)
-        task = BatchTask(record.drawn, indices, fingerprint(indices), key)
+        task = BatchTask(record.drawn, indices, full_fingerprint(indices), key)
         if task.number == 0:
             record.first_checksum = task.checksum
         has_stateful_sampler = record.sampler_states is not None

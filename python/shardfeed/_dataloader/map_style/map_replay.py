@@ -23,7 +23,7 @@ from ..._random.states import States, get_states, set_states
 from ..._random.threads import owns_generators, settable_torch_generator
 from ..._workers.copying import copy_row
 from ..state import sampler_states
-from ..state.fingerprint import dataset_checksum
+from ..state.fingerprint import dataset_checksum, matches
 from ..state.record import Record, SamplerStates
 from .lockstep import Lockstep
 from .map_iteration import END, MapIteration
@@ -51,7 +51,7 @@ class ReplayedMapIteration(MapIteration):
         record = self.record
         program_rngs = get_states()
         used_rng = self._replay_once(saved, to_load)
-        if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
+        if saved.drawn == record.drawn and matches(saved.checksum, record.checksum):
             return used_rng
         # Another rank's checksum is expected to differ. Skip the retry if Python's and numpy's RNGs were not used.
         if record.rank != saved.rank and _are_python_and_numpy_at(program_rngs):

@@ -37,6 +37,7 @@ from ..._random.seeds import keeping_seeds
 from ..._random.threads import settable_torch_generator
 from ..._running import ranks
 from ..state import rank_sharding, sampler_states
+from ..state.fingerprint import matches
 from ..state.record import Record, Share
 from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
 from ..tracking import resume_checks, resume_warnings
@@ -152,7 +153,7 @@ class ResumedMapIteration(ReplayedMapIteration):
                 self._indices = iter(())  # close the iterator here, where its side effects are undone
         problem = resume_checks.sampler_mismatch(saved, record, with_other_generators=used_rng and not has_generators)
 
-        same_dataset = saved.data == record.data
+        same_dataset = matches(saved.data, record.data)
         if may_load_states and same_dataset:
             # Attempt 2: replay from the samplers' states at the start of the saved iteration.
             if must_replay_from_states or problem or sampler_states.may_agree_by_chance(saved, record, states_differed):
@@ -200,7 +201,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         if states_differed or may_have_next_epoch:
             return True
         # If the states match but even the first batch does not, the cause is a different seed or sampler.
-        return saved.first_checksum == self.record.first_checksum
+        return matches(saved.first_checksum, self.record.first_checksum)
 
     def _replay_from_states(self, saved: Record, stage: Stage) -> None:
         """Replay with the samplers' states from before the saved iteration."""
@@ -209,7 +210,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         if saved.latest_states:  # undo earlier replays' changes to counters that state_dict does not cover
             self._attributes.restore()
         self._replay(saved, saved.sampler_states)
-        if saved.first_checksum is not None and saved.first_checksum != self.record.first_checksum:
+        if saved.first_checksum is not None and not matches(saved.first_checksum, self.record.first_checksum):
             # The states may have contained a position in the previous epoch, so that the replay only finished that
             # epoch. Replay once more, without loading them again.
             self._replay(saved)
@@ -223,8 +224,8 @@ class ResumedMapIteration(ReplayedMapIteration):
         # The trial finds out whether the latest states include a position. It advances the samplers, so replay again.
         trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
-        is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
-        same_first_batch = saved.first_checksum == record.first_checksum
+        is_exact = saved.drawn == record.drawn and matches(saved.checksum, record.checksum)
+        same_first_batch = matches(saved.first_checksum, record.first_checksum)
         if samplers.epoch_sampler is None:
             self._check_later_epochs(saved, same_first_batch)
         if not is_exact:

@@ -17,6 +17,7 @@ from typing import Any
 import numpy
 import torch
 
+from ..._base.devices import is_own_cuda_generator
 from ..._random.states import generator_state, set_generator_state
 from ..._workers.generators import is_non_global_generator
 from ..._workers.reach import origin_of
@@ -64,7 +65,7 @@ class Backup:
         if isinstance(value, (numpy.ndarray, torch.Tensor)):
             self._save_array(value)
             return ()
-        if is_non_global_generator(value):
+        if is_non_global_generator(value) or is_own_cuda_generator(value):
             state = generator_state(value)
             self._add(value, lambda: set_generator_state(value, state))
             return ()

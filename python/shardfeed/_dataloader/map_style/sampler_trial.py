@@ -30,7 +30,7 @@ from ..._base.warning import ResumeWarning, warn
 from ..._running.samplers import remaining_items
 from ..._workers.copying import copy_row
 from ..state import sampler_states
-from ..state.fingerprint import fingerprint
+from ..state.fingerprint import full_fingerprint
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack
 from ..tracking.resume_rules import Stage
@@ -95,7 +95,7 @@ class SamplerTrial:
             self._load_latest_with_generators()
             new_batches = self._remaining_batches(lockstep.new_iterator())
             same_final_states = final_states == sampler_states.take(samplers)
-        same_batches = list(map(fingerprint, new_batches)) == list(map(fingerprint, replayed_batches))
+        same_batches = list(map(full_fingerprint, new_batches)) == list(map(full_fingerprint, replayed_batches))
         # Suppose that 4 of 10 batches were drawn before saving. If the state has a position, the new iterator yields 6.
         new_count = len(new_batches)
         yields_only_remainder = new_count in (len(replayed_batches), self._epoch_length - saved.drawn)

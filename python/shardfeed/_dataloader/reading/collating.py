@@ -14,6 +14,7 @@ import torch
 from torch.utils.data import default_collate
 from torch.utils.data._utils import collate
 
+from ..._base.devices import default_device_type
 from ..._base.hints import Collated, Collator, Sample
 from ..._batches.collate import torch_collator
 from ..._batches.memory import is_dense
@@ -44,8 +45,7 @@ def _can_substitute(collate_fn: object) -> bool:
 
     It replaces only default_collate, on the CPU, and with stock handlers for tensors, arrays and ints.
     """
-    default_device = torch.empty(()).device  # the program may have called torch.set_default_device
-    if default_device.type != "cpu" or collate_fn is not default_collate:
+    if default_device_type() != "cpu" or collate_fn is not default_collate:
         return False
     handlers = collate.default_collate_fn_map
     return all(_is_stock_handler(handlers[kind]) for kind in (torch.Tensor, numpy.ndarray, int))

@@ -38,6 +38,7 @@ import torch
 from ..._base.hints import Collated, Index
 from ..._random.seeds import sample_seed, seed_from, set_sample_seed
 from ..._random.threads import owns_generators
+from ..state.fingerprint import LOW_BITS
 from . import augmenters
 from .first_batch import FirstBatch, FirstBatchFinder
 
@@ -64,7 +65,7 @@ def batch_key(root: int, epoch: int, repeat: int, shard: str, batch: int) -> str
 
 def batch_seed_text(task: BatchTask) -> bytes:
     """Return the string that seeds a whole batch."""
-    return f"{task.key} batch {task.checksum}".encode()
+    return f"{task.key} batch {task.checksum & LOW_BITS}".encode()
 
 
 def sample_seed_text(task: BatchTask, offset: int, row: Index) -> bytes:

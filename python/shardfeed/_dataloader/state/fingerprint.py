@@ -1,12 +1,15 @@
 """Checksums of batches, indices and Datasets. Saved states and seeds depend on these values, so they must not change.
 
+The low 32 bits of a checksum ignore the values of tensors on a GPU, and seeds use only these bits. full_fingerprint
+puts those values into the higher bits. States from earlier releases lack the higher bits, so compare with `matches`.
+
 _writing/fingerprint.py lists the package's other hashers.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import PurePath
@@ -23,19 +26,25 @@ from ..._batches.memory import is_dense
 _MAX_NUMBERS = 128  # array elements or mapping values to sample
 _MAX_ITEMS = 8  # list items to sample
 _MAX_DEPTH = 8  # levels of nested containers to visit
+_MAX_COPIED = 1 << 20  # a GPU tensor with more elements is sampled before it is copied to the CPU
+_GPU_TYPES = "cuda", "mps", "xpu"
+LOW_BITS = 0xFFFFFFFF
+
+_OnGpu = Callable[[torch.Tensor], int]
 
 
-def fingerprint(value: object, depth: int = _MAX_DEPTH) -> int:
+def fingerprint(value: object, depth: int = _MAX_DEPTH, on_gpu: _OnGpu = torch.Tensor.dim) -> int:
     """Return a checksum that is the same in each process. It reads only a sample of a large value.
 
-    `depth` is the number of levels of nested containers that may still be visited.
+    `depth` is the number of levels of nested containers that may still be visited. `on_gpu` returns the checksum of a
+    tensor on a GPU.
     """
     if isinstance(value, (list, tuple)):
-        return _of_list(value, depth)
+        return _of_list(value, depth, on_gpu)
     if isinstance(value, torch.Tensor):
-        return _of_tensor(value)
+        return _of_tensor(value, on_gpu)
     if isinstance(value, numpy.ndarray):
-        return _of_array(value, depth)
+        return _of_array(value, depth, on_gpu)
     if isinstance(value, bytes):
         return crc32(value[:4096], len(value))
     if isinstance(value, str):
@@ -46,7 +55,7 @@ def fingerprint(value: object, depth: int = _MAX_DEPTH) -> int:
         return 0
     if isinstance(value, Mapping):
         # Add up the values' checksums, so that their order does not matter. The mask keeps the sum within 32 bits.
-        return sum(fingerprint(item, depth - 1) for item in islice(value.values(), _MAX_NUMBERS)) & 0xFFFFFFFF
+        return sum(fingerprint(item, depth - 1, on_gpu) for item in islice(value.values(), _MAX_NUMBERS)) & 0xFFFFFFFF
     if isinstance(value, (type, ModuleType)) or callable(value):  # code, not data
         return 0
     # Any other object is represented by its dataclass fields, or else by its instance attributes.
@@ -54,15 +63,39 @@ def fingerprint(value: object, depth: int = _MAX_DEPTH) -> int:
     attributes = fields or getattr(value, "__dict__", {})
     # Halve the depth, since the object may refer to large structures such as its Dataset.
     # Round up, since at depth 0 the attributes would not be read at all.
-    return fingerprint(attributes, (depth + 1) // 2)
+    return fingerprint(attributes, (depth + 1) // 2, on_gpu)
+
+
+def full_fingerprint(value: object) -> int:
+    """Return a fingerprint that also covers the values of GPU tensors. It waits for the GPU only if there are any."""
+    found = []
+
+    def note(tensor: torch.Tensor) -> int:
+        found.append(tensor)
+        return tensor.dim()
+
+    low = fingerprint(value, _MAX_DEPTH, note)
+    return _join(low, fingerprint(value, _MAX_DEPTH, _of_gpu_values)) if found else low
+
+
+def matches(saved: int | None, current: int | None) -> bool:
+    """Report whether two checksums are equal, apart from any GPU values that the saved one does not cover."""
+    return saved == current or (current is not None and saved == current & LOW_BITS)
+
+
+def _join(low: int, high: int) -> int:
+    """Combine two 32-bit checksums into one that fits in an int64, and whose higher bits are never all zero."""
+    return low | (high >> 1 or 1) << 32
 
 
 def dataset_checksum(dataset: UserDataset) -> int:
     """Return a checksum of a map-style Dataset's length, ConcatDataset parts and Subset indices. No sample is read."""
     if isinstance(dataset, Subset):
-        return extend(dataset_checksum(dataset.dataset), fingerprint(dataset.indices))
+        return extend(dataset_checksum(dataset.dataset), full_fingerprint(dataset.indices))
     if isinstance(dataset, ConcatDataset):
-        return fingerprint([dataset_checksum(part) for part in dataset.datasets])
+        parts = [dataset_checksum(part) for part in dataset.datasets]
+        low = fingerprint([part & LOW_BITS for part in parts])
+        return _join(low, fingerprint(parts)) if any(part > LOW_BITS for part in parts) else low
     return rows_in(dataset) & 0xFFFFFFFF
 
 
@@ -75,7 +108,9 @@ def rows_in(dataset: UserDataset) -> int:
 
 def extend(checksum: int, number: int) -> int:
     """Add a fingerprint to a running checksum."""
-    return crc32(number.to_bytes(4, "little"), checksum)
+    if checksum | number <= LOW_BITS:
+        return crc32(number.to_bytes(4, "little"), checksum)
+    return _join(extend(checksum & LOW_BITS, number & LOW_BITS), extend(checksum >> 32, number >> 32))
 
 
 def as_int64(items: Sequence[object]) -> bytes | None:
@@ -86,7 +121,7 @@ def as_int64(items: Sequence[object]) -> bytes | None:
         return None
 
 
-def _of_list(items: Sequence[object], depth: int) -> int:
+def _of_list(items: Sequence[object], depth: int, on_gpu: _OnGpu) -> int:
     """Return a checksum of all items if they are integers, and otherwise of a few evenly spaced items."""
     if items and isinstance(items[0], (int, numpy.integer)):
         packed = as_int64(items)
@@ -97,24 +132,34 @@ def _of_list(items: Sequence[object], depth: int) -> int:
         return checksum
     step = len(items) // _MAX_ITEMS + 1
     for item in items[::step]:
-        checksum = extend(checksum, fingerprint(item, depth - 1))
+        checksum = extend(checksum, fingerprint(item, depth - 1, on_gpu))
     return checksum
 
 
-def _of_tensor(tensor: torch.Tensor) -> int:
+def _of_gpu_values(tensor: torch.Tensor) -> int:
+    tensor = tensor.detach()
+    is_strided = tensor.layout == torch.strided and not tensor.is_nested
+    if is_strided and tensor.numel() > _MAX_COPIED:
+        tensor = tensor.flatten()[:: (tensor.numel() // _MAX_NUMBERS) | 1]
+    return fingerprint(tensor.cpu())
+
+
+def _of_tensor(tensor: torch.Tensor, on_gpu: _OnGpu) -> int:
     try:
         return _of_array(tensor.numpy())
     except (TypeError, RuntimeError):  # for example bfloat16, which numpy does not support
         if is_dense(tensor):
             return _of_array(tensor.to(torch.float32).numpy(force=True))
+        if tensor.device.type in _GPU_TYPES:
+            return on_gpu(tensor)
         return int(tensor.dim())  # the values are not readily available, as in a sparse tensor
 
 
-def _of_array(values: Array, depth: int = 0) -> int:
+def _of_array(values: Array, depth: int = 0, on_gpu: _OnGpu = torch.Tensor.dim) -> int:
     """Return a checksum of an array's size and of evenly spaced elements."""
     # Make the step odd. Row lengths are often powers of two, and an even step would then skip whole columns.
     step = (values.size // _MAX_NUMBERS) | 1
     sample = values.flat[::step]
     if values.dtype.kind not in "biufcSU":  # neither numbers nor strings
-        return _of_list(sample.tolist(), depth)
+        return _of_list(sample.tolist(), depth, on_gpu)
     return crc32(sample.tobytes(), values.size)

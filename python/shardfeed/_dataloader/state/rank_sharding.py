@@ -34,7 +34,7 @@ from typing import Any
 
 from torch.utils.data import BatchSampler, DistributedSampler
 
-from .fingerprint import extend, fingerprint
+from .fingerprint import extend, full_fingerprint, matches
 from .record import Progress, Record, Share
 from .sampler_stack import SamplerStack
 
@@ -199,8 +199,8 @@ class Order:
         checksum = 0
         batches_of_positions = _deal(len(self._rows), share)
         for positions in islice(batches_of_positions, record.drawn):
-            checksum = extend(checksum, fingerprint([self._rows[position] for position in positions]))
-        if checksum != record.checksum:
+            checksum = extend(checksum, full_fingerprint([self._rows[position] for position in positions]))
+        if not matches(record.checksum, checksum):
             return False
         if self._total_rows is None:  # there is no epoch length to compare
             return True

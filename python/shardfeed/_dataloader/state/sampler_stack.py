@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import torch
 from torch.utils.data import DataLoader, IterableDataset
 
+from ..._base.devices import is_own_cuda_generator
 from ..._base.hints import RandomGenerator, Sample, UserDataset
 from ..._random.states import States, generator_state, get_states, set_generator_state, set_states
 from ..._random.threads import settable_torch_generator
@@ -23,6 +24,7 @@ from ..._workers.generators import is_non_global_generator
 
 TorchLoader = DataLoader[Sample]  # PyTorch's class or ours
 _GeneratorState = Any  # the format depends on the type of generator
+_CUDA_KIND = "cuda.Generator"  # the stored type name of a CUDA generator
 
 
 class Snapshot(NamedTuple):
@@ -53,6 +55,7 @@ class SamplerStack:
             outer = outer.batch_sampler
         self.outer = outer
         self.generator = generator
+        self.tracks_cuda = True  # whether generators() includes CUDA generators
         self.members = nested_samplers(outer, wrapped_samplers)
         self.epoch_sampler: Any = _find_epoch_sampler(self.members)  # the member that has set_epoch, or None
         self._has_epoch_attribute = _integer(self.epoch_sampler, "epoch") is not None
@@ -102,7 +105,16 @@ class SamplerStack:
         """Return the own generators, each once: the loader's self.generator, and those that the members have."""
         held = [self.generator, *self.attribute_values()]
         by_id = {id(value): value for value in held if is_non_global_generator(value)}
+        if self.tracks_cuda:  # these come last, so that the others have the same indices as in older checkpoints
+            by_id.update((id(value), value) for value in held if is_own_cuda_generator(value))
         return list(by_id.values())
+
+    def track_generators_of(self, start: Snapshot) -> None:
+        """Leave the CUDA generators alone if a saved iteration began without their states, as in earlier releases.
+
+        A replay must then advance them from where the program has put them, and undoing any draw would change the rows.
+        """
+        self.tracks_cuda = any(kind == _CUDA_KIND for kind, _ in start.own)
 
     def own_states(self) -> list[tuple[str, _GeneratorState]]:
         """Return the type name and state of each own generator."""
@@ -156,4 +168,6 @@ def _integer(member: object, name: str) -> int | None:
 
 def _kind(generator: RandomGenerator) -> str:
     """Return a generator's type name. For a numpy Generator, that is the name of its algorithm, such as PCG64."""
+    if is_own_cuda_generator(generator):
+        return _CUDA_KIND
     return type(getattr(generator, "bit_generator", generator)).__name__

@@ -87,7 +87,11 @@ def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
         return None
     with samplers.undoing_draws():  # restores the epoch and the random number generators afterwards
         samplers.set_epoch(saved.now.epoch)
-        return checksum(take(samplers))
+        states = take(samplers)
+    if None in (saved.sampler_states.latest or saved.sampler_states.start):
+        # Earlier releases stored None for a state with CUDA tensors.
+        states = [None if typed_json.has_cuda_tensor(state or "") else state for state in states]
+    return checksum(states)
 
 
 def differ(samplers: SamplerStack, saved: Record) -> bool:

@@ -17,6 +17,7 @@ from typing import Any
 import numpy
 import torch
 
+_CUDA_TENSOR = "cuda.Tensor"
 _SCALARS = frozenset({type(None), bool, int, float, str})
 _COLLECTIONS = {kind.__name__: kind for kind in (tuple, set, frozenset)}
 _MAPPINGS = {kind.__name__: kind for kind in (dict, OrderedDict, Counter)}
@@ -37,6 +38,11 @@ def can_store(value: object) -> bool:
     except TypeError:
         return False
     return True
+
+
+def has_cuda_tensor(text: str) -> bool:
+    """Report whether a string returned by dumps contains a CUDA tensor."""
+    return f'{{"{_CUDA_TENSOR}":' in text
 
 
 def loads(text: str, classes: Sequence[type] = ()) -> Any:
@@ -71,6 +77,10 @@ def _encode(value: Any, classes: Sequence[type]) -> Any:
         content = base64.b64encode(value).decode()
     elif kind is deque:
         content = [list(value), value.maxlen]
+    elif kind is torch.Tensor and value.is_cuda:
+        # None stands for the current GPU, which may be a different one after a restart.
+        gpu = None if value.device.index == torch.cuda.current_device() else value.device.index
+        name, content = _CUDA_TENSOR, [value.numpy(force=True), gpu]
     elif kind is torch.Tensor:
         content = value.numpy()
     elif kind is numpy.ndarray and value.dtype.kind in "biufcSU":  # booleans, numbers or strings
@@ -100,6 +110,11 @@ def _decode(tagged: dict[str, Any], classes: dict[str, type]) -> Any:
         return deque(*content)
     if name == "Tensor":
         return torch.from_numpy(content)
+    if name == _CUDA_TENSOR:
+        tensor, gpu = torch.from_numpy(content[0]), content[1]
+        if not torch.cuda.is_available():
+            return tensor
+        return tensor.cuda(gpu if gpu in range(torch.cuda.device_count()) else None)
     if name == "ndarray":
         data, dtype, shape = content
         return numpy.frombuffer(bytearray(data), dtype).reshape(shape)

@@ -250,6 +250,7 @@ class Position:
     def _restore_from(self, saved: Record, samplers: SamplerStack, rank: int, world_size: int) -> None:
         """Restore what cannot wait for the next iteration: the epoch, the samplers' generators, and the seeds."""
         assert saved.now is not None
+        samplers.track_generators_of(saved.start)
         samplers.set_epoch(_epoch_after(saved, samplers.epoch()))
         if self.seeds.has_generators_of(saved, samplers):  # false if they belong to a rank with a different seed
             samplers.set_own_states(saved.now.own)

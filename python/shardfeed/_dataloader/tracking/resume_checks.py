@@ -17,17 +17,32 @@ The record fields that are compared:
 
 from __future__ import annotations
 
+from ..._base.devices import is_cuda_in_use
 from ..._base.hints import UserDataset
 from ..._base.warning import ResumeWarning, warn
 from ..state.dataset_state import DatasetState
+from ..state.fingerprint import LOW_BITS, matches
 from ..state.rank_sharding import Order
-from ..state.record import Record, Share
+from ..state.record import Mark, Record, Share
 from ..state.sampler_stack import SamplerStack
 from ..state.sampler_states import checksum
 from .repeated_epochs import counts_epochs_internally
 from .resume_rules import OWN_STATE_ADVICE, SKIP_ADVICE
 
 _SAVE_PER_RANK = "Save and load a separate state for each rank, for example with AllRanks(loader)."
+_CUDA_ADVICE = (
+    "The global CUDA generator is not saved. To draw random numbers on the GPU, use a "
+    'torch.Generator("cuda") that is an attribute of the sampler or IterableDataset.'
+)
+_GPU_VALUES_UNSAVED = (
+    "The resumed rows cannot be verified, because the indices or batches are on the GPU, and the state is from an "
+    "earlier release that did not record their values. If they are shuffled on the GPU, rows may be repeated or lost "
+    "in this epoch."
+)
+_GPU_VALUES_DIFFER = (
+    "The IterableDataset's batches on the GPU have different values than in the saved run. Unless only their "
+    f"augmentation differs, rows may be repeated or lost in this epoch. {_CUDA_ADVICE}"
+)
 _DATASET_CHANGED = (
     "The Dataset has changed since the state was saved: its length, the datasets in a ConcatDataset or the indices "
     "of a Subset are different. Use the same data, sort any list of files, and seed random_split."
@@ -79,8 +94,8 @@ def check_epoch_is_later(saved: Record, epoch: int | None) -> bool:
 
 
 def _replay_matches(saved: Record, replayed: Record) -> bool:
-    same_indices = saved.drawn == replayed.drawn and saved.checksum == replayed.checksum
-    same_data = saved.length == replayed.length and saved.data == replayed.data
+    same_indices = saved.drawn == replayed.drawn and matches(saved.checksum, replayed.checksum)
+    same_data = saved.length == replayed.length and matches(saved.data, replayed.data)
     return same_indices and same_data
 
 
@@ -100,6 +115,8 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
 
     # This rank saved the state, so the replay must match. If it does not, report the most specific cause.
     if _replay_matches(saved, replayed):
+        if saved.checksum != replayed.checksum:
+            warn(_GPU_VALUES_UNSAVED, ResumeWarning)
         return ""
     if saved.world_size != replayed.world_size:
         return _world_size_message(saved, replayed)
@@ -109,13 +126,14 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
             "Resume with the same dataset, batch size and world size, and remove any code that makes the sampler "
             "skip batches: the loader does that itself."
         )
-    if saved.data != replayed.data:
+    if not matches(saved.data, replayed.data):
         return _DATASET_CHANGED
+    cuda_advice = f" {_CUDA_ADVICE}" if is_cuda_in_use() else ""
     return (
         f"The sampler's first {saved.drawn} batches do not match the saved run. Resume with the same dataset, batch "
         "size, world size and sampler seed. Call set_epoch before iterating, and do not share the sampler's random "
         f"number generator with the training loop. {_SAVE_PER_RANK} A sampler that counts epochs internally must "
-        f"implement state_dict and load_state_dict using built-in types.{old_release_note(saved)}"
+        f"implement state_dict and load_state_dict using built-in types.{old_release_note(saved)}{cuda_advice}"
     )
 
 
@@ -138,7 +156,7 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     if theirs is None or ours is None:  # there is nothing to compare
         return ""
     began_with_same_states = theirs.start == ours.start
-    if began_with_same_states or saved.checksum == replayed.checksum:
+    if began_with_same_states or matches(saved.checksum, replayed.checksum):
         return ""
     has_epoch_attribute = saved.epoch is not None
     if saved.over and has_epoch_attribute:  # no rows are left, and the program sets the next epoch
@@ -196,7 +214,7 @@ def resharding_mismatch(
             f"{cannot_resume}: with in_order=False, the ranks may have consumed batches from different steps. Resume "
             "with the same world size, or from the end of an epoch."
         )
-    if saved.data != replayed.data:
+    if not matches(saved.data, replayed.data):
         return _DATASET_CHANGED
     if with_other_generators:
         return _different_seeds_message(saved, replayed)
@@ -268,7 +286,7 @@ def iterable_mismatch(saved: Record, replayed: Record) -> str:
     for worker, (old, new) in enumerate(zip(saved.progress.marks, replayed.progress.marks)):
         if old is None:
             continue
-        if new is None or (old.reads, old.checksum) != (new.reads, new.checksum):
+        if new is None or not _check_mark(old, new):
             where = f" in worker {worker}" if saved.workers else ""
             advice = "" if saved.workers else " If the training loop also uses random numbers, set num_workers > 0."
             return (
@@ -290,3 +308,15 @@ def _world_size_message(saved: Record, record: Record) -> str:
         "Resume with the same world size, or from the end of an epoch. Changing the world size mid-epoch requires a "
         "DistributedSampler whose __iter__ is not overridden, Accelerate's sharding, or shardfeed.Loader."
     )
+
+
+def _check_mark(saved: Mark, reached: Mark) -> bool:
+    """Report whether a worker has reached its saved position.
+
+    Different values on the GPU cause only a warning, since augmentation there may not be reproducible.
+    """
+    if saved.reads != reached.reads or not matches(saved.checksum & LOW_BITS, reached.checksum):
+        return False
+    if saved.checksum != reached.checksum:
+        warn(_GPU_VALUES_DIFFER if saved.checksum > LOW_BITS else _GPU_VALUES_UNSAVED, ResumeWarning)
+    return True

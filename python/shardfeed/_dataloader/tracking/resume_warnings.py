@@ -14,6 +14,7 @@ samplers.epoch_sampler is the sampler that has a set_epoch method, or None.
 from __future__ import annotations
 
 from ..._base.warning import ResumeWarning, warn
+from ..state.fingerprint import matches
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack
 from .resume_checks import carries_state, old_release_note
@@ -65,7 +66,7 @@ def _began_new_epoch(saved: Record) -> bool:
 def warn_of_sampler(saved: Record, replayed: Record) -> None:
     """Warn that the sampler did not reproduce a finished epoch, unless a change of rank or data explains it."""
     same_rank = saved.rank == replayed.rank and saved.world_size == replayed.world_size
-    same_data = saved.length == replayed.length and saved.data == replayed.data
+    same_data = saved.length == replayed.length and matches(saved.data, replayed.data)
     if same_rank and same_data:
         warn(
             "The sampler did not reproduce the order of the saved epoch, so its next epochs may repeat earlier "

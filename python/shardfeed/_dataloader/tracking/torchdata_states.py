@@ -32,7 +32,7 @@ from ..._base.warning import ResumeWarning, warn
 from ..._random.seeds import keeping_seeds
 from ..._random.threads import settable_torch_generator
 from ..state import sampler_states, typed_json
-from ..state.fingerprint import dataset_checksum, extend, fingerprint
+from ..state.fingerprint import dataset_checksum, extend, full_fingerprint
 from ..state.record import Progress, Record
 from ..state.sampler_stack import SamplerStack
 from .torchdata_format import AT_THE_END, SAME_LOADER, WITHOUT_STATE, load_error, matching_sampler, read_fields
@@ -153,7 +153,7 @@ class TorchdataState:
         final_call = 1 if self.left else 0  # a finished iteration also reached StopIteration
         for indices in islice(batches, given + ahead + final_call):
             record.drawn += 1
-            record.checksum = extend(record.checksum, fingerprint(indices))
+            record.checksum = extend(record.checksum, full_fingerprint(indices))
 
     def _run_sampler_twice(self, record: Record, samplers: SamplerStack, sampler: object) -> None:
         """Run a stateless sampler twice, and raise ValueError if the two orders differ."""

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Any, TypeVar
 
+from ..._base.devices import global_cuda_generators
 from ..._base.hints import Index, RandomGenerator, UserDataset
 from ..._base.warning import ResumeWarning, warn
 from ..._random.seeds import keeping_seeds, seed_from, seed_generator, torch_seed
@@ -30,6 +31,11 @@ UNSHARDED = (
     "No sampler divides the data among the ranks, so batches() yields the same rows on all ranks that have the same "
     "seed and Dataset. Use a DistributedSampler. If each rank already reads different rows, add a `rank` attribute to "
     "the sampler to silence this warning."
+)
+_UNSEEDED_ON_GPU = (
+    "A global CUDA generator was used while batches() ran a custom sampler. shardfeed can seed that generator only in "
+    "the main thread, after CUDA is initialized. If the sampler used it, a resumed run gets different rows. Store a "
+    'torch.Generator("cuda") as an attribute of the sampler, and use that instead.'
 )
 _UNSEEDED_IN_THREAD = (
     "The global generator of random or numpy was used while batches() ran a custom sampler outside the main thread, "
@@ -133,12 +139,16 @@ class _IsolatedSampler:
     def __init__(self, sampler: Any, generators: list[RandomGenerator], epoch: int, key: bytes) -> None:
         self._sampler = sampler
         self._states: States = get_states()
+        self._cuda_seed = torch_seed(key)
+        self._cuda_states: dict[int, bytes] = {}  # by GPU
         with self._own_global_generators():
             seed_from(key)
             if (private := private_generator()) is not None:
                 private.manual_seed(torch_seed(key))
             _set_epoch(sampler, epoch)
             # A sampler may shuffle to compute its length. Let __iter__ draw the same random numbers again.
+            if owns_generators():
+                generators = generators + global_cuda_generators()
             states = [generator_state(generator) for generator in generators]
             with keeping_seeds():
                 self._length = len(sampler)
@@ -159,12 +169,36 @@ class _IsolatedSampler:
                 return
 
     @contextmanager
+    def _own_cuda_generators(self) -> Iterator[None]:
+        """Swap in this sampler's states of the global CUDA generators. Where that is impossible, warn of their use."""
+        generators = global_cuda_generators()
+        if not generators or not owns_generators():
+            offsets = sum(generator.get_offset() for generator in generators)
+            yield
+            if offsets != sum(generator.get_offset() for generator in global_cuda_generators()):
+                warn(_UNSEEDED_ON_GPU, ResumeWarning)
+            return
+        program_states = [generator_state(generator) for generator in generators]
+        for gpu, generator in enumerate(generators):
+            if gpu in self._cuda_states:
+                set_generator_state(generator, self._cuda_states[gpu])
+            else:
+                generator.manual_seed(self._cuda_seed)
+        try:
+            yield
+        finally:
+            for gpu, generator in enumerate(generators):
+                self._cuda_states[gpu] = generator_state(generator)
+                set_generator_state(generator, program_states[gpu])
+
+    @contextmanager
     def _own_global_generators(self) -> Iterator[None]:
         """Swap in this sampler's states. Outside the main thread, that is possible only for torch's generator."""
         with settable_torch_generator() if "torch" in sys.modules else nullcontext(), keeping_seeds():
             set_states(self._states)
             before = None if owns_generators() else get_states()
-            yield
+            with self._own_cuda_generators():
+                yield
             self._states = after = get_states()
         if before is not None and (before.random, before.numpy) != (after.random, after.numpy):
             warn(_UNSEEDED_IN_THREAD, ResumeWarning)

@@ -13,6 +13,7 @@ from typing import Any
 
 import numpy
 
+from ..._base.devices import default_device_type
 from ..._base.hints import RandomGenerator, UserDataset
 from ..._data.dataset import Dataset
 from ..._data.wrappers import nested_datasets, torch_class
@@ -73,7 +74,9 @@ class SamplerTemplate:
         # Give a standard sampler the same order whether or not the program has passed it a generator.
         for each in filter(is_standard, samplers_in(sampler)):
             if hasattr(each, "generator") and each.generator is None:
-                each.generator = sys.modules["torch"].Generator()
+                # A WeightedRandomSampler draws on the device of its weights, and the others on the default device.
+                device = getattr(getattr(each, "weights", None), "device", default_device_type())
+                each.generator = sys.modules["torch"].Generator(device)
                 generators.append(each.generator)
         return sampler, generators
 
