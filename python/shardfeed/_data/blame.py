@@ -34,18 +34,61 @@ _ENVIRONMENT_CLASSES = re.compile(
     "Cancell?ed|Interrupt|Exit$|^BdbQuit$"
 )
 
+# These names mean an outage or unusable credentials only in their own package. Subclasses match too.
+_HTTPX_CLASSES = {"RemoteProtocolError", "ProxyError"}
+_CLIENT_CLASSES = {
+    "aiohttp": {"ClientPayloadError"},
+    "botocore": {
+        "HTTPClientError",
+        "NoCredentialsError",
+        "PartialCredentialsError",
+        "CredentialRetrievalError",
+        "MetadataRetrievalError",
+        "NoAuthTokenError",
+        "TokenRetrievalError",
+        "SSOError",
+        "LoginError",
+    },
+    "boto3": {"RetriesExceededError"},
+    "s3transfer": {"RetriesExceededError"},
+    "httpx": _HTTPX_CLASSES,
+    "httpx2": _HTTPX_CLASSES,
+    "requests": {"ChunkedEncodingError"},
+    "ssl": {"SSLEOFError", "SSLZeroReturnError"},
+    "urllib3": {"ProtocolError", "ProxyError", "EmptyPoolError"},
+}
+
+# Object storage reports these with status 400 or 403. AccessDenied is not among them, because S3 also returns it for
+# a missing object if the caller may not list the bucket.
+_STORAGE_ERRORS = re.compile(
+    r"\b(ExpiredToken(Exception)?|InvalidToken|TokenRefreshRequired|InvalidAccessKeyId|InvalidClientTokenId|"
+    r"SignatureDoesNotMatch|AuthenticationFailed|RequestExpired|Request has expired|RequestTimeTooSkewed|"
+    r"RequestTimeout|Throttling(Exception)?)\b"
+)
+
+# pyarrow raises a plain OSError. The response to a HEAD request has no body, so an expired token is only a status 400.
+_ARROW_MESSAGES = re.compile(
+    r"AWS Error (NETWORK_CONNECTION|SERVICE_UNAVAILABLE|INTERNAL_FAILURE|SLOW_DOWN|THROTTLING|REQUEST_TIME|"
+    r"REQUEST_EXPIRED|INVALID_ACCESS_KEY_ID|INVALID_CLIENT_TOKEN_ID|SIGNATURE_DOES_NOT_MATCH)|"
+    rf"\(HTTP status 400\) during Head|AWS Error .*{_STORAGE_ERRORS.pattern}|"
+    r"google::cloud::Status\((UNAVAILABLE|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|INTERNAL|UNAUTHENTICATED)"
+)
+
+# A status in a message of pyarrow, or of urllib3's Retry, which requests uses too.
+_STATUS_IN_MESSAGE = re.compile(r"AWS Error \w+ \(HTTP status (\d+)\)|too many (\d+) error responses")
+
 # C extensions often raise a plain RuntimeError or OSError, which can only be recognized by its message.
 _ENVIRONMENT_MESSAGES = re.compile(
     "out of memory|(can't|cannot|failed to|unable to) allocate|insufficient memory|not enough memory|bad_alloc|"
     "can't start new thread|resource temporarily unavailable|too many open files|no space left on device|"
-    "input/output error|stale (nfs )?file handle|"
+    "input/output error|stale (nfs )?file handle|refreshed credentials are still expired|"
     "CUDA error|initialize CUDA|Numpy is not available|database( table)? is locked|disk is full|disk I/O error",
     re.IGNORECASE,
 )
 
 _ALARM = getattr(signal, "SIGALRM", None)  # Windows has no SIGALRM.
 _KILLED = -9  # The return code of a subprocess that received SIGKILL, typically from the out-of-memory killer.
-_TRANSIENT_HTTP_STATUSES = (408, 429, 500, 502, 503, 504)
+_ENVIRONMENT_STATUSES = (401, 407, 408, 429, 500, *range(502, 600))  # 501 means that the request is not supported.
 
 
 def is_bad_row(error: BaseException) -> bool:
@@ -54,7 +97,13 @@ def is_bad_row(error: BaseException) -> bool:
     The result is False if the exception or any of its causes is an environment error. The row would be readable in
     another run, so skipping it would lose valid data and make resuming nondeterministic.
     """
-    return not any(_is_environment_error(each) for each in _with_causes(error))
+    return not is_wrong_thread(error) and not any(_is_environment_error(each) for each in _with_causes(error))
+
+
+def is_wrong_thread(error: BaseException) -> bool:
+    """Report whether an exception was caused by using a SQLite connection outside the thread that opened it."""
+    from_sqlite = (each for each in _with_causes(error) if type(each).__module__ == "sqlite3")
+    return any("created in a thread" in str(each) for each in from_sqlite)
 
 
 def as_exception(error: BaseException) -> Exception:
@@ -99,25 +148,43 @@ def _is_environment_error(error: BaseException) -> bool:
         return True
     if isinstance(error, OSError) and error.errno in _ENVIRONMENT_ERRNOS:
         return True
-    return _has_transient_http_status(error) or _has_environment_message(error) or is_from_signal(error)
+    return _has_environment_response(error) or _has_environment_message(error) or is_from_signal(error)
 
 
 def _has_environment_class(error: BaseException) -> bool:
     """Report whether the name of the exception's class, or of a base class, indicates an environment error."""
     if isinstance(error, (ValueError, LookupError)):
         return False
-    return any(_ENVIRONMENT_CLASSES.search(kind.__name__) for kind in type(error).__mro__)
+    return any(
+        _ENVIRONMENT_CLASSES.search(kind.__name__) or kind.__name__ in _CLIENT_CLASSES.get(_package_of(kind), ())
+        for kind in type(error).__mro__
+    )
 
 
-def _has_transient_http_status(error: BaseException) -> bool:
-    """Report whether an exception from urllib, aiohttp, requests, httpx or botocore has a transient HTTP status."""
+def _package_of(kind: type) -> str:
+    return str(kind.__module__).partition(".")[0]
+
+
+def _has_environment_response(error: BaseException) -> bool:
+    """Report whether an error of urllib, aiohttp, requests, httpx or botocore shows an outage or bad credentials."""
     attributes = vars(error)
     response = attributes.get("response")
     if isinstance(response, dict):
-        return response.get("ResponseMetadata", {}).get("HTTPStatusCode") in _TRANSIENT_HTTP_STATUSES
-    status_attribute = "code" if isinstance(error, OSError) else "status"
-    status = getattr(response, "status_code", None) or attributes.get(status_attribute)
-    return isinstance(status, int) and status in _TRANSIENT_HTTP_STATUSES
+        status = response.get("ResponseMetadata", {}).get("HTTPStatusCode")
+        if status == 400 and attributes.get("operation_name") == "HeadObject":
+            return True  # This is how an expired token looks in a response without a body.
+        details = response.get("Error")
+        text = str(details.get("Code")) if isinstance(details, dict) else ""
+    else:
+        status_attribute = "code" if isinstance(error, OSError) else "status"
+        status = getattr(response, "status_code", None) or attributes.get(status_attribute)
+        body = getattr(response, "_content", None)  # The public attribute might read from the network.
+        text = body[:1024].decode("latin-1") if isinstance(body, bytes) else ""
+    if not isinstance(status, int):
+        return False
+    if status in (400, 403):
+        return _STORAGE_ERRORS.search(text) is not None
+    return status in _ENVIRONMENT_STATUSES
 
 
 def _has_environment_message(error: BaseException) -> bool:
@@ -126,9 +193,13 @@ def _has_environment_message(error: BaseException) -> bool:
     Only generic exception types are checked, because the messages of other types may quote the row's contents.
     """
     lacks_errno = isinstance(error, OSError) and error.errno is None
-    has_generic_type = isinstance(error, RuntimeError) or type(error).__module__ in ("cv2", "sqlite3")
+    has_generic_type = isinstance(error, RuntimeError) or _package_of(type(error)) in ("cv2", "sqlite3", "urllib3")
     if lacks_errno or has_generic_type or not isinstance(error, Exception):
-        return _ENVIRONMENT_MESSAGES.search(str(error)) is not None
+        message = str(error)
+        status = _STATUS_IN_MESSAGE.search(message)
+        if status and int(status[1] or status[2]) in _ENVIRONMENT_STATUSES:
+            return True
+        return bool(_ENVIRONMENT_MESSAGES.search(message) or _ARROW_MESSAGES.search(message))
     return False
 
 

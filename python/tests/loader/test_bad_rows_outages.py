@@ -1,0 +1,86 @@
+"""With real storage clients, outages and expired credentials stop a job, and a missing object is a bad row."""
+
+import http.server
+import io
+import threading
+
+import pytest
+
+from shardfeed._data.blame import is_bad_row
+
+
+class Failing(http.server.BaseHTTPRequestHandler):
+    """Answers /data/STATUS-CODE with that error, or hangs up if the status is 0."""
+
+    def do_GET(self):
+        status, code = self.path.rpartition("/")[2].split("-")
+        if int(status):
+            body = f"<Error><Code>{code}</Code><Message>failed</Message></Error>".encode()
+            self.send_response(int(status))
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            if self.command == "GET":
+                self.wfile.write(body)
+
+    do_HEAD = do_GET
+
+    def log_message(self, *args):
+        pass
+
+
+@pytest.fixture
+def url(monkeypatch):
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    with http.server.HTTPServer(("127.0.0.1", 0), Failing) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+def by_requests(url):
+    requests = pytest.importorskip("requests")
+    session = requests.Session()
+    retry = requests.adapters.Retry(1, status_forcelist=[404, 429, 503])
+    session.mount("http://", requests.adapters.HTTPAdapter(max_retries=retry))
+    return lambda key: session.get(f"{url}/data/{key}").raise_for_status()
+
+
+def by_httpx(url):
+    client = pytest.importorskip("httpx2").Client(trust_env=False)
+    return lambda key: client.get(f"{url}/data/{key}").raise_for_status()
+
+
+def s3_client(url):
+    config = pytest.importorskip("botocore.config").Config(retries={"total_max_attempts": 1})
+    keys = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
+    return pytest.importorskip("boto3").client("s3", "us-east-1", endpoint_url=url, config=config, **keys)
+
+
+def by_get_object(url):
+    client = s3_client(url)
+    return lambda key: client.get_object(Bucket="data", Key=key)
+
+
+def by_download(url):
+    client = s3_client(url)
+    return lambda key: client.download_fileobj("data", key, io.BytesIO())
+
+
+def by_pyarrow(url):
+    fs = pytest.importorskip("pyarrow.fs")
+    once = fs.AwsStandardS3RetryStrategy(max_attempts=1)
+    s3 = fs.S3FileSystem(
+        access_key="test", secret_key="test", region="us-east-1", endpoint_override=url, retry_strategy=once
+    )
+    return lambda key: s3.open_input_file(f"data/{key}")
+
+
+@pytest.mark.parametrize("client", [by_requests, by_httpx, by_get_object, by_download, by_pyarrow])
+def test_only_a_missing_object_is_a_bad_row(client, url):
+    get = client(url)
+    missing = ["404-NoSuchKey", "403-AccessDenied"]
+    for key in [*missing, "0-", "503-SlowDown", "500-InternalError", "502-", "504-", "429-", "400-ExpiredToken"]:
+        with pytest.raises(Exception) as raised:
+            get(key)
+        assert is_bad_row(raised.value) == (key in missing), raised.value
