@@ -187,7 +187,8 @@ def _for_waiting_dataset(report: Report, setup: Setup) -> str:
     if queued_rows > threads:
         return (
             f"try read_ahead(threads={2 * threads}) or more workers, and check that all reads are in the decorated "
-            "method. If that does not help, storage is the bottleneck"
+            "method. More threads cannot help if the method holds a lock, as h5py does. If more workers do not help "
+            "either, storage is the bottleneck"
         )
     problem = f"each worker has only {queued_rows} rows queued, "
     if queued_rows < threads:

@@ -9,7 +9,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from .channel import Channel
-from .context import CURRENT_ROW, CURRENT_TICKET, MUST_EXIT, NO_ROW, Status, Task
+from .context import CURRENT_ROW, CURRENT_TICKET, MUST_EXIT, NO_ROW, READS_AHEAD, Status, Task
+from .read_ahead.report import RULE
 from .shared_memory import Inbox
 from .template_child import TemplateChild, is_running
 
@@ -95,6 +96,13 @@ class Worker:
         was_importing = has_sent_nothing and self.method != "fork"
         if may_have_raised and was_importing:
             return REIMPORT_ADVICE % self.method
+        reads_ahead = self.status is not None and self.status[READS_AHEAD]
+        if reads_ahead and exit_code != -signal.SIGTERM:
+            return (
+                f"See the worker's output above. The worker was reading ahead in background threads. {RULE} Some "
+                "libraries, such as netCDF4, crash in threads even if each call opens its own file. Remove the "
+                "decorator to check whether the threads are the cause, because num_workers=0 still uses them."
+            )
         return "See the worker's output above, or set num_workers=0 to debug the problem."
 
 

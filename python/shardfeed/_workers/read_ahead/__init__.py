@@ -12,10 +12,13 @@ For example, a worker has been given the batches [7, 2, 5] and [0, 9, 4], and __
  2. __getitem__(7) calls self.read(7). This first call runs directly, so a client or database that the Dataset opens
     lazily is opened once. It also confirms that the Dataset passes its own index to the method.
  3. The other five Reads go to a ThreadPool (threads.py), oldest first.
- 4. __getitem__(2) calls self.read(2), which waits for that Read, and returns its value or raises its exception.
+ 4. __getitem__(2) calls self.read(2), which waits for that Read, and returns its value.
     Meanwhile, the Scheduler plans the batches that the worker receives.
  5. When a batch ends, its unused Reads are dropped, and a ReadAheadReport (report.py) is sent to the training process
     with the batch. The loader's ReadAheadTotals turn the reports into statistics and warnings.
+
+A method may break the rule that it be thread-safe. So a call that fails in a thread is repeated alone in the reader's
+thread, and check.py compares repeated reads of a few rows. If either shows a problem, the method runs directly.
 
 
 Invariants

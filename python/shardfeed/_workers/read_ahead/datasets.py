@@ -40,13 +40,15 @@ class MarkedDatasets:
             except Exception:  # the row is invalid, and __getitem__ will raise the program's own error
                 return
 
-    def _search(self, dataset: UserDataset, marks_by_class: dict[type, list[Mark]]) -> None:
+    def _search(self, dataset: UserDataset, marks_by_class: dict[type, dict[str, Mark]]) -> None:
         """Record the marked methods of a Dataset and of all that it wraps. marks_by_class is a cache."""
         kind = type(dataset)
         if kind not in marks_by_class:
             marks_by_class[kind] = marks_of(kind)
-        if marks_by_class[kind]:
-            self._marks[id(dataset)] = marks_by_class[kind]
+        # An instance can override a method too, as in self.read = functools.cache(self.read).
+        marks = [mark for name, mark in marks_by_class[kind].items() if name not in getattr(dataset, "__dict__", ())]
+        if marks:
+            self._marks[id(dataset)] = list(dict.fromkeys(marks))  # a method may have two names
             self._found.append(dataset)
         for inner in inner_datasets(dataset):
             self._search(inner, marks_by_class)

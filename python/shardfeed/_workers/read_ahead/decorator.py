@@ -14,7 +14,7 @@ from ..._options.checks import integer
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 
 _DEFAULT_THREADS = 16
-_ATTRIBUTE = "_shardfeed_read_ahead"  # functools.wraps copies it, so a method stays marked under other decorators
+_ATTRIBUTE = "_shardfeed_read_ahead"  # functools.wraps copies it, so the wrappers of other decorators have it too
 
 
 class Mark(NamedTuple):
@@ -31,6 +31,9 @@ class CallHandler(Protocol):
 
     def call(self, mark: Mark, dataset: Any, index: Any) -> object:
         """Return the result of a marked method."""
+
+    def count_unpredicted(self, mark: Mark) -> None:
+        """Count a call that could not be read ahead because of its arguments."""
 
 
 class _ThisThread(threading.local):
@@ -66,6 +69,9 @@ def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any
     on a shared file handle, which makes concurrent calls get each other's bytes. Open the file in each call, or use
     os.pread. Use random numbers only in __getitem__, never in the decorated method.
 
+    read_ahead must be the outermost decorator. To detect a method that isn't thread-safe, the loader reads a few early
+    rows again, and repeats a call that failed in a thread.
+
     The first call on each Dataset runs alone, so it can safely create a client lazily. Calls with a different index or
     with additional arguments are not prefetched. The decorator has no effect under PyTorch's own DataLoader, or when
     you index the Dataset directly.
@@ -85,11 +91,18 @@ def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any
     return marked
 
 
-def marks_of(kind: type) -> list[Mark]:
-    """Return the marks of a class's methods, except those that a subclass overrides."""
+def marks_of(kind: type) -> dict[str, Mark]:
+    """Return the marks of a class's methods by name, except those that are overridden or wrapped.
+
+    The threads call Mark.method, so they would bypass a decorator above read_ahead, such as a lock or a cache.
+    """
     attributes = {name: value for base in reversed(kind.__mro__) for name, value in vars(base).items()}
-    marks = (getattr(value, _ATTRIBUTE, None) for value in attributes.values() if inspect.isroutine(value))
-    return list(dict.fromkeys(mark for mark in marks if isinstance(mark, Mark)))  # a method may have two names
+    found = {name: getattr(value, _ATTRIBUTE, None) for name, value in attributes.items() if inspect.isroutine(value)}
+    marks = {name: mark for name, mark in found.items() if isinstance(mark, Mark)}
+    wrapped = [
+        mark for name, mark in marks.items() if getattr(attributes[name], "__wrapped__", None) is not mark.method
+    ]
+    return {name: mark for name, mark in marks.items() if mark not in wrapped}
 
 
 def _new_mark(method: object, threads: int) -> Mark:
@@ -127,6 +140,7 @@ def _call(method: Callable[..., Any], mark: Mark, args: tuple[object, ...], kwar
             return scheduler.call(mark, args[0], args[1])
         if len(args) == 1 and list(kwargs) == [mark.index_name]:  # dataset.read(index=7)
             return scheduler.call(mark, args[0], kwargs[mark.index_name])
+        scheduler.count_unpredicted(mark)
     return method(*args, **kwargs)
 
 

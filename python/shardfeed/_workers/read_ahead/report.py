@@ -12,20 +12,34 @@ HIDDEN = (
     "@read_ahead has no effect on {name}, because the loader cannot predict which indices it will be called with. "
     "Only methods of the loader's map-style Dataset are read ahead, including Datasets inside a Subset or "
     "ConcatDataset. If a different class wraps the Dataset or overrides {name}, move the read into a method of that "
-    "class, and decorate that method instead."
+    "class, and decorate that method instead. If the method has other decorators, @read_ahead must be the outermost "
+    "one, so write it above them."
 )
 USES_RANDOM = (
     "{name} is decorated with @read_ahead, but it uses {source}. Decorated methods run in background threads in no "
     "fixed order, so random numbers would make the batches nondeterministic. Move the random operations into "
     "__getitem__. Read-ahead is disabled for this method while it uses random numbers."
 )
+RULE = "A method decorated with @read_ahead must be thread-safe, and its result must depend only on the index."
+_DISABLED = (
+    f"{RULE} Check whether its calls share a file handle, a connection or other state. The worker has stopped reading "
+    "this method ahead, but rows that it has already loaded may be wrong."
+)
+FAILS_IN_THREADS = "{name} raised {error} in a background thread, but succeeded when it was called alone. " + _DISABLED
+RESULTS_DIFFER = "{name} returned different results for the same index in background threads. " + _DISABLED
+_UNPREDICTED = (
+    "Most calls of {name} were not read ahead, because @read_ahead only prefetches one call per sample, with the index "
+    "that __getitem__ received as the only argument. If a sample needs several frames or files, read them all in that "
+    "call."
+)
 _UNUSED = (
     "Most results that @read_ahead prefetched for {name} were not used, because __getitem__ did not call the method "
     "with the index that it received. Pass that index unchanged as the only argument, and look up the file or key "
-    "inside {name}. If the method is rarely needed, remove the decorator."
+    "inside {name}. If a sample needs several frames or files, read them all in that call. If the method is rarely "
+    "needed, remove the decorator."
 )
 
-# Warn when unused results outnumber used results by this margin, which is unlikely to happen by chance.
+# Warn when unused results or unpredicted calls outnumber used results by this margin, which is unlikely by chance.
 _UNUSED_MARGIN = 16
 
 
@@ -40,6 +54,7 @@ class ReadAheadReport:
     threads: int = 0  # the highest thread limit of any method
     used: Counter[str] = field(default_factory=Counter)  # predicted calls that __getitem__ made
     unused: Counter[str] = field(default_factory=Counter)  # predicted calls that __getitem__ never made
+    unpredicted: Counter[str] = field(default_factory=Counter)  # calls with other indices or arguments
     in_threads: int = 0  # used calls that ran in a background thread
     ready: int = 0  # background calls that finished before their result was needed
     warnings: set[str] = field(default_factory=set)
@@ -53,6 +68,8 @@ class ReadAheadTotals:
         self.batch_rows = 0  # the size of the largest batch
         self._used: Counter[str] = Counter()
         self._unused: Counter[str] = Counter()
+        self._unpredicted: Counter[str] = Counter()
+        self._mispredicted: dict[str, str] = {}  # the one warning about each method's arguments
         self._in_threads = self._ready = 0
         self._warned: set[str] = set()
 
@@ -64,21 +81,25 @@ class ReadAheadTotals:
         self.batch_rows = max(self.batch_rows, report.rows)
         self._used += report.used
         self._unused += report.unused
+        self._unpredicted += report.unpredicted
         self._in_threads += report.in_threads
         self._ready += report.ready
-        mostly_unused = [name for name in report.unused if self._unused[name] >= self._used[name] + _UNUSED_MARGIN]
-        warnings = report.warnings | {_UNUSED.format(name=name) for name in mostly_unused}
+        for name in {*report.unused, *report.unpredicted} - self._mispredicted.keys():
+            used, unused = self._used[name], self._unused[name]
+            if max(unused, self._unpredicted[name]) >= used + _UNUSED_MARGIN:
+                self._mispredicted[name] = (_UNUSED if unused > used else _UNPREDICTED).format(name=name)
+        warnings = report.warnings.union(self._mispredicted.values())
         for warning in sorted(warnings - self._warned):
             self._warned.add(warning)
             warn(warning)
 
     @property
     def is_ineffective(self) -> bool:
-        """Whether a warning was issued, and at most half of the predicted calls were served by background threads."""
-        predicted = sum(self._used.values()) + sum(self._unused.values())
-        return bool(self._warned) and self._in_threads <= predicted / 2
+        """Whether a warning was issued, and at most half of the calls were served by background threads."""
+        calls = sum((self._used + (self._unused | self._unpredicted)).values())  # | takes the larger count
+        return bool(self._warned) and self._in_threads <= calls / 2
 
     def summary(self) -> dict[str, Any] | None:
         """Return the value of the key read_ahead in stats()."""
-        reads = sum(self._used.values())
+        reads = sum((self._used + self._unpredicted).values())
         return {"threads": self.threads, "reads": reads, "ready_share": self._ready / reads} if reads else None

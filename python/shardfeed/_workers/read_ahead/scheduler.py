@@ -7,28 +7,35 @@ a Read, which consists of a Dataset, a decorated method (described by a Mark) an
 
 A method's first call runs in the reader's own thread. If it succeeds without using random numbers, the method is
 "approved": its other Reads are started in background threads, and so are all that are planned later.
+If it turns out not to be thread-safe, it is "disabled", and runs directly from then on.
 """
 
 from __future__ import annotations
 
+import math
 import operator
-from collections.abc import Callable, Iterable, Sized
+import time
+from collections.abc import Callable, Iterable, Iterator, Sized
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
 from ..._base.hints import Index, UserDataset
+from ..._data.blame import is_bad_row, is_wrong_thread
 from ..._data.holdout import Holdout
 from ..._random.seeds import seed_uses
 from ..._random.states import States, get_states
 from ..._random.threads import owns_generators
-from ..context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, row_in_status
+from ..context import CURRENT_ROW, MUST_EXIT, NO_ROW, READS_AHEAD, WorkerContext, row_in_status
+from .check import RepeatCheck
 from .datasets import MarkedDatasets
 from .decorator import CallHandler, Mark, this_thread
 from .plan import Method, Plan, Read, is_integer, key_of
-from .report import HIDDEN, USES_RANDOM, ReadAheadReport
-from .threads import Call, ThreadPool
+from .report import FAILS_IN_THREADS, HIDDEN, RESULTS_DIFFER, RULE, USES_RANDOM, ReadAheadReport
+from .threads import Call, Gate, ThreadPool
 
 _POLL_SECONDS = 0.05  # how often a waiting worker looks for new tasks, and for the order to exit
+_PAUSE_SECONDS = 10  # how long a pause waits for the running calls, since one that no batch needs may hang forever
 
 
 class Scheduler:
@@ -54,6 +61,9 @@ class Scheduler:
         self._report: ReadAheadReport | None = None  # the current batch's report, created on first use
         self._outer_scheduler: CallHandler | None = None  # restored after the batch, in case loaders are nested
         self._pools: dict[Mark, ThreadPool] = {}
+        self._gate = Gate()  # shared by the pools, because two methods may use the same handle
+        self._checks: dict[Mark, RepeatCheck] = {}
+        self._disabled: dict[Mark, str] = {}  # the warning for each method that is not thread-safe
         self._approved: set[Method] = set()  # the methods that may run in background threads
         self._called_with_int: set[Method] = set()  # the methods that __getitem__ calls with int(index)
 
@@ -63,6 +73,8 @@ class Scheduler:
         this_thread.scheduler = self  # the decorator now forwards calls to self.call
         self._task = task
         if self._datasets:  # true if any Dataset has a marked method
+            for mark, check in self._checks.items():
+                check.start(self._pools[mark])
             self._update_plans()
 
     def end_batch(self) -> ReadAheadReport | None:
@@ -72,6 +84,7 @@ class Scheduler:
         if plan is not None:
             report = self._current_report()
             report.rows = plan.rows
+            report.warnings.update(self._disabled.values())  # in every batch, because a failed batch has no report
             unused_reads = plan.drop()
             report.unused.update(read.mark.name for read in unused_reads)
         finished_report = self._report
@@ -81,6 +94,8 @@ class Scheduler:
 
     def close(self) -> None:
         """Let the threads end, without waiting for them."""
+        for check in self._checks.values():
+            check.cancel()
         for pool in self._pools.values():
             pool.close()
 
@@ -97,10 +112,17 @@ class Scheduler:
         method = id(dataset), mark
         read = current_plan.take(method, index)
         if read is None:  # the call was not predicted
+            self.count_unpredicted(mark)
             return self._call_directly(mark, dataset, index)
 
         report.used[mark.name] += 1
         report.threads = max(report.threads, mark.threads)
+        check = self._checks.get(mark)
+        if check is not None and check.has_failed():
+            with self._paused(read.row):
+                self._disable(read, RESULTS_DIFFER.format(name=mark.name))
+        if mark in self._disabled:
+            return self._call_directly(mark, dataset, index)
         if read.call is None:  # the Read has not started, normally because the method is not approved yet
             return self._call_first(read, index)
 
@@ -110,7 +132,52 @@ class Scheduler:
             report.ready += 1
         else:
             self._wait(read.call, read.row)
-        return read.call.take_result()
+        try:
+            value = read.call.take_result()
+        except BaseException as error:
+            if not is_bad_row(error) and not is_wrong_thread(error):  # such as an outage
+                raise
+            error_name = type(error).__name__
+        else:
+            if check is not None:
+                check.add(self._function_of(read))
+            return value
+        return self._repeat_alone(read, error_name)
+
+    def count_unpredicted(self, mark: Mark) -> None:
+        """Count a call that could not be read ahead because of its arguments."""
+        plan = self._plans.get(id(self._task))
+        if plan is not None and plan.rows:  # otherwise nothing was predicted, whatever the arguments
+            report = self._current_report()
+            report.unpredicted[mark.name] += 1
+            report.threads = max(report.threads, mark.threads)
+
+    def _repeat_alone(self, read: Read, error_name: str) -> object:
+        """Repeat a call that failed in a thread. If the row is really bad, this raises its exception again."""
+        with self._paused(read.row):
+            value = self._call_directly(read.mark, read.dataset, read.index)
+            self._disable(read, FAILS_IN_THREADS.format(name=read.mark.name, error=error_name))
+        return value
+
+    @contextmanager
+    def _paused(self, row: Index) -> Iterator[None]:
+        """Let the running background calls finish, and start no others during the block."""
+        with self._gate.closed():
+            self._wait(self._gate, row, _PAUSE_SECONDS)
+            yield
+
+    def _disable(self, current: Read, warning: str) -> None:
+        """Stop reading a method ahead, and discard its results. current is the Read that has just left its Plan."""
+        mark = current.mark
+        self._disabled[mark] = warning
+        if mark in self._checks:
+            self._checks.pop(mark).cancel()
+        self._approved = {(dataset_id, other) for dataset_id, other in self._approved if other != mark}
+        planned = (read for plan in self._plans.values() for reads in plan.reads.values() for read in reads)
+        for read in (current, *planned):
+            if read.mark == mark and read.call is not None:
+                read.call.cancel()
+                read.call = None
 
     def _current_report(self) -> ReadAheadReport:
         if self._report is None:
@@ -148,9 +215,14 @@ class Scheduler:
         if read.method in self._called_with_int and is_integer(read.index):
             read.index = operator.index(read.index)
         if mark not in self._pools:
-            self._pools[mark] = ThreadPool(mark.threads)
-        function = partial(self._holdout.call_in_thread, mark.method, read.dataset, read.index)
-        read.call = self._pools[mark].submit(function)
+            self._pools[mark] = ThreadPool(mark.threads, self._gate)
+            self._context.status[READS_AHEAD] = 1
+            if mark.threads > 1:
+                self._checks[mark] = RepeatCheck()
+        read.call = self._pools[mark].submit(self._function_of(read))
+
+    def _function_of(self, read: Read) -> Callable[[], object]:
+        return partial(self._holdout.call_in_thread, read.mark.method, read.dataset, read.index)
 
     def _call_first(self, read: Read, index: Index) -> object:
         """Run a method's first call in this thread. Then approve the method, and start its other Reads.
@@ -180,16 +252,24 @@ class Scheduler:
         this_thread.scheduler = None
         try:
             return mark.method(dataset, index)
+        except Exception as error:
+            if self._pools and is_wrong_thread(error):
+                raise RuntimeError(
+                    f"{mark.name} used a SQLite connection that another thread had opened. {RULE} Open one connection "
+                    "per thread, for example with threading.local()."
+                ) from error
+            raise
         finally:
             this_thread.scheduler = self
 
-    def _wait(self, call: Call, row: Index) -> None:
-        """Wait for a call. Publish its row in the worker's status meanwhile, so that a timeout error can name it."""
+    def _wait(self, calls: Call | Gate, row: Index, seconds: float = math.inf) -> None:
+        """Wait for calls. Publish the row in the worker's status meanwhile, so that a timeout error can name it."""
         status = self._context.status
         previous_row = status[CURRENT_ROW]
         if previous_row == NO_ROW:  # otherwise the reader has already published the row that it is loading
             status[CURRENT_ROW] = row_in_status(row)
-        while not call.wait(_POLL_SECONDS):
+        deadline = time.monotonic() + seconds
+        while not calls.wait(_POLL_SECONDS) and time.monotonic() < deadline:
             if status[MUST_EXIT]:
                 raise SystemExit
             self._update_plans()

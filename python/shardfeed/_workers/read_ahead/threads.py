@@ -6,8 +6,8 @@ concurrent.futures is unsuitable, because Python joins its threads at exit, so o
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from queue import SimpleQueue
 
 from ..._random.threads import READ_AHEAD_THREAD
@@ -52,19 +52,61 @@ class Call:
             self._error = None  # avoids a reference cycle through the traceback
 
 
+class Gate:
+    """Lets the reader's thread pause the background calls, so that it can make a call alone."""
+
+    def __init__(self) -> None:
+        self._changed = threading.Condition()
+        self._is_open = True
+        self._running: set[int] = set()  # the threads that are in a call
+
+    def run(self, call: Call) -> None:
+        """Run a call as soon as the gate is open."""
+        with self._changed:
+            while not self._is_open:
+                self._changed.wait()
+            self._running.add(threading.get_ident())
+        call.run()
+        del call  # avoids a reference cycle through the traceback of its error
+        with self._changed:
+            self._running.discard(threading.get_ident())
+            self._changed.notify_all()
+
+    @contextmanager
+    def closed(self) -> Iterator[None]:
+        """Keep new calls from starting."""
+        try:
+            with self._changed:
+                self._is_open = False
+            yield
+        finally:
+            with self._changed:
+                self._is_open = True
+                self._running.clear()  # a call that is still running may hang, so don't wait for it again
+                self._changed.notify_all()
+
+    def wait(self, seconds: float) -> bool:
+        """Wait up to `seconds`, and report whether all running calls have finished."""
+        with self._changed:
+            return self._changed.wait_for(lambda: not self._running, seconds)
+
+
 class ThreadPool:
     """Runs Calls in the order of their submission, on daemon threads that start as they are needed."""
 
-    def __init__(self, max_threads: int) -> None:
+    def __init__(self, max_threads: int, gate: Gate) -> None:
         self.threads = 0  # the number of threads started so far
         self._max_threads = max_threads
+        self._gate = gate
         self._queue: SimpleQueue[Call | None] = SimpleQueue()  # None ends a thread
 
     def submit(self, function: Callable[[], object]) -> Call | None:
         """Queue a call. Return None if the system allows no thread at all."""
         if self.threads < self._max_threads:
             with suppress(RuntimeError):  # "can't start new thread"
-                threading.Thread(target=_work, args=(self._queue,), name=READ_AHEAD_THREAD, daemon=True).start()
+                threading.Thread(
+                    target=_work, args=(self._queue, self._gate), name=READ_AHEAD_THREAD, daemon=True
+                ).start()
                 self.threads += 1
         if not self.threads:
             return None
@@ -79,7 +121,7 @@ class ThreadPool:
         self.threads = 0
 
 
-def _work(queue: SimpleQueue[Call | None]) -> None:
+def _work(queue: SimpleQueue[Call | None], gate: Gate) -> None:
     while (call := queue.get()) is not None:
-        call.run()
+        gate.run(call)
         del call  # an idle thread must not keep a result or the Dataset alive
