@@ -164,7 +164,6 @@ class Loader:
     _informed = False  # whether a state was loaded, or the program was warned that there is none
     _offered: Optional[Mapping[str, Any]] = None  # a Stream's state from the checkpoint of a framework, until it is used
     _warned_of_one_state = False  # in a distributed checkpoint
-    _warned_of_unsharded = False  # whether batches() has warned that the sampler does not shard the data
 
     @arguments.noting_keywords
     def __init__(
@@ -329,7 +328,19 @@ class Loader:
         """
         check_inherits(self, Loader, "__iter__")
         self._locate_for_reading()
-        return numbered.batches(self, *start_and_count(start, stop))
+        self._reader.source = self._reader.source.with_collate_fn(self.collate_fn)
+        parts = numbered.LoaderParts(
+            self._reader,
+            self._runner,
+            self._own,
+            self._position,
+            self._times,
+            move=self._mover,
+            collate=self._batch_finisher(),
+            note_step=partial(setattr, self, "_step"),
+            has_deferred_skip=lambda: self._count is not None and bool(self._count.skip or self._count.skipped),
+        )
+        return numbered.batches(parts, *start_and_count(start, stop))
 
     def epoch(self, epoch: int, skip: int = 0) -> Iterator[Any]:
         """Return the batches of an epoch without the first skip.

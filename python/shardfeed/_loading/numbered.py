@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from .._base.warning import warn
 from .._batches.step import Step
@@ -17,28 +17,39 @@ from .._running.lifetime import Loop
 from .._running.numbered.delivery import deliver
 from .._running.numbered.epochs import UNSHARDED
 from .._running.numbered.refusals import Refusal, check_dataset
-from .._running.stats import are_shown
+from .._running.stats import Times, are_shown
 from . import status
+from .position import Position
 from .reader import Reader, has_streams
 from .runner import Runner
 from .sampler import OwnSampler
-
-if TYPE_CHECKING:
-    from .loader import Loader
 
 _Item = TypeVar("_Item")
 _Batches = Generator[tuple[Step, Any], None, None]
 
 
-def batches(loader: Loader, start: int, count: int | None) -> Loop:
+class LoaderParts(NamedTuple):
+    """What one call of Loader.batches uses of its Loader."""
+
+    reader: Reader
+    runner: Runner | None  # runs the user's code, if there is any
+    sampler: OwnSampler | None
+    position: Position
+    times: Times
+    move: Callable[..., Iterator[tuple[Step, Any]]] | None  # moves batches to their device
+    collate: Callable[[Any], Any] | None  # applies the collate_fn of a Loader over files
+    note_step: Callable[[Step], None]  # receives each step that the training loop gets
+    has_deferred_skip: Callable[[], bool]  # reports whether a skip waits for the next iteration: see counting.py
+
+
+def batches(loader: LoaderParts, start: int, count: int | None) -> Loop:
     """Return `count` batches from number `start` on. If count is None, they are endless."""
-    reader, times = loader._reader, loader._times
-    runner = None if loader._runner is None else loader._runner.for_numbered_batches()
+    reader, times = loader.reader, loader.times
+    runner = None if loader.runner is None else loader.runner.for_numbered_batches()
     _check_data(reader)
     _check_request(loader, runner)
-    reader.source = reader.source.with_collate_fn(loader.collate_fn)
-    if loader._own is not None:
-        steps = times.sampled(itertools.islice(_custom_steps(loader, loader._own, start), count))
+    if loader.sampler is not None:
+        steps = times.sampled(itertools.islice(_custom_steps(loader, loader.sampler, start), count))
         read = reader.batches_of(steps) if runner is None else runner.batches(reader, 0, steps, times)
     elif runner is not None:
         read = runner.batches(reader, 0, _across_epochs(reader.steps, reader.table["batches"], start, count), times)
@@ -61,10 +72,9 @@ def _check_data(reader: Reader) -> None:
     check_dataset(reader.source.dataset)
 
 
-def _check_request(loader: Loader, runner: Runner | None) -> None:
+def _check_request(loader: LoaderParts, runner: Runner | None) -> None:
     """Check what can change between two batches."""
-    has_deferred_skip = loader._count is not None and (loader._count.skip or loader._count.skipped)
-    if loader._position.is_set_by_program() or has_deferred_skip:
+    if loader.position.is_set_by_program() or loader.has_deferred_skip():
         raise Refusal.PENDING_POSITION.error()
     if runner is not None and not owns_generators() and not runner.wants_workers():
         raise Refusal.OTHER_THREAD.error()
@@ -86,12 +96,12 @@ def _across_epochs(
         skip = 0
 
 
-def _custom_steps(loader: Loader, own: OwnSampler, start: int) -> Iterator[Step]:
+def _custom_steps(loader: LoaderParts, own: OwnSampler, start: int) -> Iterator[Step]:
     """Return the steps of a custom sampler from number `start` on."""
-    reader = loader._reader
+    reader = loader.reader
     epochs = own.epochs(reader.source.dataset, reader.request["Seed"])
-    if not loader._warned_of_unsharded and not epochs.is_sharded(reader.table["rows"], reader.place.world_size):
-        loader._warned_of_unsharded = True
+    if not own.has_warned_of_sharding and not epochs.is_sharded(reader.table["rows"], reader.place.world_size):
+        own.has_warned_of_sharding = True
         warn(UNSHARDED)
     rows_if_skip_bad = reader.table["rows"] if reader.source.skip_bad else 0
     numbered = epochs.batches(
@@ -103,20 +113,19 @@ def _custom_steps(loader: Loader, own: OwnSampler, start: int) -> Iterator[Step]
 
 
 def _moved_and_collated(
-    loader: Loader, read: _Batches, next_is_ready: Callable[[], bool]
+    loader: LoaderParts, read: _Batches, next_is_ready: Callable[[], bool]
 ) -> Generator[Any, None, None]:
     """Yield each batch on its device, after the Loader's collate_fn."""
-    reader, times = loader._reader, loader._times
-    loader._position.save_check.note_numbered_batches()
+    reader, times = loader.reader, loader.times
+    loader.position.save_check.note_numbered_batches()
     resumes.positioned.add(times)  # the program has named the position, so a framework need not restore one
-    finish = loader._batch_finisher()
     with closing(read):
-        for step, batch in read if loader._mover is None else loader._mover(read, next_is_ready):
-            loader._step = step  # for loader.samples and similar attributes
+        for step, batch in read if loader.move is None else loader.move(read, next_is_ready):
+            loader.note_step(step)
             if times.batches == 0 and are_shown():
-                stats = partial(status.stats_of, reader, loader._runner, times)
-                times.show_first(loader, status.name_in_stats(reader), reader.place.rank, stats)
-            yield batch if finish is None else _call_with_seeds(finish, batch, step, reader)
+                stats = partial(status.stats_of, reader, loader.runner, times)
+                times.show_first(loader.position, status.name_in_stats(reader), reader.place.rank, stats)
+            yield batch if loader.collate is None else _call_with_seeds(loader.collate, batch, step, reader)
             del batch  # lets the batch buffer be reused
 
 

@@ -29,6 +29,8 @@ _MAX_NESTED = 16  # the maximum number of nested samplers to inspect
 class OwnSampler:
     """Wraps a custom sampler. size is the batch size, or None if the sampler is a batch sampler."""
 
+    has_warned_of_sharding = False  # whether Loader.batches has warned that the sampler does not shard the data
+
     def __init__(self, sampler: Any, size: int | None, drop_last: bool) -> None:
         if not isinstance(sampler, Iterable):
             raise TypeError(f"The sampler must be an iterable of indices, but got {type(sampler).__name__}.")
