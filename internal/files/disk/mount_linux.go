@@ -37,6 +37,8 @@ var fusePrograms = map[string]Mount{
 	"gcsfuse":       {Remote: true, FUSE: true, Bucket: true, Copy: true},
 	"s3fs":          {Remote: true, FUSE: true, Bucket: true}, // it keeps a copy of each open file itself
 	"mountpoint-s3": {Remote: true, FUSE: true, Bucket: true},
+	"goofys":        {Remote: true, FUSE: true, Bucket: true},
+	"geesefs":       {Remote: true, FUSE: true, Bucket: true},
 	"blobfuse2":     {Remote: true, FUSE: true, Bucket: true, Blobfuse: true},
 }
 

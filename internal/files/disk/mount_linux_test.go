@@ -67,6 +67,8 @@ func TestKindsOfMounts(t *testing.T) {
 		"fuse.rclone :s3:data":    {Remote: true, FUSE: true, Bucket: true, Copy: true, MayHideTimes: true},
 		"fuse.gcsfuse s3fs":       copiedBucket,
 		"fuse.s3fs s3fs":          bucket,
+		"fuse.goofys data":        bucket,
+		"fuse.geesefs data":       bucket,
 		"fuse mountpoint-s3":      bucket,
 		"fuse blobfuse2":          {Remote: true, FUSE: true, Bucket: true, Blobfuse: true},
 	} {

@@ -1,6 +1,7 @@
 package format
 
 import (
+	"bufio"
 	"bytes"
 	"compress/zlib"
 	"encoding/binary"
@@ -21,7 +22,7 @@ type decompressor func(io.Reader) (io.ReadCloser, error)
 func decompressorOf(head []byte) decompressor {
 	switch {
 	case IsGzip(head):
-		return func(in io.Reader) (io.ReadCloser, error) { return gzip.NewReader(in) }
+		return newGzipReader
 	case len(head) > 1 && head[0] == 0x78 && bytes.IndexByte([]byte{0x01, 0x5e, 0x9c, 0xda}, head[1]) >= 0:
 		return zlib.NewReader
 	case isZstd(head):
@@ -30,11 +31,63 @@ func decompressorOf(head []byte) decompressor {
 			if err != nil {
 				return nil, err
 			}
-			return zstdReader{z.IOReadCloser()}, nil
+			return &zstdReader{ReadCloser: z.IOReadCloser(), in: in}, nil
 		}
 	}
 	return nil
 }
+
+// tarRecord is the size to a multiple of which bsdtar pads its standard output, after compressing it.
+const tarRecord = 10240
+
+// isPadding reads the rest of a file, and reports whether it is some zeros, but fewer than tarRecord.
+// More zeros suggest an interrupted download into a preallocated file.
+func isPadding(in io.Reader) bool {
+	rest, err := io.ReadAll(io.LimitReader(in, tarRecord))
+	isShort := len(rest) > 0 && len(rest) < tarRecord
+	return err == nil && isShort && len(bytes.TrimLeft(rest, "\x00")) == 0
+}
+
+// gzipReader reads all members of a gzip file, and accepts padding after the last one.
+type gzipReader struct {
+	member *gzip.Reader
+	in     *bufio.Reader
+	err    error
+}
+
+func newGzipReader(in io.Reader) (io.ReadCloser, error) {
+	buffered := bufio.NewReader(in)
+	member, err := gzip.NewReader(buffered)
+	if err != nil {
+		return nil, err
+	}
+	return &gzipReader{member: member, in: buffered}, nil
+}
+
+func (z *gzipReader) Read(b []byte) (n int, _ error) {
+	for n == 0 && len(b) > 0 && z.err == nil {
+		z.member.Multistream(false)
+		if n, z.err = z.member.Read(b); z.err == io.EOF {
+			z.err = z.nextMember()
+		}
+	}
+	return n, z.err
+}
+
+// nextMember reads the header of the next member, or returns io.EOF if there is none.
+func (z *gzipReader) nextMember() error {
+	switch next, err := z.in.Peek(1); {
+	case err != nil:
+		return err
+	case next[0] != 0:
+		return z.member.Reset(z.in)
+	case isPadding(z.in):
+		return io.EOF
+	}
+	return gzip.ErrHeader
+}
+
+func (z *gzipReader) Close() error { return z.member.Close() }
 
 // IsGzip reports whether a file begins like gzip.
 func IsGzip(head []byte) bool { return bytes.HasPrefix(head, []byte{0x1f, 0x8b}) }
@@ -55,11 +108,21 @@ const maxWindow = 1 << 30
 var errWindow = errors.New("cannot decompress the file because its zstd window is larger than 1 GiB; " +
 	"recompress it with the default settings: zstd -dc --long=31 old.zst | zstd -o new.zst")
 
-// zstdReader explains the error for a large window.
-type zstdReader struct{ io.ReadCloser }
+// zstdReader explains the error for a large window, and accepts padding after the last frame.
+type zstdReader struct {
+	io.ReadCloser
+	in    io.Reader
+	ended bool // whether the padding was read
+}
 
-func (z zstdReader) Read(b []byte) (int, error) {
+func (z *zstdReader) Read(b []byte) (int, error) {
 	n, err := z.ReadCloser.Read(b)
+	if errors.Is(err, zstd.ErrMagicMismatch) && z.in != nil {
+		z.ended, z.in = isPadding(z.in), nil
+	}
+	if z.ended {
+		return n, io.EOF
+	}
 	if errors.Is(err, zstd.ErrWindowSizeExceeded) || errors.Is(err, zstd.ErrDecoderSizeExceeded) {
 		err = errWindow
 	}

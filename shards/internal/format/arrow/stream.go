@@ -40,8 +40,15 @@ func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, e
 		return nil, 0, 0, errors.New("the Arrow footer is missing or corrupt, probably because the file is truncated " +
 			"or the writer was not closed; copy or write the file again")
 	}
+	const maxAlignment = 64 // Rust's writer pads the magic bytes with zeros, up to its alignment
+	for begin = 8; binary.LittleEndian.Uint32(first[8:]) == 0 && begin < min(maxAlignment, end-8); {
+		begin += 8
+		if _, err := r.ReadAt(first[8:], begin); err != nil {
+			return nil, 0, 0, err
+		}
+	}
 	if binary.LittleEndian.Uint32(first[8:]) >= 32 { // a length, or what is before one; else the offset of the schema's table
-		return nil, 8, end, nil
+		return nil, begin, end, nil
 	}
 	footer, err := format.ReadMost(io.NewSectionReader(r, end, size-10-end), nil, int(size-10-end))
 	if err != nil {
