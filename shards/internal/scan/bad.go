@@ -81,8 +81,8 @@ func (s *Stream) Skip(name string, row int, why error) error {
 	return s.bad.add(badRow{name, row, refused}, &format.RowError{File: s.FullName(name), Row: row, Err: why}, "")
 }
 
-// skipRest counts the rest of a unit that can't be read. It fails unless that may be left out.
-func (s *Stream) skipRest(ctx context.Context, name string, why error) error {
+// skipRest counts the rest of a unit that can't be read, from row first on. It fails unless that may be left out.
+func (s *Stream) skipRest(ctx context.Context, name string, first int, why error) error {
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -91,7 +91,8 @@ func (s *Stream) skipRest(ctx context.Context, name string, why error) error {
 	case s.Exact || !s.isSkippable(ctx, s.byName[name], why):
 		return fmt.Errorf("shards: %w", why)
 	}
-	return s.countRest(s.FullName(name), why)
+	path := s.FullName(name)
+	return s.countRest(path, s.bad.inFile(path, first), why)
 }
 
 // skipLost counts the files that the listing hasn't found.
@@ -101,20 +102,20 @@ func (s *Stream) skipLost() error {
 		if f.Name < first && filepath.Dir(f.Name) != filepath.Dir(first) { // its loss may have changed the root, and so the names of all units
 			return fmt.Errorf("shards: %w", f.Err)
 		}
-		if err := s.countRest(f.Name, f.Err); err != nil {
+		if err := s.countRest(f.Name, 0, f.Err); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// countRest counts the rest of a file as one bad row.
-func (s *Stream) countRest(path string, why error) error {
-	cause := why.Error()
+// countRest counts the rest of a file as one bad row. first is the first row that is lost. It may be
+// before the damage, because a decoder that fails discards its current block.
+func (s *Stream) countRest(path string, first int, why error) error {
+	warning := fmt.Sprintf("from row %d on, the rest of the file is skipped and counts as one bad row: %v", first, why)
 	if missing, ok := source.Missing(why); ok { // the same text, however the loss was noticed
-		cause = missing.Name + " is missing"
+		warning = missing.Name + " is missing; the rest of the file is skipped and counts as one bad row"
 	}
-	warning := cause + "; the rest of the file is skipped and counts as one bad row"
 	if err := s.bad.add(badRow{file: path, kind: restOfFile}, format.Mark(why, fault.ErrWarned), warning); err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}

@@ -151,7 +151,7 @@ func (s *Stream) survey(ctx context.Context, u *Unit) (*survey, error) {
 	if err == nil || v.rows > 0 && !failed && ctx.Err() == nil {
 		return v, nil
 	}
-	return v, s.skipRest(ctx, u.Name, err)
+	return v, s.skipRest(ctx, u.Name, 0, err)
 }
 
 // indexedTypes returns the types of all rows, or nil if there is no index.

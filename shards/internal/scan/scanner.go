@@ -122,14 +122,18 @@ func (c *Scanner) scan() error {
 		if i == 0 {
 			skip = c.skip
 		}
-		err := c.stream.readUnit(c.ctx, name, skip, c.stream.columns.types, func(b block) error { return c.add(i, b) })
+		next := skip // the first row that no window has
+		err := c.stream.readUnit(c.ctx, name, skip, c.stream.columns.types, func(b block) error {
+			next = b.row + b.rows()
+			return c.add(i, b)
+		})
 		if stopped, ok := err.(stop); ok {
 			return stopped.error
 		}
 		if err == nil {
 			continue
 		}
-		if err := c.stream.skipRest(c.ctx, name, err); err != nil {
+		if err := c.stream.skipRest(c.ctx, name, next, err); err != nil {
 			return err
 		}
 		c.gaps = true

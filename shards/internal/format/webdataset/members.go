@@ -27,6 +27,15 @@ type tarMember struct {
 // damagedTar is an error in the structure of an archive.
 type damagedTar struct{ error }
 
+// truncated is format.Truncated, with the causes that another copy of an archive doesn't fix.
+func truncated(err error) error {
+	if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+		return err
+	}
+	return fmt.Errorf("%w, or write it again if its writer was not closed; "+
+		"if the archive was split into parts, join them with cat", format.Truncated(err))
+}
+
 var (
 	// memberName matches the key and the column of a file. Others aren't part of a sample.
 	memberName = lazy.Regexp(`^((?:.*/|)[^./]+)\.([^/]*)$`)
@@ -61,7 +70,7 @@ func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember)
 		r, size, err = format.Temporary(in)
 	}
 	if err != nil {
-		return file.Err(format.Truncated(err))
+		return file.Err(truncated(err))
 	}
 	defer r.Close()
 	var members []tarMember
@@ -98,7 +107,7 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, use 
 		if err == io.EOF && !in.eof { // there was a mark after the last file
 			break
 		} else if err != nil {
-			return damagedTar{format.Truncated(err)}
+			return damagedTar{truncated(err)}
 		}
 		if h.Typeflag == tar.TypeDir || h.Typeflag == tar.TypeXGlobalHeader || metaMember().MatchString(h.Name) {
 			continue
@@ -128,7 +137,7 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, use 
 	}
 	rest := trailer{begin: in.at}
 	if _, err := io.Copy(&rest, archive); err != nil {
-		return file.Err(format.Truncated(err))
+		return file.Err(truncated(err))
 	}
 	if warning := rest.warning(file.Name); warning != "" {
 		format.Warn(ctx, warning)

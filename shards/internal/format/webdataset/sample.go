@@ -57,7 +57,7 @@ func (s *sample) add(m tarMember) error {
 	content, err := format.ReadMost(m.content, nil, int(min(m.size, format.MaxBlockBytes+1)))
 	m.content = bytes.NewReader(content)
 	s.held = append(s.held, m)
-	return format.Truncated(err)
+	return truncated(err)
 }
 
 // end sets the columns of the files that were held back.
@@ -96,7 +96,7 @@ func (s *sample) set(m tarMember) error {
 	s.content.Reset()
 	s.content.Grow(int(min(m.size, format.BlockBytes)) + bytes.MinRead)
 	if _, err := s.content.ReadFrom(io.LimitReader(file, format.MaxBlockBytes+1)); err != nil { // Set refuses more
-		return format.Truncated(err)
+		return truncated(err)
 	}
 	content := s.content.Bytes()
 	if s.texts[column] {

@@ -151,7 +151,7 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 	err := s.add(m)
 	if err != nil && r.mode.Streamed {
 		if _, err := io.Copy(io.Discard, m.content); err != nil { // the archive has failed, and not just this row
-			return s.rows.Err(format.Truncated(err))
+			return s.rows.Err(truncated(err))
 		}
 	}
 	if err != nil {
