@@ -17,7 +17,7 @@ from .._options.reading import check_names
 from . import operations
 from .files import Files
 from .operations import Operation
-from .streamed import Streamed, transforms_of
+from .streamed import Streamed, pattern_of, transforms_of
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -48,7 +48,7 @@ class Stream:
     but the Loader may first call it on a few rows to discover the columns, and discard the results.
 
     Args:
-        path: The file, directory, glob pattern or URL to read.
+        path: The file, directory, glob pattern or URL to read, or a list of them. The order of a list is ignored.
         transform: A function that receives a row and returns a row, a list of rows, or None to drop the row. It must
             be deterministic. The global random number generators of random, numpy and torch are seeded from the
             source, pass, file and row.
@@ -67,7 +67,7 @@ class Stream:
 
     def __init__(
         self,
-        path: Path,
+        path: Path | Sequence[Path],
         transform: Callable[[Any], Any] | None = None,
         length: int | None = None,
         *,
@@ -78,14 +78,15 @@ class Stream:
     ) -> None:
         if TYPE_CHECKING:
             Options(**options)  # This lets editors that use Jedi complete the option names.
-        if not isinstance(path, (str, bytes, os.PathLike)):
+        paths = path if isinstance(path, Sequence) and not isinstance(path, (str, bytes)) else [path]
+        if wrong := [item for item in paths if not isinstance(item, (str, bytes, os.PathLike))]:
             raise TypeError(
-                f"Stream expects a single file, directory, glob pattern or URL, but got {type(path).__name__}. To "
-                "combine several sources, use shardfeed.mix."
+                "Stream expects a file, directory, glob pattern or URL, or a list of them, but got "
+                f"{type(wrong[0]).__name__}. To combine several sources, use shardfeed.mix."
             )
         timeout = seconds(options.pop("timeout", 0))
         check_names(options, ("path", "transform", "length", "batched", "lanes", "window", "timeout"))
-        files = Streamed(path, options, transform, batched, length, lanes, window)
+        files = Streamed(pattern_of(paths), options, transform, batched, length, lanes, window)
         files.timeout = timeout
         self._open(files)
 

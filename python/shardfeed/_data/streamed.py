@@ -6,12 +6,14 @@ several transforms, so requests to the reader process refer to each by an index.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from functools import partial
 from typing import Any, NamedTuple
 
-from .._options.checks import integer
+from .._options.checks import integer, path_of
 from .._options.reading import config_of, overridden
 from .files import Files
 
@@ -97,6 +99,28 @@ class Streamed(Files):
         if transform is not None:
             stream = {**stream, "Transform": 0, "Name": transform.name}
         return {**super().request(), "Stream": stream}
+
+
+def pattern_of(paths: Sequence[object]) -> str:
+    """Return a brace pattern that names all the paths, such as data/{a.jsonl,b.jsonl}."""
+    names = sorted(map(path_of, paths))
+    if not names:
+        raise ValueError("The list of files is empty. Pass at least one file to Stream.")
+    if len(names) == 1:
+        return names[0]
+    if len(set(names)) < len(names):
+        raise ValueError("The list names a file more than once. Remove the duplicates, or weight the files with mix.")
+    if len({tuple(name.split("/")[:3]) if "://" in name else () for name in names}) > 1:
+        raise ValueError(
+            "The files in a list must all be local, or all be in the same bucket or on the same server. Create a "
+            "Stream for each location, and combine them with shardfeed.mix."
+        )
+    shared = re.split("[{?]", os.path.commonprefix(names))[0]
+    directory = shared[: shared.rfind("/") + 1]
+    endings = [name[len(directory) :] for name in names]
+    if any("," in re.sub(r"\{.*\}", "", ending) for ending in endings):
+        raise ValueError("A file name in the list contains a comma. Write ? in place of it, or %2C in an HTTP URL.")
+    return directory + "{" + ",".join(endings) + "}"
 
 
 def transforms_of(files: Files | None) -> list[StreamTransform]:

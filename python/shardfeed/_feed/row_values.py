@@ -97,7 +97,7 @@ def image_from_file(
     size: tuple[int, int],
     shorter: int,
     interpolation: str,
-) -> object:
+) -> Any:
     """Decode an image file with Pillow, and then crop, resize and flip it.
 
     Args:
@@ -139,3 +139,16 @@ def image_from_file(
             )
             image = image.resize(size, resample, scaled_box)
     return pil.ImageOps.mirror(image) if flip else image
+
+
+def rejected_image(data: memoryview, where: str, *arguments: Any) -> object:
+    """Decode a file that Go has rejected, if the program lets Pillow load truncated images.
+
+    The arguments are those of image_from_file, followed by the mode of the result and Go's error message.
+    """
+    *options, mode, error = arguments
+    if not getattr(sys.modules.get("PIL.ImageFile"), "LOAD_TRUNCATED_IMAGES", False):
+        raise OSError(f"{where}: {error}")
+    image = image_from_file(data, where, *options).convert(mode)
+    image.info = {}  # like the images that Go decodes
+    return image

@@ -29,7 +29,7 @@ from . import lazy_images, originals, row_values, stored_times
 
 # For these kinds of objects, the first argument is the byte range of an attachment, and is replaced with those bytes.
 _WITH_ATTACHMENT = frozenset(
-    {"photo", "pixels", "jpeg", "file", "original", "released", "remembered", "undecoded", "array"}
+    {"photo", "pixels", "jpeg", "file", "rejected", "original", "released", "remembered", "undecoded", "array"}
 )
 
 _Payload = Union[bytes, bytearray, memoryview]
@@ -281,6 +281,7 @@ _OBJECTS: dict[str, Callable[..., Any]] = {
     "pixels": lazy_images.ordinary,
     "array": image_options.array,
     "file": row_values.image_from_file,
+    "rejected": row_values.rejected_image,
     "jpeg": originals.in_place_of_go,
     "original": originals.image_of,
     "remembered": originals.remembering,

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"image"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
@@ -123,11 +125,33 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if e.deferPhoto(d, file, mode) {
 		return nil
 	}
+	begin, attached := len(e.pickle), len(e.payload)
 	pixels := e.attach("pixels", len(mode)*d.Width*d.Height)
 	e.text(mode)
 	e.ints(d.Width, d.Height)
 	e.endObject()
-	return d.Decode(pixels, file, e.epoch, e.sample())
+	err := d.Decode(pixels, file, e.epoch, e.sample())
+	if err == nil {
+		return nil
+	}
+	e.pickle, e.payload = e.pickle[:begin], e.payload[:attached]
+	return e.rejected(file, column, mode, err)
+}
+
+// rejected adds a file that Go has failed to decode. Python raises that error, unless the program has set
+// Pillow's LOAD_TRUNCATED_IMAGES. If Pillow can't replace Go, rejected returns the error.
+func (e *encoder) rejected(file []byte, column, mode string, why error) error {
+	wouldClip := isPNG(file) && !has8Bits(file)
+	if wouldClip || len(e.decoder.Augment) > 0 || errors.Is(why, fault.ErrNoLibrary) {
+		return why
+	}
+	if e.beginFile("rejected", file, column, mode == "RGB") != nil {
+		return why
+	}
+	e.text(mode)
+	e.text(strings.ToValidUTF8(why.Error(), "?"))
+	e.endObject()
+	return nil
 }
 
 // original adds a file that Python opens if the image is used, and returns true. It adds nothing, and
@@ -175,7 +199,16 @@ func (e *encoder) attach(kind string, n int) []byte {
 }
 
 // file adds an image that Pillow decodes, crops and flips.
-func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
+func (e *encoder) file(file []byte, column string, rgb bool) error {
+	if err := e.beginFile("file", file, column, rgb); err != nil {
+		return err
+	}
+	e.endObject()
+	return nil
+}
+
+// beginFile begins an object with the arguments of Python's image_from_file.
+func (e *encoder) beginFile(kind string, file []byte, column string, rgb bool) (err error) {
 	d, frame := e.decoder, e.decoder.Frame
 	if d.Height > 0 && frame.X == 0 {
 		if frame, err = e.frame(file); err != nil {
@@ -186,7 +219,7 @@ func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
 	if err != nil {
 		return err
 	}
-	copy(e.attach("file", len(file)), file)
+	copy(e.attach(kind, len(file)), file)
 	e.text(e.where(column))
 	e.bool(rgb)
 	e.bool(flip)
@@ -195,7 +228,6 @@ func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
 	e.ints(d.Width, d.Height)
 	e.int(int64(d.Resize))
 	e.text(string(d.Interpolation))
-	e.endObject()
 	return nil
 }
 

@@ -35,6 +35,7 @@
 //	pixels     Go has decoded it, and Python wraps the pixels in a PIL image
 //	array      the same, for a mask, or for a layout or type that Pillow can't hold
 //	file       Pillow decodes it, because it keeps its own mode or is very large
+//	rejected   Go has failed to decode it, and Pillow tries if LOAD_TRUNCATED_IMAGES is set
 //	original   the stored file, which shardfeed.write can copy without decoding it
 //	released   the same, with the size of a small photo, for KeepAll
 //	remembered the stored file around the object of the decoded image, for KeepFiles

@@ -37,11 +37,16 @@ func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 		d.Width, d.Height = size.X, size.Y
 	}
 	header := fmt.Sprintf("P6\n%d %d\n255\n", d.Width, d.Height)
+	begin, attached := len(e.pickle), len(e.payload)
 	ppm := e.attach("undecoded", len(header)+3*d.Width*d.Height)
 	e.bool(true)
 	e.bool(false)
 	e.endObject()
-	return d.Decode(ppm[copy(ppm, header):], file, e.epoch, e.sample())
+	if d.Decode(ppm[copy(ppm, header):], file, e.epoch, e.sample()) == nil {
+		return nil
+	}
+	e.pickle, e.payload = e.pickle[:begin], e.payload[:attached]
+	return e.image(file, column, rgb) // Pillow may accept the file
 }
 
 // suitsRecipe returns false for PNG files that an images.Recipe would refuse, such as masks. Python would
