@@ -44,8 +44,8 @@ def test_wrong_data_fails_at_once(web, stream):
     for missing in web / "missing", web / "*.csv":
         with pytest.raises(FileNotFoundError):
             Stream(missing, tokenize)
-    with pytest.raises(TypeError, match="Stream expects .*, but got list"):
-        Stream([web, web])
+    with pytest.raises(TypeError, match="Stream expects .*, but got int"):
+        Stream([web, 1])
     with pytest.raises(ValueError, match="worst_fit"):
         Stream(web, tokenize).pack(16, strategy="worst_fit")
     with pytest.raises(ValueError, match="weight"):
