@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -93,6 +94,7 @@ func Open(path string, opts Options) (*Table, error) {
 	if err := t.setTraits(path, found, given); err != nil {
 		return nil, errors.Join(fmt.Errorf("shards: %w", err), t.Close())
 	}
+	t.checkNestedFill(path, given.withDefaults())
 	t.traits.HasUnknownTime = hasUnknownTime
 	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
 	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder
@@ -146,10 +148,30 @@ func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 	if err == nil && found.Index != nil && !source.IsRemote(path) && source.IsRemote(found.Index.Files.Base) {
 		err = opts.connect()
 	}
+	if err == nil && use != forStream { // a stream counts them itself
+		err = opts.skipLost(found.Lost)
+	}
 	if split, ok := errors.AsType[*discover.SplitError](err); ok {
 		err = (*SplitError)(split)
 	}
 	return found, err
+}
+
+// skipLost reports each lost file as one bad row.
+func (o *Options) skipLost(lost []discover.Lost) error {
+	if len(lost) == 0 {
+		return nil
+	}
+	if len(lost) > o.SkipBad {
+		return fault.Optionf("shards: %w; to skip all missing files, set Options.SkipBad to at least %d", lost[0].Err, len(lost))
+	}
+	o.Warn(fmt.Sprintf("%v; rows with a missing file are skipped (%d in total)", lost[0].Err, len(lost)))
+	for _, f := range lost {
+		if o.Skipped != nil {
+			o.Skipped(format.Mark(f.Err, fault.ErrWarned))
+		}
+	}
+	return nil
 }
 
 // connect prepares the context for remote files.

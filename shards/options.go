@@ -143,7 +143,7 @@ type Options struct {
 	// each object is one row. Most files need neither. See docs/formats/json.md.
 	Field, Orient string
 	// SkipBad is the maximum number of rows to skip because they cannot be decoded, such as lines that are not
-	// valid JSON. Skipped, if not nil, is called for each skipped row.
+	// valid JSON, and images that are missing from a directory. Skipped, if not nil, is called for each skipped row.
 	//
 	// Open also accepts a directory whose index.json lists missing shards with up to SkipBad rows in total.
 	// These rows keep their indices, and reading one returns a *[LostError].

@@ -105,6 +105,7 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 		}
 		s.head = s.table(s.inner.Head)
 		s.head.checkMatrix(path, s.inner.Types(), given.withDefaults())
+		s.head.warnOfUnknownFields(path, opts)
 	}
 	return s, nil
 }

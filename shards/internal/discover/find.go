@@ -51,7 +51,8 @@ type Found struct {
 	Index *index.Index
 	// Counts has the rows of each file, if a list beside them tells. They have the same columns.
 	Counts []int
-	// Lost has the files that the path names and that don't exist. Only a stream with SkipBad has any.
+	// Lost has the files that the path names and that don't exist. Each is one bad row, so there
+	// are none without SkipBad.
 	Lost []Lost
 	// Numbering has the warnings about numbered shards, for an index to store: see index.Index.
 	Numbering []string
@@ -198,6 +199,11 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	s.warnOfNumbering(ctx, d.Numbering)
 	if !s.Verifying {
 		warnOfEmptied(ctx, d.Files)
+	} else {
+		s.warnOfGaps(ctx, f, d.Files)
+	}
+	if err := s.addBrokenLinks(&d, f); err != nil {
+		return nil, err
 	}
 	if err := s.keepLost(&d); err != nil {
 		return nil, err

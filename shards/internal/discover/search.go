@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -24,6 +25,7 @@ type search struct {
 	base    string // the directory that has all files: "", or with a slash at the end
 
 	files, hidden []source.File // sorted by name
+	brokenLinks   []Lost
 	tables        []*loggedTable
 	common        Found         // what all configs share
 	unread        []source.File // neither read, nor in another split or config
@@ -35,12 +37,20 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	if name == "" {
 		return nil, errors.New("shards: the dataset path is empty")
 	}
-	listing := ctx
-	var lost []Lost
-	if opts.Streaming && opts.SkipBad > 0 {
-		listing = source.WithLost(ctx, func(name string, err error) { lost = append(lost, Lost{name, err}) })
+	var lost, broken []Lost
+	var on source.OnLost
+	if opts.SkipBad > 0 {
+		var mu sync.Mutex
+		on.Link = func(name string, err error) {
+			mu.Lock()
+			defer mu.Unlock()
+			broken = append(broken, Lost{name, fmt.Errorf("broken symbolic link: %w", err)})
+		}
 	}
-	all, err := listNamed(listing, name, opts)
+	if opts.Streaming && opts.SkipBad > 0 {
+		on.Named = func(name string, err error) { lost = append(lost, Lost{name, err}) }
+	}
+	all, err := listNamed(source.WithLost(ctx, on), name, opts)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
@@ -74,6 +84,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	s := newSearch(redact.Path(name), files)
 	s.Options = opts
 	s.hidden = hidden
+	s.brokenLinks = broken
 	s.tables = tables
 	s.common = common
 	s.recorder = recorder

@@ -20,6 +20,7 @@ type walker struct {
 	glob.Pattern
 	busy     chan struct{} // has an item for each additional goroutine
 	requests *inflight.Limiter
+	broken   func(name string, err error) // see OnLost.Link
 }
 
 const (
@@ -29,7 +30,7 @@ const (
 
 // walk lists the files that p selects, sorted by name.
 func walk(ctx context.Context, p glob.Pattern) ([]File, error) {
-	runs, err := walker{p, make(chan struct{}, walkers), inflight.Of(ctx)}.dir(ctx, "", nil)
+	runs, err := walker{p, make(chan struct{}, walkers), inflight.Of(ctx), onLost(ctx).Link}.dir(ctx, "", nil)
 	return slices.Concat(runs...), err
 }
 
@@ -149,7 +150,7 @@ func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others 
 func (w walker) entry(ctx context.Context, rel string, above []fs.FileInfo) ([][]File, error) {
 	file, below := w.Selects(rel), w.Reaches(rel)
 	if !below { // it is hidden
-		runs, err := walker{glob.Pattern{Base: w.Base + rel + "/"}, w.busy, w.requests}.dir(ctx, "", above)
+		runs, err := walker{glob.Pattern{Base: w.Base + rel + "/"}, w.busy, w.requests, nil}.dir(ctx, "", above)
 		if err != nil { // they aren't data, and may be unreadable
 			return nil, nil
 		}
@@ -158,9 +159,13 @@ func (w walker) entry(ctx context.Context, rel string, above []fs.FileInfo) ([][
 	name := filepath.Join(w.Base, rel)
 	switch info, err := w.requests.Stat(ctx, name); {
 	case err != nil:
-		if _, gone := os.Lstat(name); !errors.Is(gone, fs.ErrNotExist) { // else it was removed a moment ago
+		if _, gone := os.Lstat(name); errors.Is(gone, fs.ErrNotExist) { // it was removed a moment ago
+			return nil, nil
+		}
+		if w.broken == nil || !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
+		w.broken(name, err)
 	case info.IsDir():
 		runs, err := w.dir(ctx, rel+"/", above)
 		if info.Name() == "lost+found" && errors.Is(err, fs.ErrPermission) {

@@ -157,10 +157,21 @@ func (f File) errAbsent() error {
 
 type lostKey struct{}
 
-// WithLost returns a context in which List leaves out the files that braces name and that don't exist,
-// unless none exists. It calls lost with the name that each would have.
-func WithLost(ctx context.Context, lost func(name string, err error)) context.Context {
-	return context.WithValue(ctx, lostKey{}, lost)
+// OnLost has the functions that List calls for the files that it leaves out because they don't exist.
+// If a function is nil, such a file is an error.
+type OnLost struct {
+	Named func(name string, err error) // for a file that braces name, unless none of them exists
+	Link  func(name string, err error) // for a broken symbolic link in a directory; called concurrently
+}
+
+// WithLost returns a context in which List tolerates lost files.
+func WithLost(ctx context.Context, on OnLost) context.Context {
+	return context.WithValue(ctx, lostKey{}, on)
+}
+
+func onLost(ctx context.Context) OnLost {
+	on, _ := ctx.Value(lostKey{}).(OnLost)
+	return on
 }
 
 // namesOneFile reports whether a name is neither a pattern nor, by its look, a directory.

@@ -141,7 +141,7 @@ type listing struct {
 // findAll returns the files of each name.
 func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error) {
 	found, missing := make([][]File, len(names)), make([]error, len(names))
-	lost, _ := ctx.Value(lostKey{}).(func(string, error))
+	lost := onLost(ctx).Named
 	err := inflight.Of(ctx).For(ctx, len(names), parallel.Requests, func(ctx context.Context, i int) error {
 		name := names[i]
 		if err := CheckURL(name); err != nil {

@@ -8,7 +8,7 @@
 // A metadata file may be in each directory, and its paths are relative to that. A column of paths is
 // replaced by the files: file_name becomes image, audio or video, mask_file_name becomes mask, and
 // file_names and frames_file_names become lists. These names also work in records and in lists of records.
-// In batches, the files of a list are base64 in JSON. A missing image in file_name is an error. Any other
+// In batches, the files of a list are base64 in JSON. A missing image in file_name is a bad row. Any other
 // column with a missing file keeps its paths, with a warning.
 //
 // Audio, video, zip archives and images that need Pillow are read only if the folder has no other data, or

@@ -33,12 +33,19 @@ func fileColumn(m *format.Medium, name string) string {
 // links connects metadata with the files that it names.
 type links struct {
 	files   []source.File
-	numbers map[string]int  // in files, by name
-	named   []bool          // whether a row names each file
-	inPlace map[string]bool // the columns that become references
-	columns map[string]link // those whose paths become files
+	numbers map[string]int       // in files, by name
+	named   []bool               // whether a row names each file
+	inPlace map[string]bool      // the columns that become references
+	columns map[string]link      // those whose paths become files
+	skipped map[metadataRow]bool // the rows whose image is missing
 
 	keepsPaths bool // whether the metadata's own column FileName stays text
+}
+
+// metadataRow identifies a row of metadata.
+type metadataRow struct {
+	block *metadata
+	row   int
 }
 
 // link is a column of files.
@@ -48,8 +55,8 @@ type link struct {
 	paths bool // whether the column's name says so; otherwise some fields in it have paths
 }
 
-// findLinks finds the columns whose paths all name files. The others stay text.
-func findLinks(ctx context.Context, files []source.File, all []*metadata) (*links, error) {
+// findLinks finds the columns whose paths all name files. The others stay text. skip is format.Mode.Skip.
+func findLinks(ctx context.Context, files []source.File, all []*metadata, skip func(*format.RowError) error) (*links, error) {
 	l := &links{files: files, numbers: make(map[string]int, len(files)), named: make([]bool, len(files)), inPlace: map[string]bool{}, columns: map[string]link{}}
 	isSample := format.ByExt(format.IsSample)
 	for i, f := range files {
@@ -62,16 +69,24 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 			l.numbers[composed] = i
 		}
 	}
+	hasImages := len(format.FilesWith(files, format.IsCommonImage)) > 0
+	if hasImages && skip != nil {
+		if err := l.skipMissing(ctx, all, skip); err != nil {
+			return nil, err
+		}
+	}
 	names, missing := map[string]bool{}, map[string]error{}
 	for _, m := range all {
 		for _, c := range m.columns {
 			names[c.Name] = true
 			paths := pathColumn().MatchString(c.Name)
 			for row := 0; row < c.Rows && (paths || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Value); row++ {
+				if l.skipped[metadataRow{m, row}] {
+					continue
+				}
 				link{format.ImageMedium, "", paths}.replace(c.Value(row), func(name string) []byte {
 					if i, ok := l.find(m, name); !ok && missing[c.Name] == nil {
-						what := cmp.Or(format.MediumOf(name), format.MainMedium(files), format.ImageMedium).Column
-						missing[c.Name] = &format.RowError{File: m.file.Name, Row: m.first + row, Err: fmt.Errorf("cannot find %s %q relative to the metadata file", what, name)}
+						missing[c.Name] = l.errMissing(m, row, name)
 					} else if ok && l.columns[c.Name].Medium == nil {
 						of := format.MediumOf(files[i].Name)
 						l.columns[c.Name] = link{of, fileColumn(of, c.Name), paths}
@@ -81,7 +96,7 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 			}
 		}
 	}
-	if err := missing["file_name"]; err != nil && len(format.FilesWith(files, format.IsCommonImage)) > 0 {
+	if err := missing["file_name"]; err != nil && hasImages {
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
@@ -97,6 +112,48 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 	}
 	l.keepsPaths = names[format.FileName] && l.columns[format.FileName].Medium == nil
 	return l, nil
+}
+
+// skipMissing leaves out the rows whose file_name doesn't exist. If none exists, the paths are wrong,
+// and it leaves out nothing.
+func (l *links) skipMissing(ctx context.Context, all []*metadata, skip func(*format.RowError) error) error {
+	var bad []*format.RowError
+	skipped, anyFound := map[metadataRow]bool{}, false
+	for _, m := range all {
+		i := slices.IndexFunc(m.columns, func(c format.Column) bool { return c.Name == format.FileName })
+		for row := 0; i >= 0 && row < m.columns[i].Rows; row++ {
+			link{format.ImageMedium, "", true}.replace(m.columns[i].Value(row), func(name string) []byte {
+				if _, ok := l.find(m, name); ok {
+					anyFound = true
+				} else if at := (metadataRow{m, row}); !skipped[at] {
+					skipped[at] = true
+					bad = append(bad, l.errMissing(m, row, name))
+				}
+				return nil
+			})
+		}
+	}
+	if !anyFound || len(bad) == 0 {
+		return nil
+	}
+	for _, row := range bad {
+		if err := skip(row); err != nil {
+			return err
+		}
+	}
+	l.skipped = skipped
+	// The cache repeats this warning at later starts, which don't call skip.
+	format.Warn(ctx, fmt.Sprintf("%v; rows with a missing file are skipped (%d in total)", bad[0], len(bad)))
+	return nil
+}
+
+// errMissing returns the error for a row that names a missing file.
+func (l *links) errMissing(m *metadata, row int, name string) *format.RowError {
+	medium := format.MediumOf(name)
+	if medium == nil {
+		medium = cmp.Or(format.MainMedium(l.files), format.ImageMedium)
+	}
+	return &format.RowError{File: m.file.Name, Row: m.first + row, Err: fmt.Errorf("cannot find %s %q relative to the metadata file", medium.Column, name)}
 }
 
 // find returns the number of the file with a path from the directory of the metadata.

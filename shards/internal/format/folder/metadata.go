@@ -48,7 +48,7 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 		return nil, err
 	}
 	all := slices.Concat(blocks...)
-	links, err := findLinks(ctx, d.Files, all)
+	links, err := findLinks(ctx, d.Files, all, d.Mode.Skip)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,9 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 			d.declare(c, m.file.Name)
 		}
 		for row := range m.columns[0].Rows {
-			rows = append(rows, links.row(m, row, d.FileNames))
+			if !links.skipped[metadataRow{m, row}] {
+				rows = append(rows, links.row(m, row, d.FileNames))
+			}
 		}
 	}
 	var named, unnamed []source.File

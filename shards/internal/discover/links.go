@@ -1,0 +1,46 @@
+package discover
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// addBrokenLinks adds to d.Lost the broken symbolic links that would have been read. It fails unless each
+// can count as one bad row: a sample of a folder, or a file of a stream.
+func (s *search) addBrokenLinks(d *Found, f *format.Format) error {
+	if len(s.brokenLinks) == 0 {
+		return nil
+	}
+	slices.SortFunc(s.brokenLinks, func(a, b Lost) int { return strings.Compare(a.Name, b.Name) })
+	listed, read := directoriesOf(s.files), directoriesOf(d.Files)
+	hasMetadata := f.Folder && folder.HasMetadata(d.Files)
+	for _, link := range slices.CompactFunc(s.brokenLinks, func(a, b Lost) bool { return a.Name == b.Name }) {
+		isOneRow := format.IsSample(link.Name)
+		if !f.Folder {
+			isSibling := func(other source.File) bool { return format.Ext(other.Name) == format.Ext(link.Name) }
+			isOneRow = s.Streaming && slices.ContainsFunc(d.Files, isSibling)
+		}
+		switch dir := filepath.Dir(link.Name); {
+		case isOneRow && hasMetadata: // the row that names it is skipped
+		case !isOneRow || !listed[dir]: // the loss of a whole class would change the labels of others
+			return fmt.Errorf("shards: %w; restore its target, or remove the link", link.Err)
+		case read[dir]:
+			d.Lost = append(d.Lost, link)
+		}
+	}
+	return nil
+}
+
+func directoriesOf(files []source.File) map[string]bool {
+	dirs := map[string]bool{}
+	for _, f := range files {
+		dirs[filepath.Dir(f.Name)] = true
+	}
+	return dirs
+}
