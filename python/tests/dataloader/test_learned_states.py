@@ -134,7 +134,7 @@ def train(kind, saved=None, workers=0, back=0, loads_too=False, loader_class=Dat
             seen.append((rows, sampler.state["score"]))
             done += 1
             leaves = steps < STEPS and done % steps == 0
-            state = {**loader.state_dict(back), "_iterator_finished": leaves}
+            state = loader.state_dict(back, end_epoch=leaves)
             checkpoints.append((done, json.dumps(state), sampler.state_dict()))
             if leaves:
                 break
