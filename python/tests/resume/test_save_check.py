@@ -297,3 +297,11 @@ def test_rank_0s_state_warns_for_a_custom_sampler_with_an_epoch():
 
     with warns_once("Rank 1 has loaded the state that rank 0 saved"):
         resumed(make(1), saved_by_rank_0_at_last_batch(make))
+
+
+def test_iterator_finished_ends_the_epoch_of_a_state_that_is_already_saved():
+    loader = shuffled(DataLoader)
+    take(loader, 2)
+    other = resumed(shuffled(DataLoader), {**loader.state_dict(), "_iterator_finished": True})
+    assert other.state_dict() == loader.state_dict(end_epoch=True)
+    assert lists(other) == lists(loader)
