@@ -118,8 +118,11 @@ def pattern_of(paths: Sequence[object]) -> str:
     shared = re.split("[{?]", os.path.commonprefix(names))[0]
     directory = shared[: shared.rfind("/") + 1]
     endings = [name[len(directory) :] for name in names]
-    if any("," in re.sub(r"\{.*\}", "", ending) for ending in endings):
-        raise ValueError("A file name in the list contains a comma. Write ? in place of it, or %2C in an HTTP URL.")
+    if any(re.search("[,{}]", re.sub(r"\{.*\}", "", ending)) for ending in endings):
+        raise ValueError(
+            "A file name in the list contains a comma or an unmatched brace. Write ? in place of it, or percent-encode "
+            "it in an HTTP URL."
+        )
     return directory + "{" + ",".join(endings) + "}"
 
 

@@ -42,21 +42,21 @@ class LoaderParts(NamedTuple):
     has_deferred_skip: Callable[[], bool]  # reports whether a skip waits for the next iteration: see counting.py
 
 
-def batches(loader: LoaderParts, start: int, count: int | None) -> Loop:
+def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
     """Return `count` batches from number `start` on. If count is None, they are endless."""
-    reader, times = loader.reader, loader.times
-    runner = None if loader.runner is None else loader.runner.for_numbered_batches()
+    reader, times = parts.reader, parts.times
+    runner = None if parts.runner is None else parts.runner.for_numbered_batches()
     _check_data(reader)
-    _check_request(loader, runner)
-    if loader.sampler is not None:
-        steps = times.sampled(itertools.islice(_custom_steps(loader, loader.sampler, start), count))
+    _check_request(parts, runner)
+    if parts.sampler is not None:
+        steps = times.sampled(itertools.islice(_custom_steps(parts, parts.sampler, start), count))
         read = reader.batches_of(steps) if runner is None else runner.batches(reader, 0, steps, times)
     elif runner is not None:
         read = runner.batches(reader, 0, _across_epochs(reader.steps, reader.table["batches"], start, count), times)
     else:
         read = _across_epochs(reader.batches, reader.table["batches"], start, count)
-    ready = _moved_and_collated(loader, read, next_is_ready=(runner or reader).has_batch)
-    return Loop(deliver(ready, times, partial(_check_request, loader, runner)), reader.lifetime)
+    ready = _moved_and_collated(parts, read, next_is_ready=(runner or reader).has_batch)
+    return Loop(deliver(ready, times, partial(_check_request, parts, runner)), reader.lifetime)
 
 
 def _check_data(reader: Reader) -> None:
@@ -72,9 +72,9 @@ def _check_data(reader: Reader) -> None:
     check_dataset(reader.source.dataset)
 
 
-def _check_request(loader: LoaderParts, runner: Runner | None) -> None:
+def _check_request(parts: LoaderParts, runner: Runner | None) -> None:
     """Check what can change between two batches."""
-    if loader.position.is_set_by_program() or loader.has_deferred_skip():
+    if parts.position.is_set_by_program() or parts.has_deferred_skip():
         raise Refusal.PENDING_POSITION.error()
     if runner is not None and not owns_generators() and not runner.wants_workers():
         raise Refusal.OTHER_THREAD.error()
@@ -96,9 +96,9 @@ def _across_epochs(
         skip = 0
 
 
-def _custom_steps(loader: LoaderParts, own: OwnSampler, start: int) -> Iterator[Step]:
+def _custom_steps(parts: LoaderParts, own: OwnSampler, start: int) -> Iterator[Step]:
     """Return the steps of a custom sampler from number `start` on."""
-    reader = loader.reader
+    reader = parts.reader
     epochs = own.epochs(reader.source.dataset, reader.request["Seed"])
     if not own.has_warned_of_sharding and not epochs.is_sharded(reader.table["rows"], reader.place.world_size):
         own.has_warned_of_sharding = True
@@ -113,19 +113,19 @@ def _custom_steps(loader: LoaderParts, own: OwnSampler, start: int) -> Iterator[
 
 
 def _moved_and_collated(
-    loader: LoaderParts, read: _Batches, next_is_ready: Callable[[], bool]
+    parts: LoaderParts, read: _Batches, next_is_ready: Callable[[], bool]
 ) -> Generator[Any, None, None]:
     """Yield each batch on its device, after the Loader's collate_fn."""
-    reader, times = loader.reader, loader.times
-    loader.position.save_check.note_numbered_batches()
+    reader, times = parts.reader, parts.times
+    parts.position.save_check.note_numbered_batches()
     resumes.positioned.add(times)  # the program has named the position, so a framework need not restore one
     with closing(read):
-        for step, batch in read if loader.move is None else loader.move(read, next_is_ready):
-            loader.note_step(step)
+        for step, batch in read if parts.move is None else parts.move(read, next_is_ready):
+            parts.note_step(step)
             if times.batches == 0 and are_shown():
-                stats = partial(status.stats_of, reader, loader.runner, times)
-                times.show_first(loader.position, status.name_in_stats(reader), reader.place.rank, stats)
-            yield batch if loader.collate is None else _call_with_seeds(loader.collate, batch, step, reader)
+                stats = partial(status.stats_of, reader, parts.runner, times)
+                times.show_first(parts.position, status.name_in_stats(reader), reader.place.rank, stats)
+            yield batch if parts.collate is None else _call_with_seeds(parts.collate, batch, step, reader)
             del batch  # lets the batch buffer be reused
 
 

@@ -390,4 +390,4 @@ def _set_metadata(batch: Batch, step: Step, tensors: bool) -> None:
         batch._origins = step.origins
     if step.sources is not None:
         sources = numpy.array(step.sources, "int64")
-        batch.sources = sys.modules["torch"].tensor(sources) if tensors else sources
+        batch.sources = sys.modules["torch"].from_numpy(sources) if tensors else sources

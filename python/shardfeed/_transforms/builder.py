@@ -281,7 +281,8 @@ class BatchBuilder:
         """Read the rows one by one, and replace or drop those that fail."""
         for k, row in enumerate(rows):
             try:
-                self._reader.read(step, [row])
+                with self._read_ahead.without_threads(row):
+                    self._reader.read(step, [row])
             except BaseException as error:
                 if self._spec.drop_bad:
                     self._bad_rows.drop(k, row, error)
@@ -300,6 +301,15 @@ class BatchBuilder:
             return samples
         kept_indices = (k for k in range(len(rows)) if k not in self._bad_rows.dropped)
         return {k: samples[i] for i, k in enumerate(kept_indices)}
+
+    def _load_one(
+        self, step: Step, k: int, row: Index, preloaded: Sequence[Sample] | None, transform: Transform
+    ) -> Sample:
+        """Read and transform the batch's sample number k."""
+        sample = self._source.data[row] if preloaded is None else self._reader.item(step, row, preloaded, k)
+        if self._native is not None:
+            return self._native.transformed(sample, k, partial(self._reader.read_again, step, row))
+        return sample if transform is None else self._call(sample)
 
     def _load_each(
         self,
@@ -340,11 +350,15 @@ class BatchBuilder:
             # For Result.used_random, compare the global generators before and after the epoch's first sample.
             states_before = get_states() if spec.checks_random_use and position == 0 else None
             try:
-                sample = data[row] if preloaded is None else reader.item(step, row, preloaded, k)
-                if self._native is not None:
-                    sample = self._native.transformed(sample, k, partial(reader.read_again, step, row))
-                elif transform is not None:
-                    sample = self._call(sample)
+                try:
+                    sample = self._load_one(step, k, row, preloaded, transform)
+                except Exception as error:
+                    may_be_caused_by_threads = preloaded is None and self._read_ahead.has_served(row)
+                    if not may_be_caused_by_threads or not is_bad_row(error):
+                        raise
+                    with self._read_ahead.retrying_alone(error):
+                        seed(position)
+                        sample = self._load_one(step, k, row, preloaded, transform)
                 if needs_copy:
                     sample = copy_row(sample)
             except BaseException as error:

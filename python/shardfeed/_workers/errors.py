@@ -109,6 +109,8 @@ class _PickledError(NamedTuple):
         error = kind.__new__(kind)
         error.args = (_Text(self.text),)
         for name, value in self.attributes.items():
+            if hasattr(kind, "__getattr__"):  # it may need the attribute, as urllib's HTTPError needs its file
+                vars(error)[name] = None
             with suppress(Exception):  # omit an attribute that can't be restored
                 setattr(error, name, pickle.loads(value))
         str(error)  # raises if the class's __str__ needs an attribute that couldn't be restored

@@ -1,6 +1,7 @@
 """A method that breaks the rules of read_ahead gives the right rows, or a message that names the decorator."""
 
 import functools
+import io
 import itertools
 import os
 import sqlite3
@@ -15,7 +16,7 @@ from test_read_ahead import WORKERS, dataset_with, load, rows_of
 from warned import warns_once
 
 from shardfeed import DataLoader, Loader
-from shardfeed._workers.read_ahead.check import checksum
+from shardfeed._workers.read_ahead.check import RepeatCheck, checksum
 from shardfeed._workers.read_ahead.threads import Gate, ThreadPool
 
 
@@ -80,7 +81,10 @@ def test_a_shared_position_gets_a_warning_and_the_first_batch_has_no_extra_reads
         assert rows_of(batches)[-1][1] is threading.current_thread()
 
 
-@pytest.mark.parametrize("make", [bytes, str, float, numpy.array, torch.tensor, lambda n: numpy.array([{n: n}])])
+@pytest.mark.parametrize(
+    "make",
+    [bytes, lambda n: io.BytesIO(bytes(n)), str, float, numpy.array, torch.tensor, lambda n: numpy.array([{n: n}])],
+)
 def test_checksums_compare_only_data(make):
     first, same, other = (checksum({"a": [make(n), float("nan"), object()]}) for n in (1, 1, 2))
     assert first == same != other
@@ -95,3 +99,47 @@ def test_mostly_unpredicted_calls_get_a_warning(arguments):
     with warns_once("Most calls", "read them all in that call"):
         rows_of(loader)
     assert loader.stats()["read_ahead"]["ready_share"] <= 1 / 8
+
+
+def in_background():
+    return threading.current_thread() is not threading.main_thread()
+
+
+def test_wrong_bytes_that_fail_to_decode_are_no_bad_row():
+    def read(self, index):
+        return "corrupt" if in_background() or index == 1 else str(index)
+
+    dataset = dataset_with(read, lambda self, index: int(self.read(index)), threads=1)
+    with pytest.warns(UserWarning) as caught:
+        assert rows_of(load(Loader, dataset, skip_bad=99, drop_bad=True)) == [0, *range(2, 32)]
+    assert any("@read_ahead must be thread-safe" in str(each.message) for each in caught)
+
+
+@pytest.mark.parametrize("failing, stays_enabled", [({5}, True), ({5, 9}, False)])
+def test_only_repeated_failures_disable_the_threads(failing, stays_enabled):
+    def read(self, index):
+        if index in failing and in_background():
+            raise OSError("short read")
+        return in_background()
+
+    with warns_once("OSError", "@read_ahead must be thread-safe"):
+        assert rows_of(load(DataLoader, dataset_with(read, threads=1)))[-1] == stays_enabled
+
+
+def test_an_outage_in_a_thread_is_raised_without_a_second_call():
+    def read(self, index):
+        if in_background():
+            raise ConnectionResetError
+
+    with pytest.raises(ConnectionResetError):
+        rows_of(load(DataLoader, dataset_with(read)))
+
+
+def test_the_check_compares_later_rows_with_what_was_delivered():
+    check, pool = RepeatCheck(), ThreadPool(1, Gate())
+    for row in range(32):
+        check.add(functools.partial(int, row), row % 8)  # as from a method that keeps its first file of 8 rows
+    check.start(pool)
+    assert pool.submit(int).wait(PATIENCE)
+    assert check.has_failed()
+    pool.close()

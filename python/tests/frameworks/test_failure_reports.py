@@ -37,7 +37,7 @@ def test_one_run_reports_each_scenario(launch, tmp_path, capsys):
     program = tmp_path / "program.py"
     program.write_text(THREE_SCENARIOS)
     launch.check_scenario(tmp_path, "right", program, fresh=True, ranks=1)
-    for name, message in ("wrong", r"assert \(1 \+ 1\) == 3"), ("forgotten", "did not run forgotten"):
+    for name, message in ("wrong", r"assert \(1 \+ 1\) == 3"), ("forgotten", "did not finish forgotten"):
         with pytest.raises(pytest.fail.Exception, match=message):
             launch.check_scenario(tmp_path, name, program, fresh=True, ranks=1)
     assert capsys.readouterr().out.count("rank 0 passed") == 1

@@ -2,11 +2,15 @@
 
 import http.server
 import io
+import pickle
 import threading
+import traceback
+import urllib.request
 
 import pytest
 
 from shardfeed._data.blame import is_bad_row
+from shardfeed._workers.errors import Failure
 
 
 class Failing(http.server.BaseHTTPRequestHandler):
@@ -84,3 +88,16 @@ def test_only_a_missing_object_is_a_bad_row(client, url):
         with pytest.raises(Exception) as raised:
             get(key)
         assert is_bad_row(raised.value) == (key in missing), raised.value
+
+
+def test_rejected_credentials_are_no_bad_row(url):
+    with pytest.raises(Exception, match="401") as raised:
+        by_requests(url)("401-")
+    assert not is_bad_row(raised.value)
+
+
+def test_an_http_error_from_a_worker_can_be_printed(url):
+    with pytest.raises(urllib.error.HTTPError) as raised:
+        urllib.request.urlopen(f"{url}/503-")
+    error = pickle.loads(pickle.dumps(Failure(raised.value, "row 1"))).explained()
+    assert "HTTPError: HTTP Error 503" in "".join(traceback.format_exception(type(error), error, None))

@@ -115,7 +115,8 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
 
     # This rank saved the state, so the replay must match. If it does not, report the most specific cause.
     if _replay_matches(saved, replayed):
-        if saved.checksum != replayed.checksum:
+        state_lacks_gpu_values = saved.checksum != replayed.checksum  # _replay_matches allows only that difference
+        if state_lacks_gpu_values:
             warn(_GPU_VALUES_UNSAVED, ResumeWarning)
         return ""
     if saved.world_size != replayed.world_size:

@@ -1,14 +1,17 @@
 """Detect a marked method whose concurrent calls disturb each other, for example through a shared file handle.
 
-A few rows that were already delivered are read two more times, concurrently, and the two results are compared. The
-delivered results are not used for this, because __getitem__ may have modified them. No batch waits for the comparison.
+A few early rows are read two more times, concurrently, and the results are compared with the one that was delivered.
+No batch waits for the extra reads.
 """
 
 from __future__ import annotations
 
+import io
 import sys
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import fields, is_dataclass
 from functools import partial
 from numbers import Number
 from typing import Any
@@ -17,27 +20,32 @@ import numpy
 
 from .threads import Call, ThreadPool
 
-_ROWS = 4  # the manual states this number
+# The numbers of the delivered results to check. The manual states their count. The later ones are spread out, because
+# neighboring rows are often in one file, and a method that keeps its last file open fails only when the file changes.
+_CHECKED = 1, 2, 3, 10, 19, 28
 
 
 class RepeatCheck:
     """Checks one marked method, once."""
 
     def __init__(self) -> None:
-        self._reads: list[Callable[[], object]] = []
+        self._delivered = 0
+        self._unsubmitted: list[Callable[[], None]] = []
         self._calls: list[Call | None] = []
-        self._checksums: list[list[object]] = [[] for _ in range(_ROWS)]  # for each row; the threads append to them
+        self._checksums: list[set[object]] = []  # for each checked row; the threads add to them
 
-    def add(self, read: Callable[[], object]) -> None:
-        """Remember a read that has succeeded, unless there are enough."""
-        if len(self._reads) < _ROWS:
-            self._reads.append(read)
+    def add(self, read: Callable[[], object], result: object) -> None:
+        """Count a read that has succeeded. Call this before __getitem__ can modify the result."""
+        self._delivered += 1
+        if self._delivered in _CHECKED:
+            with suppress(RuntimeError, TypeError):  # a result that has no checksum, such as a sparse tensor
+                self._checksums.append({checksum(result)})
+                self._unsubmitted.append(partial(_record, read, self._checksums[-1]))
 
     def start(self, pool: ThreadPool) -> None:
-        """Submit the extra reads, if there are enough rows and this hasn't been done. Their errors are ignored."""
-        if len(self._reads) == _ROWS and not self._calls:
-            repeats = [partial(_record, read, checksums) for read, checksums in zip(self._reads, self._checksums)]
-            self._calls = [pool.submit(repeat) for repeat in 2 * repeats]
+        """Submit the extra reads of the rows that were added since the last call. Their errors are ignored."""
+        self._calls += [pool.submit(repeat) for repeat in 2 * self._unsubmitted]
+        self._unsubmitted = []
 
     def cancel(self) -> None:
         """Skip the extra reads that haven't begun."""
@@ -46,11 +54,11 @@ class RepeatCheck:
 
     def has_failed(self) -> bool:
         """Report whether a row has had two different results so far."""
-        return any(len(pair) == 2 and pair[0] != pair[1] for pair in self._checksums)
+        return any(len(distinct) > 1 for distinct in self._checksums)
 
 
-def _record(read: Callable[[], object], checksums: list[object]) -> None:
-    checksums.append(checksum(read()))
+def _record(read: Callable[[], object], checksums: set[object]) -> None:
+    checksums.add(checksum(read()))
 
 
 def checksum(value: Any) -> object:
@@ -61,6 +69,10 @@ def checksum(value: Any) -> object:
         return frozenset((checksum(key), checksum(item)) for key, item in value.items())
     if isinstance(value, (bytes, bytearray, memoryview)):
         return zlib.crc32(bytes(value))
+    if isinstance(value, (io.BytesIO, io.StringIO)) and not value.closed:
+        return checksum(value.getvalue())
+    if is_dataclass(value):
+        return checksum([getattr(value, field.name, None) for field in fields(value)])
     if isinstance(value, (str, Number)):
         return hash(str(value))  # as text, NaN equals itself
     torch = sys.modules.get("torch")

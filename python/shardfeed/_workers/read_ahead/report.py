@@ -9,11 +9,11 @@ from typing import Any
 from ..._base.warning import warn
 
 HIDDEN = (
-    "@read_ahead has no effect on {name}, because the loader cannot predict which indices it will be called with. "
+    "@read_ahead has no effect on {name}. If the method has other decorators, @read_ahead must be the outermost one, "
+    "so write it above them. Otherwise, the loader cannot predict which indices it will be called with. "
     "Only methods of the loader's map-style Dataset are read ahead, including Datasets inside a Subset or "
     "ConcatDataset. If a different class wraps the Dataset or overrides {name}, move the read into a method of that "
-    "class, and decorate that method instead. If the method has other decorators, @read_ahead must be the outermost "
-    "one, so write it above them."
+    "class, and decorate that method instead."
 )
 USES_RANDOM = (
     "{name} is decorated with @read_ahead, but it uses {source}. Decorated methods run in background threads in no "
@@ -21,12 +21,18 @@ USES_RANDOM = (
     "__getitem__. Read-ahead is disabled for this method while it uses random numbers."
 )
 RULE = "A method decorated with @read_ahead must be thread-safe, and its result must depend only on the index."
-_DISABLED = (
-    f"{RULE} Check whether its calls share a file handle, a connection or other state. The worker has stopped reading "
-    "this method ahead, but rows that it has already loaded may be wrong."
+_ADVICE = (
+    f"{RULE} Check whether its calls share a file handle, a connection or other state. If they do, rows that the "
+    "worker has already loaded may be wrong."
 )
-FAILS_IN_THREADS = "{name} raised {error} in a background thread, but succeeded when it was called alone. " + _DISABLED
-RESULTS_DIFFER = "{name} returned different results for the same index in background threads. " + _DISABLED
+FAILS_IN_THREADS = (
+    "A row failed with {error} while {name} ran in background threads, but loaded when it was read alone. If that "
+    "happens again soon, the worker stops reading this method ahead. " + _ADVICE
+)
+RESULTS_DIFFER = (
+    "{name} returned different results for the same index in background threads, so the worker has stopped reading it "
+    "ahead. " + _ADVICE
+)
 _UNPREDICTED = (
     "Most calls of {name} were not read ahead, because @read_ahead only prefetches one call per sample, with the index "
     "that __getitem__ received as the only argument. If a sample needs several frames or files, read them all in that "

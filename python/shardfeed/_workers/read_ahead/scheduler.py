@@ -36,6 +36,7 @@ from .threads import Call, Gate, ThreadPool
 
 _POLL_SECONDS = 0.05  # how often a waiting worker looks for new tasks, and for the order to exit
 _PAUSE_SECONDS = 10  # how long a pause waits for the running calls, since one that no batch needs may hang forever
+_FAILURE_WINDOW = 64  # a method is disabled if it fails in the threads twice within this many calls
 
 
 class Scheduler:
@@ -63,7 +64,11 @@ class Scheduler:
         self._pools: dict[Mark, ThreadPool] = {}
         self._gate = Gate()  # shared by the pools, because two methods may use the same handle
         self._checks: dict[Mark, RepeatCheck] = {}
-        self._disabled: dict[Mark, str] = {}  # the warning for each method that is not thread-safe
+        self._disabled: set[Mark] = set()  # the methods that are not thread-safe
+        self._warnings: dict[Mark, str] = {}  # the latest warning about each method's thread safety
+        self._calls = 0  # the number of calls that threads have served
+        self._last_failure: dict[Mark, int] = {}  # the value of _calls when a method last failed only in the threads
+        self._last_served: Read | None = None  # the latest Read of this batch whose result came from a thread
         self._approved: set[Method] = set()  # the methods that may run in background threads
         self._called_with_int: set[Method] = set()  # the methods that __getitem__ calls with int(index)
 
@@ -84,12 +89,13 @@ class Scheduler:
         if plan is not None:
             report = self._current_report()
             report.rows = plan.rows
-            report.warnings.update(self._disabled.values())  # in every batch, because a failed batch has no report
+            report.warnings.update(self._warnings.values())  # in every batch, because a failed batch has no report
             unused_reads = plan.drop()
             report.unused.update(read.mark.name for read in unused_reads)
         finished_report = self._report
         self._report = None
         self._task = None
+        self._last_served = None
         return finished_report
 
     def close(self) -> None:
@@ -120,13 +126,16 @@ class Scheduler:
         check = self._checks.get(mark)
         if check is not None and check.has_failed():
             with self._paused(read.row):
-                self._disable(read, RESULTS_DIFFER.format(name=mark.name))
+                self._warnings[mark] = RESULTS_DIFFER.format(name=mark.name)
+                self._disable(read)
         if mark in self._disabled:
             return self._call_directly(mark, dataset, index)
         if read.call is None:  # the Read has not started, normally because the method is not approved yet
             return self._call_first(read, index)
 
         report.in_threads += 1
+        self._calls += 1
+        self._last_served = None
         has_finished = read.call.wait(0)
         if has_finished:
             report.ready += 1
@@ -140,7 +149,8 @@ class Scheduler:
             error_name = type(error).__name__
         else:
             if check is not None:
-                check.add(self._function_of(read))
+                check.add(self._function_of(read), value)
+            self._last_served = read
             return value
         return self._repeat_alone(read, error_name)
 
@@ -156,8 +166,39 @@ class Scheduler:
         """Repeat a call that failed in a thread. If the row is really bad, this raises its exception again."""
         with self._paused(read.row):
             value = self._call_directly(read.mark, read.dataset, read.index)
-            self._disable(read, FAILS_IN_THREADS.format(name=read.mark.name, error=error_name))
+            self._note_failure_in_threads(read, error_name)
         return value
+
+    def _note_failure_in_threads(self, read: Read, error_name: str) -> None:
+        """Warn, and disable the method if it has failed recently too. A single failure may be the storage's."""
+        mark = read.mark
+        self._warnings[mark] = FAILS_IN_THREADS.format(name=mark.name, error=error_name)
+        if self._calls - self._last_failure.get(mark, -math.inf) <= _FAILURE_WINDOW:
+            self._disable(read)
+        self._last_failure[mark] = self._calls
+
+    def has_served(self, row: Index) -> bool:
+        """Report whether the latest result of a marked method was for this row, and came from a thread."""
+        return self._last_served is not None and self._last_served.row is row
+
+    @contextmanager
+    def retrying_alone(self, error: BaseException) -> Iterator[None]:
+        """Return a context for loading the last served row again, since a thread may have read the wrong bytes."""
+        read = self._last_served
+        assert read is not None
+        with self.without_threads(read.row):
+            yield
+            self._note_failure_in_threads(read, type(error).__name__)
+
+    @contextmanager
+    def without_threads(self, row: Index) -> Iterator[None]:
+        """Return a context in which the threads are paused, and marked methods run directly."""
+        with self._paused(row):
+            this_thread.scheduler = None
+            try:
+                yield
+            finally:
+                this_thread.scheduler = self
 
     @contextmanager
     def _paused(self, row: Index) -> Iterator[None]:
@@ -166,10 +207,10 @@ class Scheduler:
             self._wait(self._gate, row, _PAUSE_SECONDS)
             yield
 
-    def _disable(self, current: Read, warning: str) -> None:
+    def _disable(self, current: Read) -> None:
         """Stop reading a method ahead, and discard its results. current is the Read that has just left its Plan."""
         mark = current.mark
-        self._disabled[mark] = warning
+        self._disabled.add(mark)
         if mark in self._checks:
             self._checks.pop(mark).cancel()
         self._approved = {(dataset_id, other) for dataset_id, other in self._approved if other != mark}
