@@ -123,6 +123,7 @@ func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.
 }
 
 // Resume returns the arguments for Epochs that continue a run from a cursor. The zero Cursor starts a new run.
+// A cursor from the last batch of an epoch resumes at the start of the next epoch, also with Config.DropLast.
 // The number of ranks and the global batch size may have changed: see sampler.Distributed.Resume. A [Stream] can
 // resume with any global batch size. With Config.AllowChanges, the dataset may have changed too.
 //

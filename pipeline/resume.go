@@ -47,7 +47,22 @@ func (r resumer) resume(c sampler.Cursor) (next *plan, at sampler.Cursor, err er
 		}
 		at.Step = min(batchesDone, next.steps) // the last optimizer step of an epoch may have fewer batches
 	}
+	if r.endsBeforeDroppedStep(c, next, at) {
+		at.Epoch, at.Step = at.Epoch+1, 0
+	}
 	return next, at, nil
+}
+
+// endsBeforeDroppedStep reports whether the saved run had finished its epoch, although the sampler, which does not
+// apply Config.DropLast, has one more step. at is the position of the saved cursor in the plan next, in batches.
+func (r resumer) endsBeforeDroppedStep(saved sampler.Cursor, next *plan, at sampler.Cursor) bool {
+	if !r.cfg.DropLast || r.set.HasStreams() { // a stream's epochs are shortened instead
+		return false
+	}
+	if saved.Global != next.sampler.Global { // resumeCounted has decided this, using the saved batch size
+		return false
+	}
+	return at.Step > 0 && at.Step >= next.steps
 }
 
 // explainStepNumbers adds a note to err if the saved run used gradient accumulation, and the global batch size has
