@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/trainer/internal/builtin"
+	"github.com/shardfeed/shardfeed/trainer/internal/gpupanic"
 )
 
 // Config configures a [DDP]. The zero value is ready to use.
@@ -145,7 +146,7 @@ func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Con
 	if err := d.allocate(); err != nil {
 		return nil, err
 	}
-	if err := m.Init(cfg.Seed); err != nil {
+	if err := d.callModel(func() error { return m.Init(cfg.Seed) }); err != nil {
 		return nil, errors.Join(fmt.Errorf("trainer: %w", err), kept.write())
 	}
 	if err := kept.write(); err != nil {
@@ -273,7 +274,7 @@ func (d *DDP[B]) StepEmpty(ctx context.Context) (loss float64, err error) {
 		if m, ok := d.model.(interface {
 			StepEmpty(context.Context, func(int)) error
 		}); ok {
-			return m.StepEmpty(ctx, ready)
+			return d.callModel(func() error { return m.StepEmpty(ctx, ready) })
 		}
 		return nil
 	}
@@ -319,7 +320,11 @@ func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss 
 		d.samples.add(b)
 	}
 	n := rows(b)
-	if loss, err = d.model.Step(ctx, b, float64(n)/d.expectedRows, ready); err != nil {
+	err = d.callModel(func() (err error) {
+		loss, err = d.model.Step(ctx, b, float64(n)/d.expectedRows, ready)
+		return err
+	})
+	if err != nil {
 		return 0, err
 	}
 	if err := d.reduction.misuse; err != nil || n == 0 {
@@ -329,6 +334,9 @@ func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss 
 	d.loss += loss * float64(n)
 	return loss, d.noteUsed()
 }
+
+// callModel calls f, which runs the model.
+func (d *DDP[B]) callModel(f func() error) error { return gpupanic.Catch(d.value.Device() != nil, f) }
 
 // rows returns the weight of a batch.
 func rows[B any](b B) int {

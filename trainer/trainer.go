@@ -201,6 +201,9 @@ func (p *Param) Len() int {
 //
 // It takes part in the communication of a Step without any rows, and calls
 // ready as Step does. [DDP.StepEmpty] calls it.
+//
+// On a GPU, the parameters have no host memory. If a model panics there, as one that
+// was written for CPUs does, DDP returns the panic as an error.
 type Model[B any] interface {
 	// Params returns the parameters in order of use, always the same slice.
 	Params() []*Param

@@ -1,6 +1,6 @@
 // Package backend lets one program train on CPUs or on GPUs. [Join] connects the
 // ranks that a launcher has started, and returns a [Backend]: their group, this
-// rank's device, and a classifier for that device.
+// rank's device, and models for that device.
 //
 // By default, ranks use CPUs and shared memory. With Config.GPU, each rank uses a
 // GPU and NCCL connects them; if a rank has no GPU, Join fails. The build tag cuda
@@ -33,6 +33,7 @@ type Backend struct {
 	BLAS string
 
 	classifier  func(net []nn.Layer) Classifier
+	model       func(net []nn.Layer, input string, loss nn.Loss) Model
 	closeDevice func() error
 }
 
@@ -43,6 +44,14 @@ type Classifier interface {
 	Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error
 	Predict(ctx context.Context, b *batch.Batch, classes []int) ([]int, error)
 	Logits(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error)
+}
+
+// Model has the methods of an [nn.Model], on CPUs or on a GPU.
+type Model interface {
+	trainer.Model[*batch.Batch]
+	StepEmpty(ctx context.Context, ready func(param int)) error
+	Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error
+	Predict(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error)
 }
 
 // Config configures how a rank joins the others. The zero value is ready to use.
@@ -102,11 +111,14 @@ func (c Config) joinCPUs(ctx context.Context, world rendezvous.World) (*Backend,
 	}
 	host := pinned.NewHost()
 	return &Backend{
-		Group:       group,
-		Device:      host,
-		Name:        "cpu",
-		BLAS:        nn.BLAS(),
-		classifier:  func(net []nn.Layer) Classifier { return &nn.Classifier{Net: net} },
+		Group:      group,
+		Device:     host,
+		Name:       "cpu",
+		BLAS:       nn.BLAS(),
+		classifier: func(net []nn.Layer) Classifier { return &nn.Classifier{Net: net} },
+		model: func(net []nn.Layer, input string, loss nn.Loss) Model {
+			return &nn.Model{Net: net, Input: input, Loss: loss}
+		},
 		closeDevice: host.Close,
 	}, nil
 }
@@ -115,6 +127,15 @@ func (c Config) joinCPUs(ctx context.Context, world rendezvous.World) (*Backend,
 // columns image and label, from the batches of a pinned.Feeder for Device.
 // If your columns have other names, rename them in the data or in the read function.
 func (b *Backend) Classifier(net []nn.Layer) Classifier { return b.classifier(net) }
+
+// Model returns a model that runs net on the device, and a custom loss function on the
+// host. The net reads the column that input names, from the batches of a pinned.Feeder for Device.
+//
+// On a GPU, each step copies the outputs and the whole batch back to the host, so
+// prefer [Backend.Classifier] for plain cross-entropy.
+func (b *Backend) Model(net []nn.Layer, input string, loss nn.Loss) Model {
+	return b.model(net, input, loss)
+}
 
 // Close leaves the group and closes the device. Close the device's pools and
 // feeders first. It may be called twice.

@@ -27,11 +27,14 @@ func (c Config) joinGPUs(ctx context.Context, world rendezvous.World) (*Backend,
 		return nil, errors.Join(err, engine.Close())
 	}
 	return &Backend{
-		Group:       group,
-		Device:      engine.Device,
-		Name:        engine.Device.Info().Name,
-		BLAS:        engine.BLAS,
-		classifier:  func(net []nn.Layer) Classifier { return &gpu.Classifier{Net: net, Engine: engine} },
+		Group:      group,
+		Device:     engine.Device,
+		Name:       engine.Device.Info().Name,
+		BLAS:       engine.BLAS,
+		classifier: func(net []nn.Layer) Classifier { return &gpu.Classifier{Net: net, Engine: engine} },
+		model: func(net []nn.Layer, input string, loss nn.Loss) Model {
+			return gpu.NewModel(engine, net, input, loss)
+		},
 		closeDevice: engine.Close,
 	}, nil
 }

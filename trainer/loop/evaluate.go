@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/trainer/internal/gpupanic"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
@@ -86,7 +87,8 @@ func (t *training) score(ctx context.Context) (score nn.Score, rows int, err err
 			// The model still gets the batch, since it may communicate at each step.
 			to = new(nn.Score)
 		}
-		if err := t.Model.Evaluate(ctx, b, to); err != nil {
+		onGPU := b.Slab == nil && b.Addr != 0
+		if err := gpupanic.Catch(onGPU, func() error { return t.Model.Evaluate(ctx, b, to) }); err != nil {
 			return score, rows, err
 		}
 		rows += b.Rows()

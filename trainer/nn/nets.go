@@ -2,6 +2,7 @@
 // Most programs need a [Classifier] or a [Regressor], a net for it from [MLP],
 // [CNN] or [ResNet18], and a [Score] for its evaluation. A net is a list of
 // layers, such as [Linear] and [ReLU]; to write your own, implement [Layer].
+// For a custom loss function, use a [Model].
 //
 // Formulas, parameters and their names are those of PyTorch, so checkpoints can
 // be exchanged. Layers process a whole batch at once, one example per row.

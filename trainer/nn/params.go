@@ -101,7 +101,7 @@ func checkValues(params []*trainer.Param) error {
 	for _, p := range params {
 		if p.Value.Device() != nil {
 			return fmt.Errorf("nn: parameter %s is on a GPU, but this model runs on the CPU; "+
-				"use gpu.Classifier or a CPU process group", p.Name)
+				"use Backend.Model, gpu.Classifier or a CPU process group", p.Name)
 		}
 		if p.Value.Len() != p.Len() {
 			return fmt.Errorf("nn: parameter %s is not initialized (it has shape %v but holds %d values); "+

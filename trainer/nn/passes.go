@@ -106,7 +106,7 @@ func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 func columnOf(b *batch.Batch, name, field string) (batch.Column, error) {
 	if b.Slab == nil && b.Addr != 0 {
 		return batch.Column{}, errors.New("nn: the batch is in GPU memory, but this model runs on the CPU; " +
-			"use gpu.Classifier, or keep the batches in host memory")
+			"use Backend.Model or gpu.Classifier, or keep the batches in host memory")
 	}
 	if b.Slab == nil && b.Bytes() > 0 {
 		return batch.Column{}, errors.New("nn: the batch was already released; " +

@@ -14,6 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
+var errHostBatch = errors.New("gpu: the batch is in host memory; use a pinned.Feeder to copy batches to the GPU")
+
 // Classifier is nn.Classifier on a GPU, with the same layers, initial values and
 // dropout. Its batches come from a pinned.Feeder. Train it with a group of
 // package nccl, which puts its parameters on an [Engine]. To serve a checkpoint
@@ -268,7 +270,7 @@ func (c *Classifier) prepare(train bool) error {
 // result's end, even if run fails.
 func (c *Classifier) run(b *batch.Batch, labeled bool, scale float64) (result, error) {
 	if b.Addr == 0 && b.Bytes() > 0 {
-		return result{}, errors.New("gpu: the batch is in host memory; use a pinned.Feeder to copy batches to the GPU")
+		return result{}, errHostBatch
 	}
 	images, err := columnOf(b, cmp.Or(c.Image, "image"), "the Image field of a gpu.Classifier")
 	if err != nil {

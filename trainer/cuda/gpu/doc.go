@@ -1,5 +1,6 @@
 // Package gpu trains models on an NVIDIA GPU. [Open] returns an [Engine], which keeps a model's
 // parameters in GPU memory, and [Classifier] is the GPU version of nn.Classifier.
+// For a loss other than cross-entropy, use a [Model].
 //
 // The optimizers of package optim work on the GPU as they do on the host:
 //

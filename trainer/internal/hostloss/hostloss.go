@@ -1,0 +1,71 @@
+// Package hostloss calls a custom loss function, for the models on the CPU and on the GPU.
+package hostloss
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Call clears dy, calls loss with b without its padding, and multiplies dy by scale.
+// slab is the memory of b on the host. If b has no rows, the loss is 0.
+func Call(b *batch.Batch, slab []byte, dy []float32, scale float64, loss func(*batch.Batch) (float64, error)) (float64, error) {
+	if b.Rows() == 0 {
+		return 0, nil
+	}
+	host, err := withoutPadding(b, slab)
+	if err != nil {
+		return 0, err
+	}
+	clear(dy)
+	mean, err := loss(host)
+	if err != nil {
+		return 0, fmt.Errorf("loss function: %w", err)
+	}
+	for i, d := range dy {
+		dy[i] = float32(float64(d) * scale)
+	}
+	return mean, nil
+}
+
+// withoutPadding returns the real rows of b. It copies slab only if b has padding.
+func withoutPadding(b *batch.Batch, slab []byte) (*batch.Batch, error) {
+	rows := b.Rows()
+	host := &batch.Batch{
+		Step: b.Step, Layout: b.Layout, Slab: slab,
+		Sources: first(b.Sources, rows), Origins: first(b.Origins, rows),
+		Dropped: b.Dropped, Nulls: b.Nulls, Kinds: b.Kinds, Traits: b.Traits,
+	}
+	if b.Padded == 0 {
+		return host, nil
+	}
+	host.Samples, host.Padded = b.Samples[:rows], 0
+	for len(host.Groups) > 0 && host.Groups[len(host.Groups)-1] > rows {
+		host.Groups = host.Groups[:len(host.Groups)-1]
+	}
+	host.Nulls = make(map[string][]batch.Null, len(b.Nulls))
+	for name, nulls := range b.Nulls {
+		host.Nulls[name] = first(nulls, rows)
+	}
+	columns := make([]batch.Column, len(b.Layout.Fields()))
+	for i := range columns {
+		c := b.Layout.At(slab, i)
+		c.Rows = rows
+		if c.Ragged() {
+			c.Offsets = c.Offsets[:rows+1]
+			c.Data = c.Data[:int(c.Offsets[rows])*c.Item().RowBytes()]
+		} else {
+			c.Data = c.Data[:rows*c.RowBytes()]
+		}
+		columns[i] = c
+	}
+	copied, err := batch.From(host.Step, columns...)
+	if err != nil {
+		return nil, err
+	}
+	host.Layout, host.Slab = copied.Layout, copied.Slab
+	return host, nil
+}
+
+// first returns at most n elements of s.
+func first[T any](s []T, n int) []T { return s[:min(len(s), n)] }
