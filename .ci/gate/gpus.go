@@ -1,7 +1,7 @@
 package main
 
 const (
-	// gpuPackages have the tests that need the simulated driver, besides the command and examples/chain.
+	// gpuPackages have the tests that need the simulated driver, besides the command and the examples.
 	gpuPackages = "./pinned/cuda/... ./trainer/cuda/... ./trainer/backend ./internal/cudasim"
 	// taggedPackages have code that only the tag cuda compiles. The usual steps lint all other code for GPUs.
 	taggedPackages = "./pinned/cuda/... ./trainer/backend"
@@ -30,7 +30,7 @@ func (p *plan) testGPUs() {
 		}
 		test("", "2", "", gpuPackages)
 		test("-command", "2", "-run GPU ", "./cmd/shardfeed")
-		test("-chain", "3", "", "./examples/chain")
+		test("-chain", "3", "", "./examples/chain ./examples/tutorial")
 	}
 
 	tagged := " -tags cuda " + taggedPackages

@@ -1,0 +1,128 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/cudasim"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
+	"github.com/shardfeed/shardfeed/pinned/cuda"
+	"github.com/shardfeed/shardfeed/trainer/backend"
+	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
+)
+
+func TestMain(m *testing.M) {
+	launch.Init()
+	if line, ok := os.LookupEnv("TUTORIAL_KILL_AT"); ok {
+		logger.SetOutput(killAt(line))
+		main()
+		return
+	}
+	// Each process built with -race waits a second at its end, unless told otherwise.
+	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
+	testcache.Run(m)
+}
+
+// killAt prints lines, but kills the process at the first one that has this prefix. "" never kills.
+type killAt string
+
+func (k killAt) Write(line []byte) (int, error) {
+	if k != "" && strings.HasPrefix(string(line), string(k)) {
+		self, err := os.FindProcess(os.Getpid())
+		check(err)
+		check(self.Kill())
+		select {}
+	}
+	return os.Stdout.Write(line)
+}
+
+// The last batch of an epoch has 11 samples, so it is padded on two ranks. So is that of the validation.
+func TestEqualsPyTorch(t *testing.T) {
+	for ranks := 1; ranks <= 2; ranks++ {
+		compare(t, run(t, t.TempDir(), ranks, ""), lines(t, "testdata/golden.txt"))
+	}
+}
+
+// The run is killed within an epoch, after an epoch, and in a validation. The world size changes too.
+func TestResumesAfterKills(t *testing.T) {
+	golden, dir := lines(t, "testdata/golden.txt"), t.TempDir()
+	resumed := func(update int, rest []string) []string {
+		return append([]string{fmt.Sprintf("resumed from %s after update %d", filepath.Join(dir, "checkpoints"), update)}, rest...)
+	}
+	compare(t, run(t, dir, 2, "epoch 0, update 2"), golden[:1])
+	compare(t, run(t, dir, 2, "epoch 1, update 4"), resumed(1, golden[1:4]))
+	compare(t, run(t, dir, 1, "epoch 1, validation"), resumed(3, golden[4:7]))
+	compare(t, run(t, dir, 2, ""), resumed(5, golden[6:]))
+	compare(t, run(t, dir, 1, ""), resumed(9, nil))
+}
+
+func TestPageShowsTheOutput(t *testing.T) {
+	page := lines(t, "../../docs/trainer/tutorial.md")
+	compare(t, page[slices.Index(page, "```text")+1:][:4], lines(t, "testdata/golden.txt")[:4])
+}
+
+// run returns the program's output. One rank has no launcher. Under the simulator, it uses GPUs:
+//
+//	SIM_DEVICES=2 internal/cudasim/run go test ./examples/tutorial
+func run(t *testing.T, dir string, ranks int, kill string) []string {
+	t.Helper()
+	if ranks > 1 && runtime.GOOS != "linux" {
+		t.Skip("several ranks require Linux")
+	}
+	args := []string{os.Args[0], "-out", dir}
+	if backend.DefaultGPU || cudasim.Present() {
+		if n, err := cuda.Count(); err == nil && n < ranks {
+			t.Skipf("the test needs %d GPUs", ranks)
+		}
+		args = append(args, "-gpu")
+	}
+	stdout, err := os.Create(filepath.Join(t.TempDir(), "stdout"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stdout.Close()
+	env := append(os.Environ(), "TUTORIAL_KILL_AT="+kill)
+	if ranks == 1 {
+		alone := exec.CommandContext(t.Context(), args[0], args[1:]...)
+		alone.Env, alone.Stdout, alone.Stderr = env, stdout, os.Stderr
+		err = alone.Run()
+	} else {
+		err = launch.Run(t.Context(), launch.Config{Nproc: ranks, Args: args, Env: env, Stdout: stdout, Stderr: os.Stderr})
+	}
+	if (err != nil) != (kill != "") {
+		t.Fatalf("on %d ranks, with a kill at %q, the program ended with %v", ranks, kill, err)
+	}
+	return lines(t, stdout.Name())
+}
+
+func lines(t *testing.T, file string) []string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
+
+// compare checks that the lines are equal, apart from the rounding of losses.
+func compare(t *testing.T, got, want []string) {
+	t.Helper()
+	same := func(a, b string) bool {
+		textA, lossA, _ := strings.Cut(a, "loss ")
+		textB, lossB, _ := strings.Cut(b, "loss ")
+		x, _ := strconv.ParseFloat(lossA, 64) // 0 if the line has no loss
+		y, _ := strconv.ParseFloat(lossB, 64)
+		return textA == textB && math.Abs(x-y) < 1e-5
+	}
+	if !slices.EqualFunc(got, want, same) {
+		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
