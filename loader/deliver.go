@@ -66,6 +66,7 @@ func (r *run[T]) mayDeepenForFastFetches() bool {
 func (r *run[T]) next(ctx context.Context, number int, waitStart time.Time) (*task[T], result[T], error) {
 	// The source of a Map may block, so waiting for its task must be measured and cancellable.
 	if r.isMap() && len(r.toDeliver) == 0 {
+		r.pacer.AwaitSource()
 		region := r.beginStall(ctx, waitStart)
 		fetched, res, err := r.awaitTaskAndBatch(ctx, number)
 		r.endStall(region, fetched)
@@ -140,5 +141,6 @@ func (r *run[T]) endStall(region *trace.Region, received *task[T]) {
 func (r *run[T]) runBody(t *task[T], value T, bodyStart time.Time, yield func(T, error) bool) bool {
 	defer t.release(value) // even if the body panics
 	defer func() { r.loader.recordWork(time.Since(bodyStart)) }()
+	t.passDelivery(value)
 	return yield(value, nil)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
@@ -19,6 +20,8 @@ type task[T any] struct {
 	fetch  Fetch[T]
 	done   chan result[T] // receives the result; has capacity 1
 	item   any            // the retained input item of Map, or nil
+
+	delivery *traits.Delivery // that of the input item, until the loop receives the result; may be nil
 }
 
 // A result is the outcome of one fetch.
@@ -35,6 +38,20 @@ func (t *task[T]) retain(item any) {
 		counted.Retain()
 		t.item = item
 	}
+	if b, ok := item.(*batch.Batch); ok && b != nil {
+		t.delivery = b.Traits.Delivery
+	}
+}
+
+// passDelivery moves the input item's delivery to the batch, because the loop may be another stage that prefetches.
+func (t *task[T]) passDelivery(value T) {
+	if t.delivery == nil {
+		return
+	}
+	if b, ok := any(value).(*batch.Batch); ok && b != nil {
+		b.Traits.Delivery = t.delivery
+	}
+	t.delivery = nil
 }
 
 // hasSeparateItem reports whether the task has retained an input item that is distinct from its batch.

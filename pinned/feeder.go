@@ -33,8 +33,9 @@ type Feeder struct {
 	// copyTimeout limits the wait for a copy to the device, if the host can read device memory: see Epochs.
 	copyTimeout time.Duration
 
-	mu    sync.Mutex
-	stats FeederStats
+	mu        sync.Mutex
+	stats     FeederStats
+	waitStart time.Time // when the loop began to wait for a batch; zero if no loop is waiting
 }
 
 var errBusy = errors.New("pinned: the Feeder is already in use; finish the current loop over it before starting another or calling Close")
@@ -50,7 +51,7 @@ type FeederConfig struct {
 type FeederStats struct {
 	Steps int           // number of batches delivered
 	Bytes int64         // size of these batches
-	Wait  time.Duration // time that loops waited for a batch, or for the error that came instead
+	Wait  time.Duration // time that loops waited for a batch, an error or the end, including a wait in progress
 	Work  time.Duration // time spent in the bodies of loops
 }
 
@@ -103,16 +104,36 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 func (f *Feeder) Stats() FeederStats {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.stats
+	s := f.stats
+	if !f.waitStart.IsZero() {
+		s.Wait += time.Since(f.waitStart)
+	}
+	return s
 }
 
-// addStats adds s to the statistics.
+// beginWait makes Stats count the time from now on as Wait.
+func (f *Feeder) beginWait() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.waitStart = time.Now()
+}
+
+// endWait records the wait in progress, if any. It reads the clock under the lock, so that Wait never decreases.
+func (f *Feeder) endWait() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.waitStart.IsZero() {
+		f.stats.Wait += time.Since(f.waitStart)
+		f.waitStart = time.Time{}
+	}
+}
+
+// addStats adds the steps, bytes and work of s to the statistics.
 func (f *Feeder) addStats(s FeederStats) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stats.Steps += s.Steps
 	f.stats.Bytes += s.Bytes
-	f.stats.Wait += s.Wait
 	f.stats.Work += s.Work
 }
 

@@ -25,14 +25,14 @@ type loopBody struct {
 	running bool
 	ended   bool // the body has exited the loop or has received an error
 
-	ctx       context.Context // the context for trace regions
-	waiting   *trace.Region   // open unless the body is running
-	waitStart time.Time       // when the loop began to wait for the next batch
+	ctx     context.Context // the context for trace regions
+	waiting *trace.Region   // open unless the body is running
 }
 
 // newLoopBody starts the wait for the first batch. The caller must call close.
 func newLoopBody(ctx context.Context, f *Feeder, yield func(*batch.Batch, error) bool) *loopBody {
-	body := &loopBody{feeder: f, yield: yield, ctx: ctx, waitStart: time.Now()}
+	body := &loopBody{feeder: f, yield: yield, ctx: ctx}
+	f.beginWait()
 	body.beginWaitRegion()
 	return body
 }
@@ -41,23 +41,23 @@ func newLoopBody(ctx context.Context, f *Feeder, yield func(*batch.Batch, error)
 func (body *loopBody) sendBatch(b *batch.Batch) {
 	start := time.Now()
 	defer func() {
-		end := time.Now()
-		wait, work := start.Sub(body.waitStart), end.Sub(start)
-		body.feeder.addStats(FeederStats{Steps: 1, Bytes: int64(b.Bytes()), Wait: wait, Work: work})
-		body.waitStart = end
+		body.feeder.addStats(FeederStats{Steps: 1, Bytes: int64(b.Bytes()), Work: time.Since(start)})
 	}()
 	body.ended = !body.call(b, nil)
+	if !body.ended {
+		body.feeder.beginWait()
+	}
 }
 
 // sendError runs the body with an error, which is the last item of the loop.
 func (body *loopBody) sendError(err error) {
-	body.feeder.addStats(FeederStats{Wait: time.Since(body.waitStart)})
 	body.call(nil, err)
 	body.ended = true
 }
 
 // call runs the body outside the wait region, and reports whether it wants more items.
 func (body *loopBody) call(b *batch.Batch, err error) bool {
+	body.feeder.endWait()
 	body.waiting.End()
 	defer body.beginWaitRegion()
 	body.running = true
@@ -69,5 +69,8 @@ func (body *loopBody) call(b *batch.Batch, err error) bool {
 // beginWaitRegion begins the trace region that lasts until the next call of the body, or until close.
 func (body *loopBody) beginWaitRegion() { body.waiting = trace.StartRegion(body.ctx, waitRegion) }
 
-// close ends the last wait region.
-func (body *loopBody) close() { body.waiting.End() }
+// close ends the last wait and its region.
+func (body *loopBody) close() {
+	body.feeder.endWait()
+	body.waiting.End()
+}

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
 // An iteration holds the state of one range loop over a Feeder.
@@ -44,6 +45,8 @@ type pendingCopy struct {
 	device *batch.Batch // the destination, in device memory
 	host   *batch.Batch // the original, in host memory
 	fence  Fence        // signals the end of the copy
+
+	delivery *traits.Delivery // cancelled if the body never receives the batch; may be nil
 }
 
 // run copies the batches of the source and delivers them to the loop body. It covers epochs first to end-1, and
@@ -86,6 +89,7 @@ func (it *iteration) copyAndDeliver(first, skip, end int) (err error) {
 			return err
 		}
 		if err := it.startCopy(host); err != nil {
+			host.Traits.Delivery.Cancel()
 			return err
 		}
 		if len(it.pending) == it.buffers.count() {
@@ -111,7 +115,7 @@ func (it *iteration) startCopy(host *batch.Batch) error {
 		return it.heldBackCopyErr
 	}
 	host.Retain()
-	it.pending = append(it.pending, pendingCopy{device: withMemory(host, mem), host: host, fence: fence})
+	it.pending = append(it.pending, pendingCopy{device: withMemory(host, mem), host: host, fence: fence, delivery: host.Traits.Delivery})
 	it.nextBuffer = (it.nextBuffer + 1) % it.buffers.count()
 	return nil
 }
@@ -151,6 +155,7 @@ func (it *iteration) deliverOldest() {
 			return
 		}
 	}
+	it.pending[0].delivery = nil
 	delayErr := it.runBody(b)
 	copyErr := it.retireOldest()
 	if err := errors.Join(delayErr, copyErr); err != nil {
@@ -206,6 +211,7 @@ func (it *iteration) retireOldest() error {
 	oldest := it.pending[0]
 	it.pending = slices.Delete(it.pending, 0, 1)
 	defer oldest.host.Release()
+	oldest.delivery.Cancel()
 	// The copy still reads the batch, so wait even if ctx is cancelled.
 	if err := oldest.fence.Wait(context.Background()); err != nil {
 		return stepError(oldest.device.Step, "failed to copy the batch", err)

@@ -54,3 +54,30 @@ func TestFeederCountsACancelledWait(t *testing.T) {
 		}
 	})
 }
+
+func TestFeederCountsAStallInProgress(t *testing.T) {
+	for _, stalledStep := range []int{0, 5} {
+		synctest.Test(t, func(t *testing.T) {
+			var feeder *pinned.Feeder
+			var during time.Duration
+			source := func(context.Context, int, int, int) iter.Seq2[*batch.Batch, error] {
+				return func(yield func(*batch.Batch, error) bool) {
+					for range stalledStep {
+						yield(batch.From(batch.Step{Samples: []int{0}}, batch.Values("n", []int32{0})))
+					}
+					time.Sleep(time.Second)
+					during = feeder.Stats().Wait
+				}
+			}
+			host := pinned.NewHost()
+			feeder = pinned.NewFeeder(source, host, pinned.FeederConfig{})
+			defer closeAll(t, feeder, host)
+			for range feeder.Epoch(t.Context(), 0, 0) {
+			}
+			time.Sleep(time.Minute)
+			if after := feeder.Stats().Wait; during != time.Second || after != time.Second {
+				t.Errorf("Wait is %v during the stall and %v after the loop, want 1s", during, after)
+			}
+		})
+	}
+}

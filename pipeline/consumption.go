@@ -50,7 +50,8 @@ const unknown = runstate.Unknown
 // Without a [Stream], one cursor is enough. Such a cursor records only a position, so all rows before that position
 // count, including skipped and dropped ones.
 //
-// With a Stream, skipped steps do not count. Tokens is -1 if the run was started by a release that did not
+// With a Stream, skipped steps do not count, nor do batches that a pinned.Feeder or loader.Map prefetched
+// and then discarded. Tokens is -1 if the run was started by a release that did not
 // count tokens, or was ever resumed without the cursors of all ranks.
 func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	c, err := JoinCursors(cursors...)

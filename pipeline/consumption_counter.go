@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 )
 
@@ -141,7 +142,9 @@ func (c *counter) delivering(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*
 	return func(yield func(*batch.Batch, error) bool) {
 		for b, err := range batches {
 			if err == nil {
-				c.history.Deliver(c.history.Position(b.Epoch, b.Index))
+				at := c.history.Position(b.Epoch, b.Index)
+				c.history.Deliver(at)
+				b.Traits.Delivery = &traits.Delivery{Undo: func() { c.history.Undeliver(at) }}
 			}
 			if !yield(b, err) {
 				return

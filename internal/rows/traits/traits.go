@@ -15,6 +15,8 @@ type Traits struct {
 	Tag string
 	// Format is the default file format of the columns. A column's Encodings may override it: see FormatOf.
 	Format Format
+	// SourceFormats has the format of each source that batch.Batch.Sources refers to. It may be nil, and is never stored.
+	SourceFormats []Format
 	// FromStructs says that batch.FromStructs has encoded the values, so the format of a transform's input doesn't apply.
 	FromStructs bool
 	// HasKey is set if the rows are JSON objects, and a key without a column has no value in any of them. It reports
@@ -34,6 +36,8 @@ type Traits struct {
 	FilledText map[string]bool          // the same for Options.FillText
 	Members    map[string][]string      // the columns of each matrix
 	Moves      *Moves                   // nil unless a stream delivers its columns in another order than the stored one
+	// Delivery is set on the batches that a pipeline with streams yields.
+	Delivery *Delivery
 }
 
 // Moves lead from the order of JSON's keys back to the stored order, in which a column comes at its first value that isn't null.

@@ -48,6 +48,8 @@ type meter struct {
 	blocked   time.Time     // since when a loop has been waiting, if one is
 	cpuRead   time.Time     // at most briefly before that
 	cpuBefore time.Duration // of the process, at cpuRead
+
+	awaitsSource bool // whether the current wait began without an item for the workers
 }
 
 // briefly is the least time between two looks at the CPU time, which take longer than a quick batch.
@@ -92,7 +94,11 @@ func (m *meter) stall() times {
 	if lasted < briefly {
 		return times{}
 	}
-	return times{wait: lasted, need: lasted, shortfall: lasted, watched: time.Since(m.cpuRead), cpu: CPUTime() - m.cpuBefore}
+	t := times{wait: lasted, shortfall: lasted, watched: time.Since(m.cpuRead), cpu: CPUTime() - m.cpuBefore}
+	if !m.awaitsSource {
+		t.need = lasted
+	}
+	return t
 }
 
 func (m *meter) recent() times {
@@ -108,6 +114,13 @@ func (t times) usedCores() float64 {
 		return math.Inf(1)
 	}
 	return float64(t.cpu) / float64(t.watched)
+}
+
+// AwaitSource notes that the next wait is for the source of a Mapper, so it does not count toward Report.Fetch.
+func (p *Pacer) AwaitSource() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.meter.awaitsSource = true
 }
 
 // Block notes that a loop begins a wait for a batch.
@@ -135,6 +148,7 @@ func (p *Pacer) Unblock(hasBatch bool) {
 	}
 	p.meter.newer.add(t)
 	p.meter.blocked = time.Time{}
+	p.meter.awaitsSource = false
 }
 
 // Report returns the current workers and depth, and the measured waits.

@@ -47,6 +47,16 @@ func (h *History) Deliver(at Position) {
 	h.reached = h.After(at)
 }
 
+// Undeliver records that the steps from a position on were only prefetched, and never reached the training loop.
+func (h *History) Undeliver(at Position) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	last := h.streaks[len(h.streaks)-1]
+	if at.Before(h.reached) && !at.Before(last.start.at) {
+		h.reached = at
+	}
+}
+
 // Jump records that the training loop has reached position from, and continues at position to.
 func (h *History) Jump(from, to Position) {
 	h.mu.Lock()

@@ -1,0 +1,67 @@
+package pipeline_test
+
+import (
+	"context"
+	"iter"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pinned"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+func behindFeeder(t *testing.T, source pinned.Source) pinned.Source {
+	host := pinned.NewHost()
+	feeder := pinned.NewFeeder(source, host, pinned.FeederConfig{})
+	t.Cleanup(func() { feeder.Close(); host.Close() })
+	return feeder.Epochs
+}
+
+func behindMap(_ *testing.T, source pinned.Source) pinned.Source {
+	rebuild := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		return batch.From(b.Step, b.Column("n"))
+	}
+	return func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
+		items := func(ctx context.Context) iter.Seq2[*batch.Batch, error] { return source(ctx, first, skip, end) }
+		return loader.Map(ctx, items, rebuild, loader.Config{})
+	}
+}
+
+func TestConsumedOmitsBatchesPrefetchedAtABreak(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "rows.jsonl")
+	if err := os.WriteFile(path, []byte(strings.Repeat("{\"n\":1}\n", 200)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, behind := range map[string]func(*testing.T, pinned.Source) pinned.Source{
+		"Feeder": behindFeeder,
+		"Map":    behindMap,
+		"both":   func(t *testing.T, s pinned.Source) pinned.Source { return behindFeeder(t, behindMap(t, s)) },
+	} {
+		for _, stride := range []int{3, 10} { // continue at the next step, or skip some
+			p, err := pipeline.Stream(path, pipeline.Streaming{Window: 8}).Open(t.Context(), pipeline.Config{BatchSize: 4})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer p.Close()
+			source := behind(t, p.Epochs)
+			var last batch.Step
+			for round := range 3 {
+				for b, err := range source(t.Context(), 0, stride*round, 1) {
+					if err != nil {
+						t.Fatal(err)
+					}
+					if last = b.Step; b.Index%stride == 2 {
+						break
+					}
+				}
+			}
+			if got, err := pipeline.Consumed(p.Cursor(last)); err != nil || got[0].Rows != 36 {
+				t.Errorf("%s, stride %d: Consumed = %+v, %v, want 36 rows", name, stride, got, err)
+			}
+		}
+	}
+}
