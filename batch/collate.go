@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
 // Collate returns a function with which a loader reads a step (the samples of one
@@ -18,30 +20,68 @@ import (
 // once, or 64 if limit is 0. The limit applies per step, so a loader with 4
 // workers runs up to 4 times as many reads.
 //
-// If get fails or panics, the function waits for the other reads and returns a
+// If get fails or panics, the function waits for the other reads and returns an error in which errors.As finds a
 // *[SampleError]. The error of a cancelled read is not a SampleError, because the sample is not at fault.
 func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, error), join func(step Step, samples []S) (T, error), limit int) func(context.Context, Step) (T, error) {
 	if limit <= 0 {
 		limit = 64 // enough for a slow disk
 	}
+	var store partial.Store[int, []S]
 	return func(ctx context.Context, step Step) (T, error) {
 		var zero T
 		samples := make([]S, len(step.Samples))
 		// If get calls runtime.Goexit, its goroutine ends without an error. isRead detects that.
 		isRead := make([]bool, len(step.Samples))
+		kept := store.Take(step.Epoch, step.Index)
+		isRetry := kept != nil
+		var failures []error // by row
+		if isRetry {
+			failures = make([]error, len(samples))
+			for row, sample := range step.Samples {
+				if values := kept[sample]; len(values) > 0 {
+					samples[row], isRead[row] = values[0], true
+					kept[sample] = values[1:] // join may modify a value, so two rows must not share one
+				}
+			}
+		}
 		err := parallel.For(ctx, len(samples), limit, func(ctx context.Context, row int) (err error) {
+			if isRead[row] {
+				return nil
+			}
 			samples[row], err = readSample(ctx, get, step.Epoch, step.Samples[row])
 			isRead[row] = err == nil
+			if isRetry && badSampleIn(ctx, err, skipping.None) != nil { // the caller replaces bad samples, so find all
+				failures[row] = err
+				return nil
+			}
 			return err
 		})
 		if err != nil {
-			return zero, err
+			if badSampleIn(ctx, err, skipping.None) == nil {
+				return zero, err
+			}
+			failures = []error{err}
+		}
+		if failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil }); len(failures) > 0 {
+			keep := store.Offer(step.Epoch, step.Index, valuesBySample(step, samples, isRead))
+			return zero, &partial.Error{Samples: step.Samples, Failures: failures, Keep: keep}
 		}
 		if row := slices.Index(isRead, false); row >= 0 {
 			return zero, &SampleError{step.Samples[row], errors.New("the read function called runtime.Goexit instead of returning, so the sample was not read")}
 		}
 		return join(step, samples)
 	}
+}
+
+// valuesBySample returns the values of the rows that were read. The map is never nil.
+func valuesBySample[S any](step Step, values []S, isRead []bool) map[int][]S {
+	good := map[int][]S{}
+	for row, sample := range step.Samples {
+		if isRead[row] {
+			good[sample] = append(good[sample], values[row])
+		}
+	}
+	return good
 }
 
 // readSample calls get. It converts a panic, or any error other than a cancellation, to a *SampleError.

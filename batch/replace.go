@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
@@ -32,6 +33,9 @@ func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, repor
 // bad sample, never concurrently. If report returns an error, the read fails with that error; use this
 // to limit the number of replacements.
 //
+// After a failure, read is called again with the repaired step. [Collate] and images.Decoder then reuse the
+// samples that they have already loaded or decoded.
+//
 // Cancellations, timeouts, and machine or network failures such as too many open files do not mean that
 // a sample is bad, so these errors are returned. A SampleError for a sample outside the step is returned too.
 //
@@ -49,7 +53,7 @@ func ReplaceBadFrom[T any](read func(context.Context, Step) (T, error), others f
 func replaceBad[T any](read func(context.Context, Step) (T, error), n int, others func(epoch, sample int) iter.Seq[int], report func(*SampleError) error) func(context.Context, Step) (T, error) {
 	r := &replacer{others: others, report: report}
 	return func(ctx context.Context, original Step) (T, error) {
-		// Each failed attempt identifies one more bad sample. Retry until the step has none.
+		// Each failed attempt identifies at least one more bad sample. Retry until the step has none.
 		for {
 			step, err := r.repair(ctx, original) // replaces the samples that are known to be bad
 			if err != nil {
@@ -59,17 +63,41 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 			result, err := read(ctx, step)
 			bad := badSampleIn(ctx, err, n)
 			if bad == nil {
-				return result, err // success, or an error that a replacement cannot fix
+				return result, partial.First(err) // success, or an error that a replacement cannot fix
 			}
 			if !slices.Contains(step.Samples, bad.Sample) {
 				return result, fmt.Errorf("batch: the read function reported an error for sample %d, which is not in the "+
 					"batch: %w; SampleError.Sample must be one of Step.Samples", bad.Sample, err)
 			}
-			if err := r.markBad(bad, step.Epoch); err != nil {
-				return result, err
+			found := []*SampleError{bad}
+			if attempt, ok := errors.AsType[*partial.Error](err); ok {
+				if attempt.Keep != nil {
+					discard := attempt.Keep()
+					defer discard()
+				}
+				if attempt.Failures[0] == error(bad) && attempt.Describes(step.Samples) {
+					found = append(found, badSamplesIn(ctx, attempt.Failures[1:], n)...)
+				}
+			}
+			for _, bad := range found {
+				if err := r.markBad(bad, step.Epoch); err != nil {
+					return result, err
+				}
 			}
 		}
 	}
+}
+
+// badSamplesIn returns the bad samples up to the first failure of another kind, which is left to the next attempt.
+func badSamplesIn(ctx context.Context, failures []error, n int) (found []*SampleError) {
+	for _, err := range failures {
+		bad := badSampleIn(ctx, err, n)
+		if bad == nil {
+			break
+		}
+		found = append(found, bad)
+	}
+	return found
 }
 
 // badSampleIn returns the SampleError in err if it shows that one of the samples 0 to n-1 is bad, and otherwise nil.

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
@@ -20,7 +21,7 @@ import (
 //   - A sample is "lost" if its whole shard is missing or corrupt (shards.LostError). Once that is known, it is
 //     replaced before its step is read.
 //   - A sample is "bad" if it fails individually (batch.SampleError), as a corrupt image does. Its step is then read
-//     again with a different sample in its place: see [Pipeline.Replacements].
+//     again with a different sample in its place: see [Pipeline.Replacements]. Package partial makes that cheap.
 //
 // In two cases, unreadable samples are dropped instead: if Config.DropBad is set, and during evaluation, which must
 // not see a sample twice.
@@ -71,7 +72,7 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 			}
 		}
 		if noNewLoss := s.failures.losses() == losses; noNewLoss {
-			return b, replaced, err
+			return b, replaced, partial.First(err)
 		}
 		// Discard the batch and retry: samples of the newly lost shard may have been replaced as if they were bad.
 		if err == nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
@@ -166,10 +167,16 @@ func (r *batchReader) addImageDecoder(images *imaging.BatchDecoder) {
 			b.Kinds = kinds
 			b.Traits = files.Traits
 		}
-		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
-			bad.Err = fmt.Errorf("%s: column %q: %w", r.fileOf(bad.Sample, failedColumn), failedColumn, bad.Err)
+		nameFile := func(err error) error {
+			if bad, ok := errors.AsType[*batch.SampleError](err); ok {
+				bad.Err = fmt.Errorf("%s: column %q: %w", r.fileOf(bad.Sample, failedColumn), failedColumn, bad.Err)
+			}
+			return err
 		}
-		return b, err
+		if attempt, ok := err.(*partial.Error); ok {
+			return nil, attempt.Map(nameFile)
+		}
+		return b, nameFile(err)
 	}
 	r.processors = append(r.processors, processor{decode, &r.times.images})
 }

@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"image"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 )
 
 // Fetch wraps files, a function that reads batches of image files, such as shards.Table.Read. The
@@ -38,8 +41,8 @@ func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, er
 // If Height, Width and Crop are unset, images keep their original size. The image column is then
 // ragged, and is followed by a column of sizes (see [SizeSuffix]).
 //
-// If a file cannot be decoded or Crop panics, the function returns a *batch.SampleError for the
-// first row that failed.
+// If a file cannot be decoded or Crop panics, the function returns an error in which errors.As finds a
+// *batch.SampleError for the first row that failed.
 func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.Batch, error) {
 	decode := d.FramedBatches(limit)
 	return func(ctx context.Context, in *batch.Batch) (*batch.Batch, error) { return decode(ctx, in, nil) }
@@ -50,6 +53,7 @@ func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.
 func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
 	// Only the batch that holds turn takes free decoders, so earlier batches finish first.
 	turn, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
+	var store partial.Store[rowKey, []byte]
 	return func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error) {
 		if frames != nil && len(frames) != len(in.Samples) {
 			return nil, fmt.Errorf("images: FramedBatches got %d frame sizes for %d rows, expected one per row",
@@ -60,6 +64,8 @@ func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []
 			return nil, err
 		}
 		j := &job{decoder: d, in: in, out: out, frames: frames, errs: make([]error, len(in.Samples))}
+		j.isDecoded = make([]bool, len(in.Samples))
+		j.kept = store.Take(in.Epoch, in.Index)
 		var running sync.WaitGroup
 		if turn.acquire(ctx) {
 			for n := 0; n < min(cap(decoders), len(in.Samples)) && !j.taken() && decoders.acquire(ctx); n++ {
@@ -71,7 +77,7 @@ func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []
 			turn.release()
 		}
 		running.Wait()
-		if err := j.err(ctx); err != nil {
+		if err := j.err(ctx, &store); err != nil {
 			out.Release()
 			return nil, err
 		}
@@ -86,6 +92,26 @@ type job struct {
 	frames  []image.Point // by row, or nil
 	next    atomic.Int64  // the first row that no goroutine has taken
 	errs    []error       // by row
+
+	isDecoded []bool            // by row
+	kept      map[rowKey][]byte // the pixels from earlier attempts at this step, or nil
+}
+
+// rowKey identifies the input of a row. It includes the file, because a second read may return different data.
+type rowKey struct {
+	sample int
+	frame  image.Point
+	file   uint64 // a hash of the content
+}
+
+var fileSeed = maphash.MakeSeed()
+
+func (j *job) key(files batch.Column, row int) rowKey {
+	key := rowKey{sample: j.in.Samples[row], file: maphash.Bytes(fileSeed, files.Row(row).Data)}
+	if j.frames != nil {
+		key.frame = j.frames[row]
+	}
+	return key
 }
 
 var errExit = errors.New("the Crop function called runtime.Goexit instead of returning, so the image was not decoded")
@@ -93,14 +119,14 @@ var errExit = errors.New("the Crop function called runtime.Goexit instead of ret
 // taken reports whether no row is left to take.
 func (j *job) taken() bool { return int(j.next.Load()) >= len(j.errs) }
 
-// work decodes rows until none is left or one fails.
+// work decodes rows until none is left or one panics. It continues after an error, to find all bad rows at once.
 func (j *job) work(ctx context.Context) {
 	row := 0
 	defer func() {
 		if p := recover(); p != nil {
 			j.errs[row] = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
 		}
-		j.next.Store(int64(len(j.errs))) // stops the others after a failure
+		j.next.Store(int64(len(j.errs))) // stops the others after a panic
 	}()
 	files, pixels := j.in.Column(j.decoder.Column), j.out.Column(j.decoder.Column)
 	for ctx.Err() == nil {
@@ -108,14 +134,19 @@ func (j *job) work(ctx context.Context) {
 			return
 		}
 		j.errs[row] = errExit // stays if Decode calls runtime.Goexit
-		if j.errs[row] = j.decode(pixels.Row(row), files, row); j.errs[row] != nil {
-			return
-		}
+		j.errs[row] = j.decode(pixels.Row(row), files, row)
+		j.isDecoded[row] = j.errs[row] == nil
 	}
 }
 
 // decode decodes a row into dst.
 func (j *job) decode(dst, files batch.Column, row int) error {
+	if j.kept != nil {
+		if pixels, ok := j.kept[j.key(files, row)]; ok && len(pixels) == len(dst.Data) {
+			copy(dst.Data, pixels)
+			return nil
+		}
+	}
 	d, epoch, sample := j.decoder, j.in.Epoch, j.in.Samples[row]
 	if j.frames != nil {
 		d.Frame = j.frames[row]
@@ -141,14 +172,33 @@ func (j *job) decode(dst, files batch.Column, row int) error {
 	return d.Decode(dst.Data, files.Row(row).Data, epoch, sample)
 }
 
-// err returns the error of the first row that failed, or the cause of ctx.
-func (j *job) err(ctx context.Context) error {
+// err returns the errors of the rows that failed, with an offer to keep the other rows in store.
+// If no row failed, it returns the cause of ctx.
+func (j *job) err(ctx context.Context, store *partial.Store[rowKey, []byte]) error {
+	var failures []error
 	for row, err := range j.errs {
 		if err != nil {
-			return &batch.SampleError{Sample: j.in.Samples[row], Err: err}
+			failures = append(failures, &batch.SampleError{Sample: j.in.Samples[row], Err: err})
 		}
 	}
-	return context.Cause(ctx)
+	if failures == nil {
+		return context.Cause(ctx)
+	}
+	j.keepDecoded()
+	return &partial.Error{Samples: j.in.Samples, Failures: failures, Keep: store.Offer(j.in.Epoch, j.in.Index, j.kept)}
+}
+
+// keepDecoded copies the decoded rows to j.kept. The slab can't be kept instead, since it may be from a limited pool.
+func (j *job) keepDecoded() {
+	if j.kept == nil {
+		j.kept = map[rowKey][]byte{}
+	}
+	files, pixels := j.in.Column(j.decoder.Column), j.out.Column(j.decoder.Column)
+	for row, isDecoded := range j.isDecoded {
+		if key := j.key(files, row); isDecoded && j.kept[key] == nil {
+			j.kept[key] = slices.Clone(pixels.Row(row).Data)
+		}
+	}
 }
 
 type semaphore chan struct{}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 )
 
 // SizeSuffix is appended to the name of an image column to name its size column, as in "image:size".
@@ -82,13 +83,18 @@ func (d Decoder) newBatch(in *batch.Batch) (*batch.Batch, error) {
 	ragged := len(layout.Fields()) > len(in.Layout.Fields())
 	if ragged {
 		files, values := in.Column(d.Column), 0
+		var failures []error
 		for i, sample := range in.Samples {
 			_, size, err := d.row(files, i)
 			if err != nil {
-				return nil, &batch.SampleError{Sample: sample, Err: err}
+				failures = append(failures, &batch.SampleError{Sample: sample, Err: err})
+				continue
 			}
 			values += d.Mode.channels() * size.X * size.Y
 			sizes, offsets = append(sizes, int32(size.Y), int32(size.X)), append(offsets, int32(values))
+		}
+		if failures != nil {
+			return nil, &partial.Error{Samples: in.Samples, Failures: failures}
 		}
 		if layout, err = d.layout(in.Layout, values); err != nil {
 			return nil, err

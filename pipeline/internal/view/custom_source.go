@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/shards"
@@ -63,6 +64,9 @@ func (s *customSource) read(ctx context.Context, step batch.Step) (b *batch.Batc
 
 // wrapReadError adds the name of the data and the affected rows to an error from Data.Read.
 func (s *customSource) wrapReadError(ctx context.Context, step batch.Step, err error) error {
+	if attempt, ok := err.(*partial.Error); ok {
+		return attempt.Map(func(err error) error { return s.wrapReadError(ctx, step, err) })
+	}
 	if isLostFile(err) {
 		// The user's data has read a missing or corrupt file. Hide the error's type from errors.As, because callers
 		// would take its row numbers for those of their own tables.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -25,7 +26,7 @@ const (
 	filesPerReader = 4  // at least
 )
 
-// readFiles reads files into a batch. It returns the error of the first one that fails.
+// readFiles reads files into a batch. If several fail, it returns a *partial.Error.
 func (t *Table) readFiles(ctx context.Context, reads []fileRead) error {
 	err := t.requests.For(ctx, len(reads), min(fileReaders, len(reads)/filesPerReader), func(ctx context.Context, i int) error {
 		r := &reads[i]
@@ -37,14 +38,25 @@ func (t *Table) readFiles(ctx context.Context, reads []fileRead) error {
 	if err != nil {
 		return err
 	}
+	var failures []error
 	for _, r := range reads {
 		if errors.Is(r.err, fs.ErrNotExist) {
 			r.err = fault.Optionf("%w; this media file was moved or deleted after the dataset's files were listed; "+
 				"restore the file; to avoid this in future runs, set Options.CopyFiles, which reads from cached copies", r.err)
 		}
 		if r.err != nil {
-			return &batch.SampleError{Sample: r.sample, Err: fmt.Errorf("shards: %w", r.err)}
+			failures = append(failures, &batch.SampleError{Sample: r.sample, Err: fmt.Errorf("shards: %w", r.err)})
 		}
 	}
-	return nil
+	switch len(failures) {
+	case 0:
+		return nil
+	case 1:
+		return failures[0]
+	}
+	samples := make([]int, len(reads))
+	for i, r := range reads {
+		samples[i] = r.sample
+	}
+	return &partial.Error{Samples: samples, Failures: failures}
 }
