@@ -39,7 +39,8 @@ func DecodeInMemory(ctx context.Context, part format.Part, floats []string, opts
 		}
 	}
 	records, types := decode.Records(part.Name, types, blocks)
-	records.Check = func(_ string, read []ipcfile.Column) error { return checkFaults(part.Name, types, read, opts.Warn) }
+	name := part.Name // so that Check does not keep the part's rows alive
+	records.Check = func(_ string, read []ipcfile.Column) error { return checkFaults(name, types, read, opts.Warn) }
 	table, err := mapped.OpenRecords(records, opts)
 	return table, types, err
 }

@@ -60,7 +60,7 @@ func (b *builder) noteAbsent(columns []string, rows int) {
 		if b.absent == nil {
 			b.absent = absences{}
 		}
-		b.absent[name] = appendFlags(b.absent[name], b.rows, slices.Repeat([]bool{true}, rows), rows)
+		b.absent[name] = format.AppendFlags(b.absent[name], b.rows, slices.Repeat([]bool{true}, rows), rows)
 	}
 }
 

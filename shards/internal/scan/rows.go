@@ -70,32 +70,3 @@ func sliceRows(c format.Column, first, end int) format.Column {
 	}
 	return c
 }
-
-// appendRows appends a copy of some rows to a column of the same type.
-func appendRows(to, rows *format.Column) {
-	to.Null = appendFlags(to.Null, to.Rows, rows.Null, rows.Rows)
-	to.Rows += rows.Rows
-	to.Exact = to.Exact || rows.Exact
-	if to.Kind == "" {
-		return
-	}
-	size := to.Type.Size()
-	to.NullValues = appendFlags(to.NullValues, len(to.Data)/size, rows.NullValues, len(rows.Data)/size)
-	to.Data = append(to.Data, rows.Data...)
-	if to.Ragged() {
-		before := to.Offsets[len(to.Offsets)-1]
-		for _, offset := range rows.Offsets[1:] {
-			to.Offsets = append(to.Offsets, before+offset)
-		}
-	}
-}
-
-// appendFlags appends m flags to n others. A slice is nil if all its flags are false.
-func appendFlags(to []bool, n int, more []bool, m int) []bool {
-	if to == nil && more == nil {
-		return nil
-	}
-	to = append(to, make([]bool, n+m-len(to))...)
-	copy(to[n:], more)
-	return to
-}

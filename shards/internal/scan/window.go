@@ -107,7 +107,7 @@ func (b *builder) add(rows []format.Column, size int64, unit int, from block) {
 	}
 	r := &b.runs[len(b.runs)-1]
 	for i := range rows {
-		appendRows(&r.columns[i], &rows[i])
+		format.AppendRows(&r.columns[i], &rows[i])
 		b.noteOdd(&rows[i])
 	}
 	r.size += size
