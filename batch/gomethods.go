@@ -61,21 +61,26 @@ func hasOwnEncoding(t reflect.Type) bool {
 // containsUnmarshaler reports whether t or a type nested in it has an Unmarshal method. It ignores time.Time.
 // seen holds the types already visited, to stop at recursive types.
 func containsUnmarshaler(t reflect.Type, seen map[reflect.Type]bool) bool {
+	return containsType(t, seen, func(t reflect.Type) bool { return methodsOf(t).unmarshals() })
+}
+
+// containsType is like containsUnmarshaler, for the types that satisfy match.
+func containsType(t reflect.Type, seen map[reflect.Type]bool, match func(reflect.Type) bool) bool {
 	if seen[t] || t == timeType {
 		return false
 	}
 	seen[t] = true
-	if methodsOf(t).unmarshals() {
+	if match(t) {
 		return true
 	}
 	switch t.Kind() {
 	case reflect.Map:
-		return containsUnmarshaler(t.Key(), seen) || containsUnmarshaler(t.Elem(), seen)
+		return containsType(t.Key(), seen, match) || containsType(t.Elem(), seen, match)
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return containsUnmarshaler(t.Elem(), seen)
+		return containsType(t.Elem(), seen, match)
 	case reflect.Struct:
 		for f := range t.Fields() {
-			if containsUnmarshaler(f.Type, seen) {
+			if containsType(f.Type, seen, match) {
 				return true
 			}
 		}

@@ -110,7 +110,7 @@ func (s *scanner) matchesDepth(depth int) bool {
 
 // setFromText is the setter that decodes a row as text.
 func (s *scanner) setFromText(dst reflect.Value, row int) error {
-	return setText(dst, string(s.rowOf(row).Data))
+	return setTextOrNull(dst, string(s.rowOf(row).Data))
 }
 
 // setFromNumbers is the setter that copies a row's number or list of numbers.

@@ -104,12 +104,15 @@ var errNull = errors.New("cannot store null in a non-nullable type; use a pointe
 
 // setNull stores a null in dst, which must be zero. That requires a type that can be nil, or a struct that implements
 // sql.Scanner, like sql.NullString. Other sql.Scanners, such as a UUID array, have nowhere to record the null.
+// A type whose JSON methods preserve a null is accepted too.
 func setNull(dst reflect.Value) error {
 	switch {
 	case canBeNil(dst.Type()): // dst is already nil
 		return nil
 	case dst.Kind() == reflect.Struct && isSQLScanner(dst.Type()):
 		return setSQLScanner(dst, nil)
+	case setNullable(dst):
+		return nil
 	}
 	return errNull
 }

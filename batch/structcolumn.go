@@ -23,10 +23,21 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 	if c.Ragged() {
 		c.Offsets = make([]int32, c.Rows+1)
 	}
+	back := readBackOf(indirect(m.typ), kind)
 	for row, v := range values {
+		start := len(c.Data)
 		null, err := c.appendRow(v, kind)
 		if err != nil {
 			return m.sampleError(e.draft.Samples[row], err)
+		}
+		if v.IsValid() {
+			// The type is at fault, so this is not a SampleError, which Options.SkipBad would skip.
+			if null.Row, err = back.check(v, c.Data[start:]); err != nil {
+				return fmt.Errorf("batch: field %s: %w", m.path, err)
+			}
+			if null.Row {
+				c.Data = c.Data[:start]
+			}
 		}
 		if null.Any() {
 			e.draft.SetNull(c.Name, row, null)

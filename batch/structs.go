@@ -22,6 +22,9 @@ import (
 //   - A nil pointer becomes a null. A nil slice does not.
 //   - Any other value, such as a []string, a [][]int or a map, becomes JSON. If it cannot be encoded,
 //     the error is a *[SampleError].
+//
+// If a type has UnmarshalJSON or UnmarshalText without the matching Marshal method, FromStructs decodes each
+// value again, and returns an error if Scan would change or reject it.
 func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	tree, err := rowTreeOf(reflect.TypeFor[T]()) // describes T, with one member per field
 	if err != nil {
