@@ -215,3 +215,16 @@ func TestStrayWordInJSON(t *testing.T) {
 		checkWarning(t, jsonFolder(t, ".json", text), shards.Options{}, 3, want)
 	}
 }
+
+func TestJSONWarnsOfLostEmptyObjects(t *testing.T) {
+	for _, c := range []struct{ rows, columns, want, say string }{
+		{`{"n":1,"a":{"b":1}} {"n":2,"a":{}}`, "", `n=[1 2] a.b=[1 0]`, `key "a": an empty object`},
+		{`{"n":1,"a":{"move":{}}} {"n":2}`, "", `n=[1 2]`, `key "a.move": an empty object`},
+		{`{"n":1,"a":{}} {"n":2}`, "n", `n=[1 2]`, ""},
+		{`{"a":{}} {"a":2}`, "", `a=json|{}|2`, ""},
+		{`{"a":[{}]} {"a":[{"b":{}}]}`, "", `a=json|[{}]|[{"b":{}}]`, ""},
+	} {
+		dir := jsonFolder(t, ".jsonl", strings.ReplaceAll(c.rows, " ", "\n"))
+		checkJSON(t, dir, shards.Options{Columns: strings.Fields(c.columns)}, c.want, c.say)
+	}
+}

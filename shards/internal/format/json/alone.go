@@ -20,7 +20,7 @@ func (f *file) decodeAlone(ctx context.Context, p *text.Passage, rows *format.Ro
 			}
 		}
 		rows.Reset(f.Name, p.Row)
-		err = NewObjects(ctx, mode, rows).read(ctx, p)
+		err = f.newObjects(ctx, mode, rows).read(ctx, p)
 	}
 	if rows.Width() == 0 {
 		rows.Column("") // rows need a column, and the stream ignores this one
@@ -41,11 +41,17 @@ func (f *file) decodeRegular(ctx context.Context, p *text.Passage, rows *format.
 			return nil
 		}
 	}
-	o := NewObjects(ctx, mode, rows)
+	o := f.newObjects(ctx, mode, rows)
+	var empty []string // a plan may keep these objects, so their warnings have to wait
+	warnEmpty := o.warnEmpty
+	o.warnEmpty = func(column string) { empty = append(empty, column) }
 	o.apart = true
 	err := o.read(ctx, p)
 	if errors.Is(err, errMisfit) || errors.Is(err, format.ErrIrregular) {
 		return errNeedsPlan
+	}
+	for _, column := range empty {
+		warnEmpty(column)
 	}
 	for _, bad := range skipped {
 		if err := f.mode.Skip(bad); err != nil {

@@ -24,6 +24,8 @@
 //     of them, over 1,000 and fill under 10 %, or 10,000. A column such as scores.user7 can still be chosen
 //     by name.
 //
+// Any other empty object has no columns, and gives a warning.
+//
 // Most data is read once. Irregular data is read again, to make a plan: see [NewPlan].
 //
 // A lone surrogate becomes U+FFFD, 1e999 becomes infinity, and a repeated key keeps its last value. Each

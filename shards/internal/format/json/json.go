@@ -221,7 +221,7 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 		return text.Parallel{File: f.Name, Next: passages, Columns: keysInFirstRow, Decode: f.decodeAlone, Serial: true}.Read(ctx, write)
 	}
 	if f.together.Load() {
-		o := NewObjects(ctx, f.mode, format.NewRows(f.Name, write))
+		o := f.newObjects(ctx, f.mode, format.NewRows(f.Name, write))
 		for {
 			p, err := passages(ctx)
 			if err == io.EOF {
@@ -243,7 +243,7 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 		case o = <-idle:
 			o.root.forget()
 		default:
-			o = NewObjects(ctx, f.mode, rows)
+			o = f.newObjects(ctx, f.mode, rows)
 		}
 		o.rows, o.apart = rows, true
 		err := o.read(ctx, p)
@@ -265,6 +265,13 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 	return err
 }
 
+// newObjects is NewObjects for the wanted columns of the file.
+func (f *file) newObjects(ctx context.Context, mode format.Mode, rows *format.Rows) *Objects {
+	o := NewObjects(ctx, mode, rows)
+	o.wanted = f.wanted
+	return o
+}
+
 // keysInFirstRow estimates the columns of a passage.
 func keysInFirstRow(p *text.Passage) int { return bytes.Count(p.Record(0), []byte(`":`)) }
 
@@ -284,7 +291,7 @@ func (o *Objects) read(ctx context.Context, p *text.Passage) error {
 				return errMisfit // the nulls of the whole passage would take too much memory
 			}
 			err = o.rows.End()
-		} else if o.apart && o.mode.Plan == nil && err != errPlan && NewObjects(ctx, o.mode, format.NewRows("", nil)).set(text) == nil {
+		} else if o.apart && o.mode.Plan == nil && err != errPlan && o.isValidAlone(text) {
 			return errMisfit // with a row before it, which may be the bad one
 		} else {
 			err = o.rows.Skip(ctx, o.mode, o.rows.ErrAt(p.Lines[i]+bytes.Count(text[:o.at], newline), err))
@@ -294,6 +301,11 @@ func (o *Objects) read(ctx context.Context, p *text.Passage) error {
 		}
 	}
 	return nil
+}
+
+// isValidAlone reports whether a row could be read if there were no rows before it. It gives no warnings.
+func (o *Objects) isValidAlone(text []byte) bool {
+	return NewObjects(context.Background(), o.mode, format.NewRows("", nil)).set(text) == nil
 }
 
 // names has the columns and objects of a file.

@@ -28,6 +28,10 @@ type Objects struct {
 	visits int  // the number of objects that were read
 	names  int  // the number of members
 	apart  bool // whether other objects read the rows before these
+
+	wanted    format.Wanted       // the columns whose empty objects get a warning
+	warnEmpty func(column string) // gives that warning
+
 	// These are used again for each value.
 	scratch []byte
 	ints    []int64
@@ -82,6 +86,11 @@ func NewObjects(ctx context.Context, mode format.Mode, rows *format.Rows) *Objec
 	o.survey, _ = mode.Survey.(*survey)
 	o.lenient = mode.Plan != nil
 	o.warn = func(message string) { format.Warn(ctx, o.rows.File()+": "+message) }
+	o.warnEmpty = func(column string) {
+		// With the key in the first clause, the warnings for all keys count as similar, and only a few are shown.
+		format.Warn(ctx, fmt.Sprintf("%s, key %q: an empty object ({}) has no columns, so batches treat the key as absent; "+
+			"if the difference matters, store the object as a JSON string", o.rows.File(), column))
+	}
 	return o
 }
 
@@ -231,7 +240,7 @@ func (o *Objects) value(m *member, depth int) (err error) {
 			"convert the data to a single type", m.column), format.ErrIrregular)
 	case c == '{':
 		m.value = false
-		err = o.object(m, depth)
+		err = o.flatten(m, depth)
 	case m.empty && o.mode.Plan == nil:
 		return errPlan
 	default:
@@ -243,6 +252,18 @@ func (o *Objects) value(m *member, depth int) (err error) {
 		o.changed = ""
 	}
 	return err
+}
+
+// flatten reads an object whose members become columns. It warns the first time that the object is empty.
+func (o *Objects) flatten(m *member, depth int) error {
+	wasEmpty := m.empty
+	if err := o.object(m, depth); err != nil {
+		return err
+	}
+	if isFirst := m.empty && !wasEmpty; isFirst && o.wanted.Has(m.column) {
+		o.warnEmpty(m.column)
+	}
+	return nil
 }
 
 // plain reads a value that is no object. It begins with c.
