@@ -266,3 +266,18 @@ func TestErrors(t *testing.T) {
 		}
 	}
 }
+
+func TestABatchWithoutRowsIsSkipped(t *testing.T) {
+	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
+		ids := []float32{float32(step.Index)}
+		if step.Index == 1 {
+			step.Samples, ids = nil, nil
+		}
+		return batch.From(step, batch.Values("id", ids))
+	}
+	plan := sampler.Distributed{Order: sampler.Sequential(4), Global: 1}.Batches()
+	d := &gomlx.Dataset{Epoch: loader.New(plan, read, loader.Config{}).Epoch, Inputs: []string{"id"}, Endless: true}
+	if got := take(t, d, 2); !slices.Equal(got, []float32{0, 2}) || d.Skip != 3 {
+		t.Errorf("got %v and Skip %d, want [0 2] and 3", got, d.Skip)
+	}
+}

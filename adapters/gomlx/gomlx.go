@@ -23,6 +23,8 @@ import (
 // GoMLX recompiles the model for each new batch shape, and by default fails after 32 shapes. To limit
 // their number, set DropLast in pipeline.Config or in the loader's plan. If rows are padded, also set
 // Options.PadMultiple.
+//
+// A batch without rows, which Config.DropBad or a Transform can produce, is skipped.
 type Dataset struct {
 	// Context ends the iteration. nil means context.Background.
 	Context context.Context
@@ -101,7 +103,7 @@ func (d *Dataset) endless(yield func(train.Batch, error) bool) {
 		}
 		if empty {
 			yield(train.Batch{}, fmt.Errorf("gomlx: epoch %d has no batches: "+
-				"the dataset is empty or has too few samples for one step", d.Next))
+				"the dataset is empty or has too few samples for one step, or all its rows were dropped", d.Next))
 			return
 		}
 		d.Next++
@@ -110,7 +112,7 @@ func (d *Dataset) endless(yield func(train.Batch, error) bool) {
 }
 
 // epoch yields the batches of an epoch without the first skip. An error comes last.
-// It calls count before it yields a batch, and for each one that Mask leaves out.
+// It calls count before it yields a batch, and for each one that it skips.
 func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, error] {
 	ctx := d.Context
 	if ctx == nil {
@@ -122,7 +124,7 @@ func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, er
 			return
 		}
 		for b, err := range d.Epoch(ctx, epoch, skip) {
-			if err == nil && d.Mask && b.Padded == b.Layout.Rows() {
+			if err == nil && d.skips(b) {
 				count()
 				continue
 			}
@@ -141,6 +143,14 @@ func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, er
 			}
 		}
 	}
+}
+
+// skips reports whether a batch has no rows that GoMLX could train on.
+func (d *Dataset) skips(b *batch.Batch) bool {
+	if d.Mask {
+		return b.Padded == b.Layout.Rows()
+	}
+	return b.Layout.Rows() == 0
 }
 
 func (d *Dataset) check(epoch, skip int) error {
