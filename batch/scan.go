@@ -59,15 +59,18 @@ import (
 //   - NumPy and IDX files count as Arrow.
 //   - The format is unknown for all other file types, batches built by user code, rows produced by
 //     Python code, and shards written by v0.6.0 or earlier.
-//   - If a dataset mixes formats, Scan decodes each row once per format. At least one must succeed,
+//   - If a dataset mixes formats, each row has the format of its source in [Batch.Sources]. If the source is
+//     unknown or mixes formats itself, Scan decodes the row once per format. At least one must succeed,
 //     and all that succeed must produce the same result.
 //
-// A batch no longer contains the file's original text. A method therefore receives a number in its shortest
-// exact form, and an object rebuilt from its columns. This loses three things:
+// A batch no longer contains the file's original text. A method therefore receives a number as its column
+// stores it, and an object rebuilt from its columns. This loses:
 //
+//   - Digits beyond the precision of a float64. 1.123456789012345678 arrives as 1.1234567890123457.
 //   - Spelling. 2.50 arrives as 2.5, and TRUE as true. In a numeric CSV column, NA arrives as an empty cell.
 //     To keep a CSV column as text, set its type to "string" in Options.Types.
 //   - The order of keys.
+//   - Empty objects, which have no columns and count as absent. Reading such a file gives a warning.
 //   - The difference between null and absent. A rebuilt object omits its null keys. If the whole value is null
 //     or absent, Scan calls UnmarshalJSON("null"), unless the field can be nil or has omitempty.
 //
@@ -79,6 +82,7 @@ import (
 //   - A slice, a map, a field with omitempty or omitzero, or a string read from CSV receives the value of
 //     Options.Fill or FillText, or else stays zero.
 //   - A struct that implements sql.Scanner receives Scan(nil).
+//   - A type such as Optional[T] receives UnmarshalJSON("null"), provided that its MarshalJSON then returns null.
 //   - For any other field, a null is an error. This includes fields with parquet-go's "optional" option;
 //     add `json:",omitempty"` to those.
 //
@@ -143,17 +147,17 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 
 // fillRows decodes each row of the batch into an element of the slice rows. There is one finder per file format.
 func fillRows(rows reflect.Value, finders []*finder) (err error) {
-	root := finders[0].root
+	findersOf := findersByRow(finders)
 	isPointer := rows.Type().Elem().Kind() == reflect.Pointer
 	for row := range rows.Len() {
 		dst := rows.Index(row)
 		if isPointer {
 			dst = pointToNew(dst)
 		}
-		if len(finders) == 1 {
-			err = root.scan(dst, row)
+		if own := findersOf(row); len(own) == 1 {
+			err = own[0].root.scan(dst, row)
 		} else {
-			err = scanMixed(finders, dst, row) // tries every format, and checks that the results agree
+			err = scanMixed(own, dst, row) // tries every format, and checks that the results agree
 		}
 		if err != nil {
 			return err

@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// This file handles datasets that mix file formats. The format decides which Unmarshal method Scan calls, but a
-// batch does not record the format of each row. So Scan decodes the row once for each format, and compares the results.
+// This file handles datasets that mix file formats. The format decides which Unmarshal method Scan calls. If a row's
+// source does not determine its format, Scan decodes the row once for each format, and compares the results.
 // It uses one finder per format. A finder matches the fields of a struct to columns, and decodes rows into them.
 
 // formatsOf returns the formats that the columns of a batch came from.
@@ -24,6 +24,29 @@ func formatsOf(b *Batch) []traits.Format {
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
+}
+
+// findersByRow returns a function that selects the finders for the formats that a row may have come from.
+func findersByRow(all []*finder) func(row int) []*finder {
+	b := all[0].batch
+	if len(all) == 1 || len(b.Sources) != b.Layout.Rows() {
+		return func(int) []*finder { return all }
+	}
+	bySource := map[int][]*finder{}
+	for source, format := range b.Traits.SourceFormats {
+		formats := format.Split()
+		for _, f := range all {
+			if slices.Contains(formats, f.format) {
+				bySource[source] = append(bySource[source], f)
+			}
+		}
+	}
+	return func(row int) []*finder {
+		if own, ok := bySource[b.Sources[row]]; ok {
+			return own
+		}
+		return all
+	}
 }
 
 // scanMixed decodes a row with the finder for each format. At least one must succeed, and all that succeed

@@ -56,6 +56,19 @@ func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
 	}
 }
 
+// dropStaleSourceFormats stops batch.Scan from choosing a row's file format by its source, unless each row of out
+// is known to have its original source. User code may have put other labels in Sources.
+func dropStaleSourceFormats(out *batch.Batch, in rowMetadata, samples []int) {
+	if out.Traits.SourceFormats == nil {
+		return
+	}
+	rows := match.Rows(out.Samples, samples)
+	isTraceable := len(in.Sources) == len(samples) && !slices.Contains(rows, -1)
+	if !isTraceable || !slices.Equal(out.Sources, pick(in.Sources, rows)) {
+		out.Traits.SourceFormats = nil
+	}
+}
+
 // traceRows returns the index in before of each sample in after. If the samples [5, 6, 7] became [7, 5], that is
 // [2, 0]. ok is false if some row cannot be traced.
 func traceRows(after, before []int) (originalRows []int, ok bool) {
@@ -89,6 +102,7 @@ func inheritTraits(out, in *batch.Batch) {
 	}
 	if !out.Traits.FromStructs { // batch.FromStructs encodes values anew, so the input's format does not apply to them
 		out.Traits.Format = in.Traits.CombinedFormat()
+		out.Traits.SourceFormats = in.Traits.SourceFormats
 	}
 	hasColumnTraits := len(in.Traits.Units)+len(in.Traits.Encodings) > 0
 	hasData := in.Slab != nil // without the input's memory, the columns cannot be compared
@@ -98,6 +112,7 @@ func inheritTraits(out, in *batch.Batch) {
 	inherited := traits.New() // will replace out.Traits, if any column has something to inherit
 	inherited.Unnumbered = out.Traits.Unnumbered
 	inherited.Format = out.Traits.Format
+	inherited.SourceFormats = out.Traits.SourceFormats
 	for _, f := range in.Layout.Fields() {
 		unit := in.Traits.Units[f.Name]
 		// WithFormat(Unknown) removes the column's own file format, so that the format of the batch applies.

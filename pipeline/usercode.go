@@ -40,6 +40,7 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	inheritMetadata(out, metadata, step.Samples)
 	inheritTraits(out, in)   // such as the units and encodings of columns
 	out.Dropped = in.Dropped // the bad samples that Config.DropBad has omitted
+	dropStaleSourceFormats(out, metadata, step.Samples)
 	return out, nil
 }
 
@@ -52,6 +53,7 @@ func (c *Config) finishInPlace(b *batch.Batch, step batch.Step, metadata rowMeta
 		b.Sources, b.Origins, b.Nulls = nil, nil, nil // inheritMetadata fills only nil fields
 		inheritMetadata(b, metadata, step.Samples)
 	}
+	dropStaleSourceFormats(b, metadata, step.Samples)
 	if err := view.CheckNulls(b, "Config.Transform"); err != nil {
 		return nil, err
 	}

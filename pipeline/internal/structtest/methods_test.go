@@ -265,7 +265,7 @@ func TestARecordKeepsTheFormatOfItsBatch(t *testing.T) {
 
 func TestFormatsThatDisagreeAreAnError(t *testing.T) {
 	lines, binary := textFile(t, "a.jsonl", `{"X": 12}`), parquetFile(t, one[int64]{1200})
-	refuse[one[cents]](t, pipeline.Concat(lines, binary), plain)
+	refuse[one[cents]](t, pipeline.Concat(pipeline.Concat(lines, binary), lines), plain)
 	refuse[one[cents]](t, stored(t, pipeline.Concat(lines, binary), plain), plain)
 	expect(t, pipeline.Concat(lines, binary), plain, one[int]{12}, one[int]{1200})
 	for _, rowsPerBatch := range []int{0, 1} { // with 1, the first shard is on disk when the second format comes

@@ -12,7 +12,27 @@ func (r *Reader) BatchTraits() (all rowtraits.Traits) {
 			all = all.Merge(t.batchTraits())
 		}
 	}
+	all.SourceFormats = r.sourceFormats()
 	return all
+}
+
+// sourceFormats returns the file format of each source of the outermost mixture or concatenation.
+func (r *Reader) sourceFormats() []rowtraits.Format {
+	joins := r.rows.collect(isJoin)
+	if len(joins) == 0 || r.rows.Packed() { // a packed row may have documents from several sources
+		return nil
+	}
+	formats := make([]rowtraits.Format, len(joins[0].children))
+	for i, source := range joins[0].children {
+		for k, t := range source.tables() {
+			format := t.batchTraits().CombinedFormat()
+			if k > 0 {
+				format = format.Merge(formats[i])
+			}
+			formats[i] = format
+		}
+	}
+	return formats
 }
 
 // batchTraits returns the traits that apply to the table's rows in a batch.

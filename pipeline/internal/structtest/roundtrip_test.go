@@ -1,0 +1,145 @@
+package structtest
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// These types have no Marshal methods.
+type (
+	price    int32  // reads dollars as cents
+	spam     bool   // reads the label "spam" as true
+	stars    int64  // only validates
+	prefixed string // gains a letter
+)
+
+func (p *price) UnmarshalJSON(text []byte) error    { return (*cents)(p).UnmarshalJSON(text) }
+func (s *spam) UnmarshalJSON(text []byte) error     { *s = string(text) == `"spam"`; return nil }
+func (p *prefixed) UnmarshalText(text []byte) error { *p = "x" + prefixed(text); return nil }
+
+func (s *stars) UnmarshalJSON(text []byte) error {
+	n, err := strconv.Atoi(string(text))
+	if err != nil || n > 5 {
+		return fmt.Errorf("invalid rating %s", text)
+	}
+	*s = stars(n)
+	return nil
+}
+
+func roundTrip[T any](t *testing.T, values ...T) {
+	t.Helper()
+	var rows table[one[T]]
+	for _, v := range values {
+		rows = append(rows, one[T]{v})
+	}
+	expect(t, pipeline.Own("rows", rows), plain, rows...)
+	expect(t, stored(t, pipeline.Own("rows", rows), plain), plain, rows...)
+}
+
+func refuseToStore[T any](t *testing.T, value T, advice string) {
+	t.Helper()
+	if _, err := batch.FromStructs(batch.Step{}, []one[T]{{value}}); err == nil || !strings.Contains(err.Error(), advice) {
+		t.Errorf("%T: got the error %v, want one with %q", value, err, advice)
+	}
+}
+
+func TestFromStructsRejectsOnlyValuesThatScanWouldChange(t *testing.T) {
+	const advice = "add MarshalJSON"
+	refuseToStore(t, price(1250), advice)
+	refuseToStore(t, new(spam(true)), advice)
+	refuseToStore(t, stars(99), advice)
+	refuseToStore(t, []one[price]{{1}}, advice)
+	refuseToStore(t, map[string]price{"a": 1}, advice)
+	refuseToStore(t, optional[price]{1, true}, advice)
+	refuseToStore(t, received{"hidden"}, advice)
+	refuseToStore(t, prefixed("a"), "add MarshalText")
+	refuseToStore(t, map[prefixed]int{"a": 1}, "add MarshalText")
+	roundTrip(t, stars(4))
+	roundTrip(t, []*stars{new(stars(4)), nil}, nil)
+}
+
+type optional[T any] struct {
+	Value T
+	Valid bool
+}
+
+func (o optional[T]) MarshalJSON() ([]byte, error) {
+	if !o.Valid {
+		return []byte("null"), nil
+	}
+	return json.Marshal(o.Value)
+}
+
+func (o *optional[T]) UnmarshalJSON(text []byte) error {
+	o.Valid = string(text) != "null"
+	return json.Unmarshal(text, &o.Value)
+}
+
+// nullID cannot parse the text of its own null, like uuid.NullUUID.
+type nullID struct{ optional[int] }
+
+func (n nullID) MarshalText() ([]byte, error) { return n.MarshalJSON() }
+
+func (n *nullID) UnmarshalText(text []byte) (err error) {
+	n.Valid = true
+	n.Value, err = strconv.Atoi(string(text))
+	return err
+}
+
+// nullName reads the text of its null as a valid value.
+type nullName struct{ optional[string] }
+
+func (n nullName) MarshalText() ([]byte, error) { return []byte(n.Value), nil }
+
+func (n *nullName) UnmarshalText(text []byte) error {
+	n.Value, n.Valid = string(text), true
+	return nil
+}
+
+// nullWord reads a valid empty string as null.
+type nullWord struct{ nullName }
+
+func (n *nullWord) UnmarshalText(text []byte) error {
+	n.Value, n.Valid = string(text), len(text) > 0
+	return nil
+}
+
+func TestNullableTypesRoundTrip(t *testing.T) {
+	age, empty := optional[int]{41, true}, nullName{optional[string]{"", true}}
+	roundTrip(t, age, optional[int]{})
+	roundTrip(t, []one[optional[int]]{{age}, {}})
+	roundTrip(t, map[string]nullID{"a": {age}, "b": {}})
+	roundTrip(t, nullID{age}, nullID{})
+	roundTrip(t, empty, nullName{})
+	roundTrip(t, nullWord{})
+	refuseToStore(t, nullWord{empty}, "use a pointer")
+	refuse[one[label]](t, pipeline.Own("rows", table[one[optional[int]]]{{}}), plain) // label would make the null a 0
+}
+
+func TestEachRowHasTheFormatOfItsSource(t *testing.T) {
+	both := pipeline.Concat(textFile(t, "a.jsonl", `{"X": 4}`, `{"X": 99}`), parquetFile(t, one[int64]{3}))
+	for _, cfg := range []pipeline.Config{plain, copying} {
+		refuse[one[stars]](t, both, cfg)
+		expect(t, both, cfg, one[cents]{400}, one[cents]{9900}, one[cents]{3})
+	}
+	relabel := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		clear(b.Sources)
+		return b, nil
+	}
+	refuse[one[cents]](t, both, pipeline.Config{Transform: relabel})
+}
+
+func TestLongDecimalsAreExactOnlyAsText(t *testing.T) {
+	const long = "1.123456789012345678"
+	file := textFile(t, "a.csv", "id,x", "1,"+long)
+	expect(t, file, plain, one[json.Number]{"1.1234567890123457"})
+	expect(t, file, pipeline.Config{Options: shards.Options{Types: map[string]string{"x": "string"}}}, one[json.Number]{long})
+}
