@@ -110,6 +110,7 @@ IRREGULAR = {
 }
 
 
+@pytest.mark.filterwarnings("ignore:.*an empty object")
 @pytest.mark.parametrize("name", IRREGULAR)
 def test_irregular_json_keeps_its_rows_and_batches(name, tmp_path, command):
     rows, path = IRREGULAR[name], tmp_path / "source.jsonl"
