@@ -105,7 +105,7 @@ func TestBadImagesAreFoundInOneAttempt(t *testing.T) {
 
 // BenchmarkDamagedImages reports the CPU time of a first epoch with 5% damaged images, relative to a clean one.
 func BenchmarkDamagedImages(b *testing.B) {
-	const n = 1024
+	const n = 4096
 	bad := rand.New(rand.NewPCG(1, 2)).Perm(n)[:n/20]
 	for _, size := range []struct{ width, height, crop int }{{500, 375, 224}, {64, 64, 64}} {
 		dirs := []string{jpegFolder(b, n, size.width, size.height, nil), jpegFolder(b, n, size.width, size.height, bad)}

@@ -8,7 +8,6 @@ import (
 	"image"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -80,6 +79,9 @@ func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []
 		if err := j.err(ctx, &store); err != nil {
 			out.Release()
 			return nil, err
+		}
+		for _, pixels := range j.kept {
+			spareRows.Put(&pixels)
 		}
 		return out, nil
 	}
@@ -188,6 +190,9 @@ func (j *job) err(ctx context.Context, store *partial.Store[rowKey, []byte]) err
 	return &partial.Error{Samples: j.in.Samples, Failures: failures, Keep: store.Offer(j.in.Epoch, j.in.Index, j.kept)}
 }
 
+// spareRows holds buffers for job.kept, because new memory costs several times as much as the copy.
+var spareRows = sync.Pool{New: func() any { return new([]byte) }}
+
 // keepDecoded copies the decoded rows to j.kept. The slab can't be kept instead, since it may be from a limited pool.
 func (j *job) keepDecoded() {
 	if j.kept == nil {
@@ -196,7 +201,7 @@ func (j *job) keepDecoded() {
 	files, pixels := j.in.Column(j.decoder.Column), j.out.Column(j.decoder.Column)
 	for row, isDecoded := range j.isDecoded {
 		if key := j.key(files, row); isDecoded && j.kept[key] == nil {
-			j.kept[key] = slices.Clone(pixels.Row(row).Data)
+			j.kept[key] = append((*spareRows.Get().(*[]byte))[:0], pixels.Row(row).Data...)
 		}
 	}
 }
