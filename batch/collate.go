@@ -20,7 +20,7 @@ import (
 // once, or 64 if limit is 0. The limit applies per step, so a loader with 4
 // workers runs up to 4 times as many reads.
 //
-// If get fails or panics, the function waits for the other reads and returns an error in which errors.As finds a
+// If get fails or panics, the function waits for the other reads and returns a
 // *[SampleError]. The error of a cancelled read is not a SampleError, because the sample is not at fault.
 func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, error), join func(step Step, samples []S) (T, error), limit int) func(context.Context, Step) (T, error) {
 	if limit <= 0 {
@@ -64,7 +64,7 @@ func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, erro
 		}
 		if failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil }); len(failures) > 0 {
 			keep := store.Offer(step.Epoch, step.Index, valuesBySample(step, samples, isRead))
-			return zero, &partial.Error{Samples: step.Samples, Failures: failures, Keep: keep}
+			return zero, partial.Attach[SampleError](failures[0], partial.Attempt{Samples: step.Samples, Others: failures[1:], Keep: keep})
 		}
 		if row := slices.Index(isRead, false); row >= 0 {
 			return zero, &SampleError{step.Samples[row], errors.New("the read function called runtime.Goexit instead of returning, so the sample was not read")}

@@ -5,7 +5,9 @@ import (
 	"encoding"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"reflect"
+	"sync"
 )
 
 // This file keeps FromStructs from storing a value that Scan would change. The type alone doesn't tell: an Unmarshal
@@ -16,6 +18,8 @@ type readBack struct {
 	kind     string       // the result of columnOf
 	oneWay   reflect.Type // a type in the field for which lacksMarshaler is true, or nil
 	isOpaque bool         // such a type has unexported fields, so equal JSON does not imply equal values
+
+	marshalOnly reflect.Type // a type in a JSON field for which lacksUnmarshaler is true, or nil
 
 	isNullable bool   // the field is stored as text, and its zero value stands for null
 	nullText   []byte // the text of that value
@@ -32,6 +36,9 @@ func readBackOf(t reflect.Type, kind string) readBack {
 		r.nullText, r.isNullable = nullTextOf(t)
 	case "json":
 		containsType(t, map[reflect.Type]bool{}, func(inner reflect.Type) bool {
+			if r.marshalOnly == nil && lacksUnmarshaler(inner) {
+				r.marshalOnly = inner
+			}
 			receiver := reflect.PointerTo(inner)
 			if inner.Kind() == reflect.Map && !hasOwnEncoding(inner) {
 				inner, receiver = inner.Elem(), inner.Elem() // encoding/json cannot take the address of a map's value
@@ -50,12 +57,39 @@ var (
 	textMarshalerType = reflect.TypeFor[encoding.TextMarshaler]()
 )
 
-// lacksMarshaler reports whether encoding/json decodes t with a method whose counterpart receiver does not have.
+// lacksMarshaler reports whether encoding/json decodes t with an Unmarshal method, but finds no matching Marshal
+// method. It looks for that method on receiver, which is t or a pointer to t.
 func lacksMarshaler(t, receiver reflect.Type) bool {
 	if methodsOf(t).json {
 		return !receiver.Implements(jsonMarshalerType)
 	}
 	return hasUnmarshalText(t) && !receiver.Implements(textMarshalerType)
+}
+
+// lacksUnmarshaler reports whether t has MarshalJSON or MarshalText, but neither Unmarshal method.
+func lacksUnmarshaler(t reflect.Type) bool {
+	pointer := reflect.PointerTo(t)
+	marshals := pointer.Implements(jsonMarshalerType) || pointer.Implements(textMarshalerType)
+	return marshals && !hasOwnEncoding(t)
+}
+
+// warnedTypes is the set of types that warnIfChanged has warned about.
+var warnedTypes sync.Map
+
+// warnIfChanged warns, once per type, if Scan would not decode data as v.
+// This is not an error, because a program may write the column only for other readers.
+func (r readBack) warnIfChanged(v reflect.Value, data []byte) {
+	if _, warned := warnedTypes.Load(r.marshalOnly); warned {
+		return
+	}
+	back := reflect.New(v.Type()).Elem()
+	if new(parser).parse(back, string(data)) == nil && sameValue(v, back, maxComparedDepth) {
+		return
+	}
+	if _, warned := warnedTypes.LoadOrStore(r.marshalOnly, true); !warned {
+		slog.Warn(fmt.Sprintf("batch: Scan would change or reject a %v that FromStructs stored, because type %v has MarshalJSON "+
+			"or MarshalText, but no matching Unmarshal method; add that method if you scan this column", v.Type(), r.marshalOnly))
+	}
 }
 
 func hasUnexportedField(t reflect.Type) bool {
@@ -72,6 +106,9 @@ func hasUnexportedField(t reflect.Type) bool {
 
 // check fails if Scan would not decode data as v. If v can only be stored as a null row, it sets needsNull.
 func (r readBack) check(v reflect.Value, data []byte) (needsNull bool, err error) {
+	if r.marshalOnly != nil {
+		r.warnIfChanged(v, data)
+	}
 	looksNull := r.isNullable && bytes.Equal(data, r.nullText)
 	if r.oneWay == nil && !looksNull {
 		return false, nil
@@ -93,15 +130,15 @@ func (r readBack) check(v reflect.Value, data []byte) (needsNull bool, err error
 	if err == nil && r.isUnchanged(v, back, data) {
 		return false, nil
 	}
-	method, outcome := "Text", "change the value"
+	method, outcome := "Text", fmt.Sprintf("change the value %.80q", data)
 	if r.kind == "json" && methodsOf(r.oneWay).json {
 		method = "JSON"
 	}
 	if err != nil {
-		outcome = fmt.Sprintf("fail (%v) on the value", err)
+		outcome = fmt.Sprintf("fail on the value %.80q (%v)", data, err)
 	}
-	return false, fmt.Errorf("Scan would %s %.80q, because type %v is decoded with Unmarshal%s, but not encoded with Marshal%[4]s; "+
-		"add Marshal%[4]s with a value receiver, or use a type without Unmarshal%[4]s", outcome, data, r.oneWay, method)
+	return false, fmt.Errorf("Scan would %s, because type %v is decoded with Unmarshal%s, but not encoded with Marshal%[3]s; "+
+		"add Marshal%[3]s with a value receiver, or use a type without Unmarshal%[3]s", outcome, r.oneWay, method)
 }
 
 // isUnchanged reports whether back, which was decoded from data, has the value v.

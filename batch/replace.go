@@ -34,7 +34,7 @@ func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, repor
 // to limit the number of replacements.
 //
 // After a failure, read is called again with the repaired step. [Collate] and images.Decoder then reuse the
-// samples that they have already loaded or decoded.
+// samples that they have already loaded or decoded, if the failure was their own.
 //
 // Cancellations, timeouts, and machine or network failures such as too many open files do not mean that
 // a sample is bad, so these errors are returned. A SampleError for a sample outside the step is returned too.
@@ -63,20 +63,22 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 			result, err := read(ctx, step)
 			bad := badSampleIn(ctx, err, n)
 			if bad == nil {
-				return result, partial.First(err) // success, or an error that a replacement cannot fix
+				return result, err // success, or an error that a replacement cannot fix
 			}
 			if !slices.Contains(step.Samples, bad.Sample) {
 				return result, fmt.Errorf("batch: the read function reported an error for sample %d, which is not in the "+
 					"batch: %w; SampleError.Sample must be one of Step.Samples", bad.Sample, err)
 			}
 			found := []*SampleError{bad}
-			if attempt, ok := errors.AsType[*partial.Error](err); ok {
+			// A wrapper around read may have nested the original SampleError in its own.
+			for nested := bad; nested != nil; nested, _ = errors.AsType[*SampleError](nested.Err) {
+				attempt := partial.Take[SampleError](nested)
 				if attempt.Keep != nil {
 					discard := attempt.Keep()
 					defer discard()
 				}
-				if attempt.Failures[0] == error(bad) && attempt.Describes(step.Samples) {
-					found = append(found, badSamplesIn(ctx, attempt.Failures[1:], n)...)
+				if hasSameNumbering := nested == bad && attempt.Describes(step.Samples); hasSameNumbering {
+					found = append(found, badSamplesIn(ctx, attempt.Others, n)...)
 				}
 			}
 			for _, bad := range found {

@@ -69,3 +69,37 @@ func TestReplaceBadMatchesReferenceAndLoadsEachRowOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestReplaceBadWithWrapperThatRenumbersInPlace(t *testing.T) {
+	const offset = 10
+	damaged := errors.New("damaged")
+	get := func(_ context.Context, _, sample int) (int, error) {
+		if sample < offset+4 {
+			return 0, damaged
+		}
+		return sample, nil
+	}
+	read := Collate(get, func(_ Step, values []int) ([]int, error) { return values, nil }, 1)
+	wrapper := func(ctx context.Context, step Step) ([]int, error) {
+		step.Samples = slices.Clone(step.Samples)
+		for i := range step.Samples {
+			step.Samples[i] += offset
+		}
+		values, err := read(ctx, step)
+		if err != nil {
+			bad, ok := err.(*SampleError)
+			if !ok || bad.Err != damaged {
+				t.Fatalf("got %#v, want a plain *SampleError with the error of get", err)
+			}
+			bad.Sample -= offset
+		}
+		return values, err
+	}
+	var reported []int
+	report := func(e *SampleError) error { reported = append(reported, e.Sample); return nil }
+	step := Step{Samples: []int{0, 1, 2, 3}}
+	_, err := ReplaceBad(wrapper, 20, report)(t.Context(), step)
+	if slices.Sort(reported); err != nil || !slices.Equal(reported, step.Samples) {
+		t.Errorf("reported %v with error %v, want %v", reported, err, step.Samples)
+	}
+}

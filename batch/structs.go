@@ -24,7 +24,8 @@ import (
 //     the error is a *[SampleError].
 //
 // If a type has UnmarshalJSON or UnmarshalText without the matching Marshal method, FromStructs decodes each
-// value again, and returns an error if Scan would change or reject it.
+// value again, and returns an error if Scan would change or reject it. If a type in a JSON value has only the
+// Marshal method, FromStructs stores such a value, and calls slog.Warn once per type.
 func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	tree, err := rowTreeOf(reflect.TypeFor[T]()) // describes T, with one member per field
 	if err != nil {

@@ -93,6 +93,7 @@ func (r *run[T]) awaitTaskAndBatch(ctx context.Context, number int) (*task[T], r
 		if t == nil { // the channel is closed
 			return nil, result[T]{}, r.planErr
 		}
+		r.pacer.ItemArrived()
 		return r.awaitBatch(ctx, t)
 	case <-ctx.Done():
 		return nil, result[T]{}, &Error{Step: number, Err: context.Cause(ctx)}

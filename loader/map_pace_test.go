@@ -33,3 +33,30 @@ func TestMapperFetchExcludesAnIdleSource(t *testing.T) {
 		}
 	})
 }
+
+func TestMapperFetchShowsAHungPrepare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := func(context.Context) iter.Seq2[int, error] {
+			return func(yield func(int, error) bool) {
+				for i := 0; yield(i, nil) && i < 4; i++ {
+					time.Sleep(10 * time.Second)
+				}
+			}
+		}
+		prepare := func(ctx context.Context, i int) (int, error) {
+			if i == 4 {
+				<-ctx.Done()
+			}
+			return i, nil
+		}
+		m := loader.NewMapper(source, prepare, loader.Config{Workers: 1})
+		go func() {
+			for range m.All(t.Context()) {
+			}
+		}()
+		time.Sleep(41 * time.Second)
+		if got := m.Pace().Fetch; got < time.Second/5 || got > time.Second {
+			t.Errorf("Fetch is %v after prepare hung for 1s, want 200ms to 1s", got)
+		}
+	})
+}

@@ -21,7 +21,7 @@ type task[T any] struct {
 	done   chan result[T] // receives the result; has capacity 1
 	item   any            // the retained input item of Map, or nil
 
-	delivery *traits.Delivery // that of the input item, until the loop receives the result; may be nil
+	delivery *traits.Delivery // the input item's delivery, until the loop receives the result; may be nil
 }
 
 // A result is the outcome of one fetch.

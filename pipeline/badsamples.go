@@ -10,7 +10,6 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
-	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
@@ -72,7 +71,7 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 			}
 		}
 		if noNewLoss := s.failures.losses() == losses; noNewLoss {
-			return b, replaced, partial.First(err)
+			return b, replaced, err
 		}
 		// Discard the batch and retry: samples of the newly lost shard may have been replaced as if they were bad.
 		if err == nil {

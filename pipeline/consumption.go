@@ -51,7 +51,8 @@ const unknown = runstate.Unknown
 // count, including skipped and dropped ones.
 //
 // With a Stream, skipped steps do not count, nor do batches that a pinned.Feeder or loader.Map prefetched
-// and then discarded. Tokens is -1 if the run was started by a release that did not
+// and then discarded. However, after a Map that yields a type other than *batch.Batch, the items that later
+// stages prefetched do count. Tokens is -1 if the run was started by a release that did not
 // count tokens, or was ever resumed without the cursors of all ranks.
 func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	c, err := JoinCursors(cursors...)

@@ -173,10 +173,7 @@ func (r *batchReader) addImageDecoder(images *imaging.BatchDecoder) {
 			}
 			return err
 		}
-		if attempt, ok := err.(*partial.Error); ok {
-			return nil, attempt.Map(nameFile)
-		}
-		return b, nameFile(err)
+		return b, partial.Map[batch.SampleError](err, files.Samples, files.Samples, nameFile)
 	}
 	r.processors = append(r.processors, processor{decode, &r.times.images})
 }

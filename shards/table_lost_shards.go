@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -79,15 +81,15 @@ func (g *gapped) renumbered(step batch.Step, read func(batch.Step) (*batch.Batch
 		}
 	}
 	b, err := read(inner)
-	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
-		for k, row := range inner.Samples {
-			if row == bad.Sample {
-				return nil, &batch.SampleError{Sample: step.Samples[k], Err: bad.Err}
-			}
-		}
-	}
 	if err != nil {
-		return nil, err
+		return nil, partial.Map[batch.SampleError](err, inner.Samples, step.Samples, func(err error) error {
+			if bad, ok := errors.AsType[*batch.SampleError](err); ok {
+				if k := slices.Index(inner.Samples, bad.Sample); k >= 0 {
+					return &batch.SampleError{Sample: step.Samples[k], Err: bad.Err}
+				}
+			}
+			return err
+		})
 	}
 	b.Step = step
 	return b, nil

@@ -40,8 +40,8 @@ func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, er
 // If Height, Width and Crop are unset, images keep their original size. The image column is then
 // ragged, and is followed by a column of sizes (see [SizeSuffix]).
 //
-// If a file cannot be decoded or Crop panics, the function returns an error in which errors.As finds a
-// *batch.SampleError for the first row that failed.
+// If a file cannot be decoded or Crop panics, the function returns a *batch.SampleError for the
+// first row that failed.
 func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.Batch, error) {
 	decode := d.FramedBatches(limit)
 	return func(ctx context.Context, in *batch.Batch) (*batch.Batch, error) { return decode(ctx, in, nil) }
@@ -174,7 +174,7 @@ func (j *job) decode(dst, files batch.Column, row int) error {
 	return d.Decode(dst.Data, files.Row(row).Data, epoch, sample)
 }
 
-// err returns the errors of the rows that failed, with an offer to keep the other rows in store.
+// err returns the first failure, and attaches the others and an offer to keep the decoded rows in store.
 // If no row failed, it returns the cause of ctx.
 func (j *job) err(ctx context.Context, store *partial.Store[rowKey, []byte]) error {
 	var failures []error
@@ -187,7 +187,8 @@ func (j *job) err(ctx context.Context, store *partial.Store[rowKey, []byte]) err
 		return context.Cause(ctx)
 	}
 	j.keepDecoded()
-	return &partial.Error{Samples: j.in.Samples, Failures: failures, Keep: store.Offer(j.in.Epoch, j.in.Index, j.kept)}
+	keep := store.Offer(j.in.Epoch, j.in.Index, j.kept)
+	return partial.Attach[batch.SampleError](failures[0], partial.Attempt{Samples: j.in.Samples, Others: failures[1:], Keep: keep})
 }
 
 // spareRows holds buffers for job.kept, because new memory costs several times as much as the copy.

@@ -94,7 +94,7 @@ func (d Decoder) newBatch(in *batch.Batch) (*batch.Batch, error) {
 			sizes, offsets = append(sizes, int32(size.Y), int32(size.X)), append(offsets, int32(values))
 		}
 		if failures != nil {
-			return nil, &partial.Error{Samples: in.Samples, Failures: failures}
+			return nil, partial.Attach[batch.SampleError](failures[0], partial.Attempt{Samples: in.Samples, Others: failures[1:]})
 		}
 		if layout, err = d.layout(in.Layout, values); err != nil {
 			return nil, err

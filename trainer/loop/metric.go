@@ -102,8 +102,12 @@ func (t *training) measure() (*float64, string) {
 	m := t.metric()
 	value := m.Value(t.result.Score)
 	if !finite(value) {
-		t.Log.Warn("the metric is not finite, so this checkpoint cannot be selected as the best one",
-			"metric", m.Name, "value", value)
+		message := "the metric is not finite, so this checkpoint cannot be selected as the best one"
+		if m.Name == accuracyName && len(t.result.Score.Classes) == 0 {
+			message += "; accuracy is undefined because the model reports no classes, as with a custom loss or a regression; " +
+				"set Run.Best to loop.Loss"
+		}
+		t.Log.Warn(message, "metric", m.Name, "value", value)
 		return nil, ""
 	}
 	name := m.Name

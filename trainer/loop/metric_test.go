@@ -86,6 +86,9 @@ func TestBest(t *testing.T) {
 			if strings.Count(warned, "\n") != unranked || strings.Count(warned, "cannot be selected as the best") != unranked {
 				t.Errorf("want %d warnings, got %q", unranked, warned)
 			}
+			if strings.Contains(warned, "the model reports no classes") != (name == "no classes") {
+				t.Errorf("the warning gives the wrong cause: %q", warned)
+			}
 		})
 	}
 }

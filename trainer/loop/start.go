@@ -106,6 +106,7 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 	if err != nil {
 		return Start{}, fmt.Errorf("checkpoint %s: %w", dir, err)
 	}
+	// A pipeline's Resume handles its own Config.DropLast. This is for Run.DropLast, which no Resumer knows about.
 	if step > 0 && step >= batchesOf(data, data.Sampler(), dropLast) { // only the dropped step is left
 		epoch, step = epoch+1, 0
 	}

@@ -22,6 +22,9 @@ type Loss func(y Matrix, b *batch.Batch, dy Matrix) (float64, error)
 // Model is a neural network that is trained with a custom [Loss]. It is a trainer.Model,
 // and works like a [Classifier], also for concurrent calls and changes of Net.
 // To run on either CPUs or GPUs, use Backend.Model in package backend, which has examples.
+//
+// Evaluate reports no classes, so the accuracy of its [Score] is 0. To measure accuracy,
+// compare the outputs of [Model.Predict] with the labels.
 type Model struct {
 	// Net is the layers, in order.
 	Net []Layer
@@ -47,7 +50,7 @@ func (m *Model) Step(ctx context.Context, b *batch.Batch, scale float64, ready f
 		return 0, err
 	}
 	defer m.passes.end()
-	if loss, err = m.compare(ctx, b, true, scale); err != nil {
+	if loss, err = m.lossAndGradient(ctx, b, true, scale); err != nil {
 		return 0, err
 	}
 	return loss, m.passes.backward(m.Net, m.dy, ready)
@@ -66,7 +69,7 @@ func (m *Model) Evaluate(ctx context.Context, b *batch.Batch, score *Score) erro
 		return err
 	}
 	defer m.passes.end()
-	loss, err := m.compare(ctx, b, false, 0)
+	loss, err := m.lossAndGradient(ctx, b, false, 0)
 	if err != nil {
 		return err
 	}
@@ -102,8 +105,8 @@ func (m *Model) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, er
 	return y, m.passes.output.checkGroups(flat(y.Cols))
 }
 
-// compare runs the net and returns the mean loss. It sets dy to its gradient times scale.
-func (m *Model) compare(ctx context.Context, b *batch.Batch, train bool, scale float64) (float64, error) {
+// lossAndGradient runs the net and returns the mean loss. It sets dy to its gradient times scale.
+func (m *Model) lossAndGradient(ctx context.Context, b *batch.Batch, train bool, scale float64) (float64, error) {
 	if m.Loss == nil {
 		return 0, errors.New("nn: the model has no loss function; pass one to Backend.Model, or set Model.Loss")
 	}

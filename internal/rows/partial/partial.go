@@ -1,47 +1,77 @@
 // Package partial saves the work of a read that failed because of bad samples.
 //
-// batch.ReplaceBadFrom reads a step again after a failure. An [Error] makes that cheap in two ways: it lists all bad
+// batch.ReplaceBadFrom reads a step again after a failure. An [Attempt] makes that cheap in two ways: it lists all bad
 // samples that the read found, and it offers to keep the good samples for the next attempt. Both only save time.
+//
+// Reads must return a plain *batch.SampleError, and a new field in that type would break unkeyed literals.
+// So the Attempt is stored in a side table, under the address of the error.
 package partial
 
 import (
+	"runtime"
 	"slices"
 	"sync"
+	"weak"
 )
 
-// Error is the error of a read that found bad samples. It has the message of the first failure, and wraps only that one.
-type Error struct {
-	Samples  []int   // the samples that were requested
-	Failures []error // one *batch.SampleError for each bad sample; never empty
+// Attempt holds what a failed read found besides its first failure. It must not refer to that failure,
+// or neither would be garbage collected.
+type Attempt struct {
+	Samples []int   // the samples that were requested
+	Others  []error // one error for each further bad sample
 	// Keep makes the good samples available to the next read of the step, until discard is called. It may be nil.
 	Keep func() (discard func())
 }
 
-// Error returns the message of the first failure.
-func (e *Error) Error() string { return e.Failures[0].Error() }
+// Describes reports whether a comes from a read of these samples. If not, a caller in between has renumbered or
+// split the step, so the numbers in Others may refer to other samples.
+func (a Attempt) Describes(samples []int) bool { return slices.Equal(a.Samples, samples) }
 
-// Unwrap returns the first failure.
-func (e *Error) Unwrap() error { return e.Failures[0] }
+// attempts maps a weak pointer to a read's first failure to its Attempt.
+var attempts sync.Map
 
-// Describes reports whether e comes from a read of these samples. If not, a caller in between has renumbered or
-// split the step, so the numbers in Failures may refer to other samples.
-func (e *Error) Describes(samples []int) bool { return slices.Equal(e.Samples, samples) }
+// The type parameter E below is always batch.SampleError, which this package cannot import.
 
-// Map returns a copy of e in which convert has been applied to each failure.
-func (e *Error) Map(convert func(error) error) *Error {
-	converted := &Error{Samples: e.Samples, Keep: e.Keep}
-	for _, failure := range e.Failures {
-		converted.Failures = append(converted.Failures, convert(failure))
+// Attach stores a until it is taken or first is garbage collected, and returns first.
+// It stores nothing unless first is an *E.
+func Attach[E any](first error, a Attempt) error {
+	failure, _ := any(first).(*E)
+	savesWork := len(a.Others) > 0 || a.Keep != nil
+	if failure == nil || !savesWork {
+		return first
 	}
-	return converted
+	a.Samples = slices.Clone(a.Samples) // a caller may renumber them in place
+	a.Others = slices.Clone(a.Others)   // the original array may also contain first
+	key := weak.Make(failure)
+	attempts.Store(key, a)
+	runtime.AddCleanup(failure, attempts.Delete, any(key))
+	return first
 }
 
-// First returns the first failure if err is an *Error, and otherwise err.
-func First(err error) error {
-	if e, ok := err.(*Error); ok {
-		return e.Failures[0]
+// Take removes and returns the Attempt that is attached to err itself, or the zero Attempt.
+func Take[E any](err error) Attempt {
+	failure, ok := any(err).(*E)
+	if !ok {
+		return Attempt{}
 	}
-	return err
+	stored, _ := attempts.LoadAndDelete(weak.Make(failure))
+	runtime.KeepAlive(failure)
+	a, _ := stored.(Attempt)
+	return a
+}
+
+// Map returns convert(err). If err has an Attempt for the samples inner, Map converts the other failures too,
+// and attaches them to the result as an Attempt for the samples outer.
+func Map[E any](err error, inner, outer []int, convert func(error) error) error {
+	a := Take[E](err)
+	if !a.Describes(inner) {
+		a.Others = nil
+	}
+	for i, other := range a.Others {
+		a.Others[i] = convert(other)
+	}
+	a.Samples = outer
+	return Attach[E](convert(err), a)
 }
 
 // Store holds the good samples of steps between two attempts. The zero Store is empty, and safe for concurrent use.
@@ -51,7 +81,7 @@ type Store[K comparable, V any] struct {
 
 type position struct{ epoch, index int }
 
-// Offer returns the Error.Keep function for the good samples of a step. Nothing is stored unless it is called.
+// Offer returns the Attempt.Keep function for the good samples of a step. Nothing is stored unless it is called.
 func (s *Store[K, V]) Offer(epoch, index int, good map[K]V) func() (discard func()) {
 	at := position{epoch, index}
 	return func() func() {

@@ -49,7 +49,8 @@ type meter struct {
 	cpuRead   time.Time     // at most briefly before that
 	cpuBefore time.Duration // of the process, at cpuRead
 
-	awaitsSource bool // whether the current wait began without an item for the workers
+	awaitsSource bool      // whether the loop is waiting for the source of a Mapper
+	itemArrived  time.Time // when the last such wait ended with an item
 }
 
 // briefly is the least time between two looks at the CPU time, which take longer than a quick batch.
@@ -96,7 +97,7 @@ func (m *meter) stall() times {
 	}
 	t := times{wait: lasted, shortfall: lasted, watched: time.Since(m.cpuRead), cpu: CPUTime() - m.cpuBefore}
 	if !m.awaitsSource {
-		t.need = lasted
+		t.need = min(lasted, time.Since(m.itemArrived))
 	}
 	return t
 }
@@ -121,6 +122,14 @@ func (p *Pacer) AwaitSource() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.meter.awaitsSource = true
+}
+
+// ItemArrived notes that the source has yielded an item, so the rest of the wait counts toward Report.Fetch.
+func (p *Pacer) ItemArrived() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.meter.awaitsSource = false
+	p.meter.itemArrived = time.Now()
 }
 
 // Block notes that a loop begins a wait for a batch.

@@ -64,9 +64,12 @@ func (s *customSource) read(ctx context.Context, step batch.Step) (b *batch.Batc
 
 // wrapReadError adds the name of the data and the affected rows to an error from Data.Read.
 func (s *customSource) wrapReadError(ctx context.Context, step batch.Step, err error) error {
-	if attempt, ok := err.(*partial.Error); ok {
-		return attempt.Map(func(err error) error { return s.wrapReadError(ctx, step, err) })
-	}
+	wrap := func(err error) error { return s.wrapFailure(ctx, step, err) }
+	return partial.Map[batch.SampleError](err, step.Samples, step.Samples, wrap)
+}
+
+// wrapFailure implements wrapReadError for one of the read's failures.
+func (s *customSource) wrapFailure(ctx context.Context, step batch.Step, err error) error {
 	if isLostFile(err) {
 		// The user's data has read a missing or corrupt file. Hide the error's type from errors.As, because callers
 		// would take its row numbers for those of their own tables.

@@ -26,7 +26,7 @@ const (
 	filesPerReader = 4  // at least
 )
 
-// readFiles reads files into a batch. If several fail, it returns a *partial.Error.
+// readFiles reads files into a batch. It returns the first failure, with the others in a partial.Attempt.
 func (t *Table) readFiles(ctx context.Context, reads []fileRead) error {
 	err := t.requests.For(ctx, len(reads), min(fileReaders, len(reads)/filesPerReader), func(ctx context.Context, i int) error {
 		r := &reads[i]
@@ -48,15 +48,12 @@ func (t *Table) readFiles(ctx context.Context, reads []fileRead) error {
 			failures = append(failures, &batch.SampleError{Sample: r.sample, Err: fmt.Errorf("shards: %w", r.err)})
 		}
 	}
-	switch len(failures) {
-	case 0:
+	if len(failures) == 0 {
 		return nil
-	case 1:
-		return failures[0]
 	}
 	samples := make([]int, len(reads))
 	for i, r := range reads {
 		samples[i] = r.sample
 	}
-	return &partial.Error{Samples: samples, Failures: failures}
+	return partial.Attach[batch.SampleError](failures[0], partial.Attempt{Samples: samples, Others: failures[1:]})
 }

@@ -38,7 +38,7 @@ func (m *Model) Step(ctx context.Context, b *batch.Batch, scale float64, ready f
 		return 0, err
 	}
 	defer m.body.holder.End()
-	loss, hostDy, err := m.compare(b, scale)
+	loss, hostDy, err := m.lossAndGradient(b, scale)
 	if err != nil {
 		return 0, err
 	}
@@ -59,7 +59,7 @@ func (m *Model) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) e
 		return err
 	}
 	defer m.body.holder.End()
-	loss, _, err := m.compare(b, 0)
+	loss, _, err := m.lossAndGradient(b, 0)
 	if err != nil {
 		return err
 	}
@@ -100,8 +100,8 @@ func (m *Model) run(b *batch.Batch) (nn.Matrix, error) {
 	return nn.Matrix{Rows: y.rows, Cols: y.cols, Data: view[float32](host)}, nil
 }
 
-// compare runs the net, and returns the mean loss and its gradient times scale.
-func (m *Model) compare(b *batch.Batch, scale float64) (loss float64, dy nn.Matrix, err error) {
+// lossAndGradient runs the net, and returns the mean loss and its gradient times scale.
+func (m *Model) lossAndGradient(b *batch.Batch, scale float64) (loss float64, dy nn.Matrix, err error) {
 	if m.loss == nil {
 		return 0, dy, errors.New("gpu: the model has no loss function; pass one to Backend.Model or gpu.NewModel")
 	}

@@ -39,7 +39,7 @@ type network struct {
 	lines, sides       pinned.Mem // scratch memory of all convolutions
 	answer             pinned.Mem // page-locked
 	raw, converted     pinned.Mem // page-locked; see convert
-	hostSlab, hostDy   pinned.Mem // page-locked; see Model.compare
+	hostSlab, hostDy   pinned.Mem // page-locked; see Model.lossAndGradient
 }
 
 // layer is a layer of package nn on a GPU; see nn.Layer. nn.Check has accepted
