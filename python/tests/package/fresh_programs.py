@@ -68,6 +68,26 @@ def check_write_of_times_decimals_and_audio():
     assert (str(row["time"]), float(row["price"]), row["audio"]["bytes"][:4]) == ("2020-01-04 00:00:00", 0.75, b"RIFF")
 
 
+def check_resumewarning_after_batches_of_a_custom_sampler():
+    class Rotating:
+        def set_epoch(self, epoch):
+            self.rows = ROWS[epoch:] + ROWS[:epoch]
+
+        def __len__(self):
+            return len(ROWS)
+
+        def __iter__(self):
+            return iter(self.rows)
+
+    loader = shardfeed.Loader(ROWS, sampler=Rotating(), num_workers=0, **NUMPY)
+    assert next(loader.batches(3)).tolist() == [3, 4, 5, 6, 7, 0, 1, 2]
+    warnings = sys.modules["warnings"]
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        loader.state_dict()
+    assert [each.category for each in caught] == [shardfeed.ResumeWarning]
+
+
 def check_dataset():
     with_operations = shardfeed.Dataset("shard.tar").select([1, 2, 3, 5])
     assert [number_of(row["png"]) for row in with_operations] == [1, 2, 3, 5]
