@@ -18,6 +18,7 @@ modules at the top level. pacing.py and stateful.py must not move, because pickl
     seeding      the seeds of batches and shuffles
     tracking     the loader's Position, and the rules, checks and warnings for resuming
     reading      the readers' settings, and the code that builds batches
+    remote       the worker pool that builds batches on a Dask cluster
     fetchers     running tasks with or without workers
     map_style    iterating over and resuming a map-style Dataset
     iterable     iterating over and resuming an IterableDataset

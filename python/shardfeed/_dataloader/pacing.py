@@ -1,4 +1,4 @@
-"""Configure num_workers="auto" and the tuning advice for a DataLoader.
+"""Configure num_workers="auto", the executor and the tuning advice for a DataLoader.
 
 The Pacer (_pace/pacer.py) adjusts the number of workers and prefetched batches at run time. This module derives its
 Settings from the loader's arguments and the environment, as well as the Setup from which stats() builds its advice.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import os
+from typing import TYPE_CHECKING
 
 from torch.utils.data import IterableDataset
 
@@ -21,6 +22,10 @@ from .._running.ranks import local_ranks, ranks_on_my_cores
 from .._workers.reach import has_custom_dataset
 from .state.sampler_stack import SamplerStack, TorchLoader
 from .tracking.position import Position
+from .tracking.torch_iterator import has_threads_as_workers
+
+if TYPE_CHECKING:
+    from .remote.executor import Executor
 
 
 class AutoWorkers(int):
@@ -50,9 +55,37 @@ def _why_not_auto(loader: TorchLoader) -> str:
 
 
 def check(loader: TorchLoader) -> None:
-    """Raise ValueError if a loader has num_workers="auto" but requires a fixed number of workers."""
+    """Raise ValueError if a loader has num_workers="auto" or an executor, but cannot use it."""
     if isinstance(loader.num_workers, AutoWorkers) and (reason := _why_not_auto(loader)):
         raise ValueError(f'Cannot use num_workers="auto" because {reason}. Set num_workers to an integer.')
+    executor = getattr(loader.num_workers, "executor", None)  # see RemoteWorkers
+    if executor is not None and (reason := _why_not_remote(loader, executor)):
+        raise ValueError(f"Cannot use an executor because {reason}. Remove the executor argument to use local workers.")
+
+
+def _why_not_remote(loader: TorchLoader, executor: Executor) -> str:
+    """Return why a loader needs local workers, or return ""."""
+    from .remote.executor import why_unusable
+
+    if isinstance(loader.num_workers, AutoWorkers):
+        return 'num_workers is "auto"'
+    if has_threads_as_workers(loader):
+        return "the multiprocessing_context does not start real processes"
+    return _why_not_auto(loader) or why_unusable(executor)
+
+
+def _executor_of(loader: TorchLoader, position: Position) -> Executor | None:
+    """Return the loader's executor, or else that of SHARDFEED_EXECUTOR. Warn if the latter cannot be used."""
+    own: Executor | None = getattr(loader.num_workers, "executor", None)
+    address = os.environ.get("SHARDFEED_EXECUTOR", "")
+    if own is not None or not address:
+        return own
+    from .remote.executor import Executor, ignored_because
+
+    if reason := _why_not_remote(loader, Executor(address)):
+        position.warn_once(ignored_because(reason))
+        return None
+    return Executor(address)
 
 
 def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position) -> Settings:
@@ -72,6 +105,8 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
         if env_setting == "auto":
             _warn_of_no_workers()
         return fixed
+    if (executor := _executor_of(loader, position)) is not None:
+        return fixed._replace(executor=executor)
     program_wants_auto = isinstance(workers, AutoWorkers)
     wants_auto = program_wants_auto or env_setting == "auto"
     if not wants_auto:
@@ -132,6 +167,9 @@ def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
         setup.for_waiting = "increase num_workers, even beyond the number of CPU cores"
     elif not is_of_our_class(loader):  # PyTorch's DataLoader does not accept num_workers="auto"
         setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers set to at least 1"
+    setup.has_executor = settings.executor is not None
+    if not needs_fixed_workers:
+        setup.for_executor = "pass executor=ADDRESS" if is_of_our_class(loader) else "set SHARDFEED_EXECUTOR"
     return setup
 
 

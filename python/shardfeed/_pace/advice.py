@@ -65,6 +65,8 @@ class Setup:
     has_custom_dataset: bool = False  # whether the data is a map-style Dataset whose code the user can change
     collates_in_loop: bool = False  # whether collate_fn takes significant time in the main process
     for_images: str = ""  # the fix to suggest if image processing dominates
+    has_executor: bool = False  # whether the batches are built on a Dask cluster
+    for_executor: str = ""  # how to give the loader an executor, or "" if it cannot use one
 
 
 def diagnose(report: Report) -> tuple[str, str]:
@@ -118,6 +120,11 @@ def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
         return 'increase SHARDFEED_CACHE_SIZE until the dataset fits, and make sure that order is "streaming:auto"'
     if report.main_process_is_busy():
         return _for_busy_main_process(setup)
+    if setup.has_executor and cause != BURSTS:
+        return (
+            "add Dask workers to the executor and increase num_workers to match. If the Dask workers are idle, "
+            "increase prefetch_factor, and check that the network is fast enough for the batches"
+        )
     if cause in (SLOW_SAMPLES, BURSTS):
         return _for_short_queue(cause, report, setup)
     if cause in (WAITING, UNKNOWN):
@@ -159,7 +166,10 @@ def _for_computing(stage: str, report: Report, setup: Setup) -> str:
         "decode": "run shardfeed convert once",
     }
     reduce_work = setup.for_images or fix_by_stage.get(stage, "read fewer columns in larger batches")
-    return f"{add_cpus}, or {reduce_work}"
+    advice = f"{add_cpus}, or {reduce_work}"
+    if setup.for_executor and report.workers >= cores:
+        advice += f". To use the cores of other machines through a Dask executor, {setup.for_executor}"
+    return advice
 
 
 def _for_waiting(cause: str, stage: str, report: Report, setup: Setup) -> str:

@@ -34,6 +34,7 @@ _STALL = 0.1  # a wait that is still in progress is reported once it has lasted 
 _FIRST_REPORT = 60  # seconds until SHARDFEED_STATS prints its first full report
 _UPPER_BOUND = " With CUDA, the wait is an upper bound, because the GPU may still be busy while the host waits."
 _READ_AHEAD_LINE = "\nread_ahead: {threads} threads per worker; {ready_share:.0%} of {reads} reads were ready in time"
+_EXECUTOR_LINE = "\nexecutor: {threads} threads in the cluster; {bytes_received:,} bytes received"
 
 _T = TypeVar("_T")
 
@@ -63,6 +64,9 @@ class Stats(dict[str, Any]):
         threads: The number of threads per worker that call the method.
         reads: The number of results that were used in batches.
         ready_share: The fraction of those results that were ready when __getitem__ needed them, from 0 to 1.
+    executor: None, unless a DataLoader builds its batches on a Dask cluster. It is then a dict with:
+        threads: The number of threads of all the cluster's workers.
+        bytes_received: The total size of the batches that this loader has received.
     """
 
     def __str__(self) -> str:
@@ -71,7 +75,8 @@ class Stats(dict[str, Any]):
         workers = f"; workers {self['workers']}, prefetch {self['prefetch']}" if self.get("workers") else ""
         workers += f", replacements {self['replacements']}" if self.get("replacements") else ""
         read_ahead = _READ_AHEAD_LINE.format(**self["read_ahead"]) if self.get("read_ahead") else ""
-        return f"{self['advice']}\n{self['batches']} batches: {stages}{workers}{read_ahead}{native}".rstrip()
+        executor = _EXECUTOR_LINE.format(**self["executor"]) if self.get("executor") else ""
+        return f"{self['advice']}\n{self['batches']} batches: {stages}{workers}{executor}{read_ahead}{native}".rstrip()
 
 
 def are_shown() -> bool:
@@ -97,6 +102,7 @@ class Times:
         self.collated = 0.0  # time in collate_fn in the main process
         self.native = Tally()
         self.read_ahead = ReadAheadTotals()
+        self.executor: dict[str, int] | None = None  # the entry of that name in Stats
         self.pacer = Pacer()
         self.runs_code = False  # set by the loader if Python builds the batches, rather than Go
         self._asked: float | None = None  # when the current wait began, or None if the loop is not waiting
@@ -191,6 +197,7 @@ class Times:
             advice=advice,
             native=self.native.summary(),
             read_ahead=self.read_ahead.summary(),
+            executor=None if self.executor is None else dict(self.executor),
         )
 
     def _ongoing_stall(self) -> Sums:

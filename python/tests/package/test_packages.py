@@ -41,7 +41,7 @@ LAYERS = [
     "__main__",
 ]
 # The same rule applies to the subpackages of _dataloader. The modules directly in _dataloader come last.
-DATALOADER_LAYERS = ["state", "seeding", "tracking", "reading", "fetchers", "map_style", "iterable"]
+DATALOADER_LAYERS = ["state", "seeding", "tracking", "reading", "remote", "fetchers", "map_style", "iterable"]
 
 
 def layer_of(file):

@@ -113,6 +113,10 @@ def new_fetcher(
     pacer = position.times.pacer
     if loader.num_workers == 0:
         return InLoopFetcher(spec, pin_memory, warning, position.lifetime, pacer)
+    if pacer.settings.executor is not None:
+        from .remote_fetcher import remote_fetcher
+
+        return remote_fetcher(loader, spec, pin_memory, position)
     fetcher_class = AutoWorkerFetcher if pacer.settings.auto else WorkerFetcher
     return fetcher_class(loader, spec, pin_memory, pacer)
 

@@ -39,9 +39,14 @@ from .torch_pool import TorchPool
 
 
 class WorkerFetcher:
-    """Sends tasks to the workers round-robin, keeping prefetch_factor tasks in flight for each."""
+    """Sends tasks to the workers round-robin, keeping prefetch_factor tasks in flight for each.
 
-    def __init__(self, loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, pacer: Pacer) -> None:
+    `pool` is a running pool to use instead of starting local workers.
+    """
+
+    def __init__(
+        self, loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, pacer: Pacer, pool: Pool | None = None
+    ) -> None:
         self._num_workers = loader.num_workers
         self._in_order = getattr(loader, "in_order", True)
         self._timeout = loader.timeout
@@ -54,7 +59,9 @@ class WorkerFetcher:
         self._arrived: dict[int, Result] = {}  # results not yet delivered, by ticket
         context = loader.multiprocessing_context or multiprocessing
         self._pool: Pool | TorchPool
-        if is_unix():
+        if pool is not None:
+            self._pool = pool
+        elif is_unix():
             self._pool = _start_pool(context, spec, Pool(loader.timeout, pacer))
         else:
             self._pool = TorchPool(loader, spec, pacer)

@@ -1,0 +1,26 @@
+"""The fetcher of a DataLoader with an executor. Importing this module imports Dask."""
+
+from __future__ import annotations
+
+from ..reading.reader_spec import ReaderSpec
+from ..remote.executor import RemoteWorkers, ignored_because
+from ..remote.pool import RelayPool, Unsendable
+from ..state.sampler_stack import TorchLoader
+from ..tracking.position import Position
+from .worker_fetcher import WorkerFetcher
+
+
+def remote_fetcher(loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, position: Position) -> WorkerFetcher:
+    """Start the relay. With SHARDFEED_EXECUTOR, start local workers instead if the Dataset cannot be pickled."""
+    pacer = position.times.pacer
+    pool = None
+    try:
+        pool = RelayPool(loader, spec, position)
+    except Unsendable as reason:
+        if isinstance(loader.num_workers, RemoteWorkers):
+            raise TypeError(
+                f"Cannot use an executor because {reason}. Remove that object, or create it on first use in the worker."
+            ) from None
+        position.warn_once(ignored_because(str(reason)))
+        pacer.begin(pacer.settings._replace(executor=None))
+    return WorkerFetcher(loader, spec, pin_memory, pacer, pool)

@@ -1,0 +1,156 @@
+"""The process in which a Dask worker runs the user's code, and the handle through which the worker calls it."""
+
+from __future__ import annotations
+
+import gc
+import io
+import multiprocessing
+import pickle
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from torch.utils.data._utils import worker
+
+from ..._pace.usage import Stopwatch
+from ..._workers.context import WorkerContext
+from ..._workers.errors import Failure
+from ..._workers.pool import Pool
+from ..reading.reader_spec import Reader, ReaderSpec, ReaderTask, Result
+from .comparison import environment, profile_of
+from .messages import Broken, Profile, Reply
+from .pickling import dump_result, load_code
+
+_CHECK_SECONDS = 1  # how often to check whether a running call is still wanted
+_forking = threading.Lock()
+
+
+class ChildDied(RuntimeError):
+    """The child's process has exited during a call."""
+
+
+class _Call(NamedTuple):
+    method: Callable[..., object]
+    arguments: tuple[object, ...]
+
+    def describe(self) -> str:
+        return "a task of the executor"
+
+
+class Builder:
+    """The WorkerSpec of a child. It loads each iteration's Dataset anew, but keeps its imports.
+
+    A child that gets `code`, which is a spec and num_workers, inherits the Dataset instead of receiving it.
+    """
+
+    def __init__(self, code: tuple[ReaderSpec, int] | None = None) -> None:
+        self._inherited = code
+        self._received = io.BytesIO()
+        self._read: Callable[[ReaderTask], Result] | None = None
+        self._cleanup = ExitStack()  # stops the reader's threads and its Go process
+        self._has_built = False
+
+    def start(self, context: WorkerContext) -> Callable[[_Call], object]:
+        self._context = context._replace(next_tasks=list)
+        self._stopwatch = Stopwatch()
+        if self._inherited is not None:
+            self._start_reader(*self._inherited)
+        return self._run
+
+    def _run(self, call: _Call) -> object:
+        try:
+            return call.method(self, *call.arguments)
+        except Exception as error:  # send only text, since the Dask worker may be unable to import the error's class
+            return Broken(f"{type(error).__name__}: {error}")
+
+    def receive(self, piece: bytes) -> None:
+        """Append a piece of a Code."""
+        self._received.write(piece)
+
+    def load(self) -> None:
+        """Replace the Dataset with the one that has been received."""
+        self._cleanup.close()
+        if self._read is not None:
+            self._read = worker._worker_info = None
+            gc.collect()  # frees the previous Dataset
+        file, self._received = self._received, io.BytesIO()
+        file.seek(0)
+        self._start_reader(*load_code(file))
+
+    def _start_reader(self, spec: ReaderSpec, num_workers: int) -> None:
+        def new_reader(*arguments: Any) -> Reader:
+            reader = spec.reader(*arguments)
+            self._cleanup.callback(reader.runner.close)
+            self._cleanup.callback(reader.read_ahead.close)
+            return reader
+
+        try:
+            self._read = replace(spec, reader=new_reader).start(self._context._replace(workers=num_workers))
+        except Exception as error:
+            failed = Result(failure=Failure(error, "the worker_init_fn on a Dask worker"))
+            self._read = lambda task: failed
+
+    def build(self, task: bytes) -> Reply:
+        """Build the batch of a pickled task."""
+        assert self._read is not None
+        self._stopwatch.start()
+        result = self._read(pickle.loads(task))
+        try:
+            parts = dump_result(result)
+        except Exception as error:
+            where = "a Dask worker while it was pickling a batch (return picklable values)"
+            parts = dump_result(Result(failure=Failure(error, where)))
+        is_first, self._has_built = not self._has_built, True
+        return Reply(parts, self._stopwatch.stop(), environment() if is_first else {})
+
+    def profile(self, task: bytes) -> Profile:
+        """Build the batch of a pickled task, only to compare it."""
+        assert self._read is not None
+        return profile_of(self._read(pickle.loads(task)))
+
+
+class Child:
+    """Forks a process for a Builder. While a call runs, is_wanted is asked whether to keep waiting for it."""
+
+    def __init__(self, builder: Builder, is_wanted: Callable[[], bool] = lambda: True) -> None:
+        self.iteration = ""  # the Job.iteration whose Dataset is loaded
+        self.used_at = 0.0
+        self._is_wanted = is_wanted
+        process = multiprocessing.current_process()
+        with _forking:
+            self._pool = Pool(timeout=_CHECK_SECONDS)
+            # multiprocessing forbids children of a daemon because they could be orphaned. The lifeline prevents that.
+            was_daemon, process.daemon = process.daemon, False
+            try:
+                self._pool.start(multiprocessing.get_context("fork"), builder, 1)
+            finally:
+                process.daemon = was_daemon
+
+    def call(self, method: Callable[..., object], *arguments: object) -> Any:
+        """Call a method of the Builder. After an error, the child must be closed."""
+        ticket = self._pool.submit(_Call(method, arguments), 0)
+        while not self._wait(ticket):
+            if not self._is_wanted():
+                raise RuntimeError("The task was cancelled.")
+        answer = self._pool.take(ticket)
+        self._pool.deliver(ticket)
+        if isinstance(answer, Failure):
+            raise RuntimeError(str(answer))
+        if isinstance(answer, Broken):
+            raise RuntimeError(
+                f"Cannot load the Dataset or its indices ({answer.problem}). Make the program's modules and files "
+                "available on every Dask worker, under the same paths."
+            )
+        return answer
+
+    def _wait(self, ticket: int) -> bool:
+        try:
+            return self._pool.wait([ticket])
+        except RuntimeError as error:
+            raise ChildDied(str(error)) from None
+
+    def close(self) -> None:
+        with _forking:  # a new child must not inherit a partly closed pool
+            self._pool.abort()

@@ -1,0 +1,86 @@
+"""Describe a machine's libraries, sources and results, to warn if a Dask worker differs from the training machine."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import io
+import os
+import pickle
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import torch
+
+from ..._version import __version__
+from ..reading.reader_spec import Result
+from .messages import Profile
+from .pickling import ResultPickler
+
+RELEASE = f"Python {sys.version_info[0]}.{sys.version_info[1]} and shardfeed {__version__}"  # must be equal everywhere
+_STANDARD_LIBRARY = os.path.dirname(os.__file__)
+
+
+def environment() -> dict[str, str]:
+    """Return the instruction set, the versions of the imported libraries, and hashes of the program's own modules."""
+    found = {}
+    with suppress(AttributeError):  # old versions of torch do not report it
+        found["the CPU's instruction set"] = torch.backends.cpu.get_cpu_capability()
+    for name, module in sys.modules.copy().items():
+        if name.startswith(("__", "shardfeed.")):
+            continue
+        with suppress(Exception):  # sys.modules may contain any object
+            variables = object.__getattribute__(module, "__dict__")  # does not trigger a lazy import
+            if "." not in name and isinstance(variables.get("__version__"), str):
+                found[f"the version of {name}"] = str(variables["__version__"])
+            file = variables["__file__"]
+            is_installed = "-packages" in file or file.startswith(_STANDARD_LIBRARY)
+            if file.endswith(".py") and not is_installed:
+                found[f"the hash of the source of {name}"] = _hash_of(file)
+    return found
+
+
+@functools.cache
+def _hash_of(file: str) -> str:
+    """Hash a source file only once, because later edits do not change the module that this process runs."""
+    return hashlib.sha256(Path(file).read_bytes()).hexdigest()[:8]
+
+
+def profile_of(result: Result) -> Profile:
+    """Describe this process, and a batch that it has built."""
+    digest = None
+    if result.failure is None:
+        with suppress(Exception):  # a batch may be any object
+            digest = _digest(result.batch)
+    return Profile(environment(), digest)
+
+
+def _digest(batch: object) -> str:
+    file = io.BytesIO()
+    buffers: list[pickle.PickleBuffer] = []
+    pickler = ResultPickler(file, 5, buffer_callback=buffers.append)
+    pickler.fast = True  # ignores which objects are identical
+    pickler.dump(batch)
+    digest = hashlib.sha256(file.getvalue())
+    for buffer in buffers:
+        digest.update(buffer.raw())
+    return digest.hexdigest()
+
+
+def warning_about(worker: str, theirs: Profile, ours: Profile) -> str:
+    """Return a warning that lists the differences of a worker, or "" if there are none."""
+    differences = [
+        f"{name} is {value} instead of {ours.environment[name]}"
+        for name, value in sorted(theirs.environment.items())
+        if ours.environment.get(name, value) != value
+    ]
+    if ours.digest is not None and theirs.digest != ours.digest:
+        differences.append("a batch that both machines built has different values")
+    if not differences:
+        return ""
+    return (
+        f"The Dask worker {worker} differs from the training machine: {'; '.join(differences)}. Its batches may not "
+        "match those of local workers. Use the same libraries, files and kind of CPU on both machines, and check "
+        "whether the Dataset depends on environment variables or on global variables that the program sets."
+    )

@@ -1,0 +1,127 @@
+"""Get each batch built, and resubmit it if it is lost or overdue. This runs in the relay's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import statistics
+import time
+from collections import deque
+from typing import Any, NamedTuple
+
+import distributed
+
+from .cluster import Cluster
+from .link import Link, Lost, new_key
+from .messages import Broken, RelaySettings, Reply
+from .onboarding import Onboarding
+
+_CONNECT_SECONDS = 15
+_POLL_SECONDS = 0.5  # how often to look for changed workers and for overdue batches
+_MAX_LOSSES = 5  # keeps a batch that kills its Dask worker from killing the whole cluster
+# A batch is overdue after a multiple of the median time of recent batches, but not before a minimum.
+_OVERDUE_FACTOR = 4
+_MIN_OVERDUE_SECONDS = 5
+_FIRST_OVERDUE_SECONDS = 30  # applies until a batch has arrived
+
+
+class _Attempt(NamedTuple):
+    link: Link
+    began: float
+
+
+class Dispatcher:
+    """Owns the relay's Dask client."""
+
+    _cluster: Cluster  # set once the client has connected
+
+    def __init__(self, settings: RelaySettings, onboarding: Onboarding) -> None:
+        self.failure: Broken | None = None  # set if the scheduler is unreachable; build may then never return
+        self._settings = settings
+        self._onboarding = onboarding
+        self._connecting: asyncio.Task[None] | None = None
+        self._recent_seconds: deque[float] = deque(maxlen=64)
+        self._running: set[asyncio.Task[Reply]] = set()  # asyncio keeps only weak references to tasks
+
+    async def build(self, task: bytes) -> Reply | Broken:
+        """Return the first reply to a pickled task."""
+        if self._connecting is None:
+            self._connecting = asyncio.create_task(self._connect())
+        await self._connecting
+        if self.failure is not None:
+            return self.failure
+        attempts: dict[asyncio.Task[Reply], _Attempt] = {}
+        losses = 0
+        while attempts or losses < _MAX_LOSSES:
+            link = self._link_if_overdue(list(attempts.values())) if attempts else await self._cluster.free_link()
+            if link is not None:
+                attempts[self._start(link, task)] = _Attempt(link, time.monotonic())
+            finished, _ = await asyncio.wait(attempts, timeout=_POLL_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            for each in finished:
+                link, began = attempts.pop(each)
+                error = each.exception()
+                if error is None:  # other attempts continue, so that their end shows that their workers respond again
+                    self._recent_seconds.append(time.monotonic() - began)
+                    return each.result()
+                if not isinstance(error, Lost):
+                    return Broken(f"The task for the Dask worker {link.name} raised {type(error).__name__}: {error}")
+                losses += 1
+        return Broken(f"The batch was lost with its Dask worker {losses} times. Check the workers' logs and memory.")
+
+    def _start(self, link: Link, task: bytes) -> asyncio.Task[Reply]:
+        def finish(attempt: asyncio.Task[Reply]) -> None:
+            self._running.remove(attempt)
+            link.running -= 1
+            link.is_responsive = True
+            self._cluster.notify()
+
+        link.running += 1
+        attempt = asyncio.create_task(self._onboarding.build(link, task))
+        attempt.add_done_callback(finish)
+        self._running.add(attempt)
+        return attempt
+
+    def _link_if_overdue(self, attempts: list[_Attempt]) -> Link | None:
+        """Return the worker for a further attempt, if one is due. Each attempt gets twice the time of the last."""
+        allowed: float = _FIRST_OVERDUE_SECONDS
+        if self._recent_seconds:
+            allowed = max(_MIN_OVERDUE_SECONDS, _OVERDUE_FACTOR * statistics.median(self._recent_seconds))
+        latest = attempts[-1]
+        if time.monotonic() - latest.began < allowed * 2 ** (len(attempts) - 1):
+            return None
+        latest.link.is_responsive = False
+        return self._cluster.spare_link(avoid=[attempt.link for attempt in attempts])
+
+    async def _connect(self) -> None:
+        address, security, is_direct = self._settings.executor
+        try:
+            client: Any = await distributed.Client(
+                address, security=security, timeout=_CONNECT_SECONDS, asynchronous=True, set_as_default=False
+            )
+            # While one task of ours exists, the scheduler keeps one record of their group instead of adding new ones.
+            self._anchor = client.submit(int, key=new_key())
+        except Exception as error:
+            self._fail(error)
+            return
+        self._cluster = Cluster(client, is_direct, *self._settings.ranks)
+        self._watching = asyncio.create_task(self._watch())
+
+    async def _watch(self) -> None:
+        """Follow the cluster's workers, until the connection to the scheduler fails."""
+        cluster = self._cluster
+        try:
+            while True:
+                had_workers = bool(cluster.links)
+                for link in await cluster.refresh():
+                    if had_workers and link.share:  # training need not wait while the new worker starts
+                        link.is_responsive = False
+                        self._onboarding.begin(link)
+                self._settings.threads[0] = sum(link.threads for link in cluster.links.values())
+                await asyncio.sleep(_POLL_SECONDS)
+        except Exception as error:
+            self._fail(error)
+
+    def _fail(self, error: Exception) -> None:
+        self.failure = Broken(
+            f"Cannot reach the Dask scheduler at {self._settings.executor.address} ({type(error).__name__}: {error}). "
+            "Check that the scheduler is running, and that its address and TLS settings are correct."
+        )

@@ -1,0 +1,93 @@
+"""Call functions on one Dask worker, from the relay's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+import uuid
+from collections.abc import Callable
+from typing import Any
+
+from distributed import KilledWorker
+from distributed.worker import get_data_from_worker
+
+_BUSY_SECONDS = 0.05  # the pause before asking again if a worker has too many transfers
+
+
+class Lost(Exception):
+    """A call's worker or result has disappeared."""
+
+
+class _Call:
+    """Calls a function when it is unpickled. The scheduler sees only bytes, so it needs neither shardfeed nor torch."""
+
+    def __init__(self, function: Callable[..., object], arguments: tuple[object, ...]) -> None:
+        self._call = function, arguments
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self._call
+
+
+def new_key() -> str:
+    """Return a name for a Dask task."""
+    return f"shardfeed-{uuid.uuid4().hex}"
+
+
+class Link:
+    """One Dask worker, as the relay sees it."""
+
+    def __init__(self, client: Any, address: str, threads: int, is_direct: bool) -> None:
+        self.address = address
+        self.threads = threads
+        self.name = address  # for messages; the host name is added once it is known
+        self.identity = ""  # identifies the worker's process, once it is known
+        self.share = 0  # how many of the threads belong to this rank
+        self.running = 0  # this loader's unfinished batches
+        self.is_responsive = True  # False while the worker is joining, and from an overdue batch until its next answer
+        self.onboarding: asyncio.Task[None] | None = None
+        self.gone: asyncio.Future[None] = asyncio.Future()  # completes when the worker has left the cluster
+        self._client = client
+        self._is_direct = is_direct
+
+    def has_capacity(self) -> bool:
+        """Report whether the worker should get another batch."""
+        if self.share == self.threads:
+            return self.running < 2 * self.threads  # a queued task keeps each thread busy during transfers
+        return self.running < max(1, self.share)  # a further task would take another rank's thread, and a new child
+
+    async def call(self, function: Callable[..., object], *arguments: object) -> Any:
+        """Return a function's result or raise its error. Raise Lost if the worker leaves first."""
+        call = pickle.dumps(_Call(function, arguments), 5)
+        future = self._client.submit(pickle.loads, call, key=new_key(), workers=[self.address])
+        result = asyncio.ensure_future(self._result_of(future))
+        try:
+            await asyncio.wait([result, self.gone], return_when=asyncio.FIRST_COMPLETED)
+            if not result.done():
+                raise Lost
+            return result.result()
+        finally:
+            result.cancel()
+            future.release()
+
+    async def _result_of(self, future: Any) -> Any:
+        error = await future.exception()
+        if isinstance(error, KilledWorker):
+            raise Lost
+        if error is not None:
+            raise error
+        response = await self._fetch(future.key)
+        while response["status"] == "busy":
+            await asyncio.sleep(_BUSY_SECONDS)
+            response = await self._fetch(future.key)
+        if future.key not in response.get("data", ()):
+            raise Lost
+        return response["data"][future.key]
+
+    async def _fetch(self, key: str) -> Any:
+        """Request one result. Client.gather merges concurrent requests, so one frozen worker would block them all."""
+        if self._is_direct:
+            try:
+                return await get_data_from_worker(self._client.rpc, [key], self.address)
+            except OSError:  # a firewall may allow only the scheduler to reach the worker
+                self._is_direct = False
+        return await self._client.scheduler.gather(keys=[key])

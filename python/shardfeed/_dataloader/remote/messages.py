@@ -1,0 +1,72 @@
+"""The values that the training process, the relay, the Dask workers and their children exchange."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from ..._base.hints import Array
+from ..._pace.usage import Cost
+from ..reading.reader_spec import ReaderSpec
+from .executor import Executor
+
+
+class Job(NamedTuple):
+    """Identifies the user's code on a Dask worker."""
+
+    loader: str  # stays the same in a loader's next iteration, which can therefore reuse the children
+    iteration: str  # identifies one pickle of the Dataset
+
+
+class Profile(NamedTuple):
+    """What is compared between a Dask worker and the training machine."""
+
+    environment: dict[str, str]  # see comparison.environment
+    digest: str | None = None  # the hash of one batch, or None if that batch could not be built
+
+
+@dataclass
+class Reply:
+    """A child's Result. It stays pickled until it reaches the training process, which has the user's classes."""
+
+    parts: list[Array]  # the pickle, and then its large buffers
+    cost: Cost
+    environment: dict[str, str]  # empty, except for a child's first batch
+
+    def __sizeof__(self) -> int:
+        """Return the size of the data, which Dask uses to manage a worker's memory."""
+        return sum(part.nbytes for part in self.parts)
+
+
+class Delivery(NamedTuple):
+    """The relay's answer to a task."""
+
+    reply: Reply
+    findings: list[Finding]  # those since the previous Delivery
+
+
+class Finding(NamedTuple):
+    """The outcome of comparing a Dask worker with the training machine."""
+
+    worker: str  # the identity of the worker's process
+    warning: str  # empty if there is no difference
+
+
+class Broken(NamedTuple):
+    """The relay's answer if the executor has failed."""
+
+    problem: str
+
+
+class RelaySettings(NamedTuple):
+    """What the relay inherits from the training process."""
+
+    executor: Executor
+    job: Job
+    spec: ReaderSpec
+    num_workers: int
+    is_persistent: bool
+    ranks: tuple[int, int]  # the rank and the world size, by which the cluster's threads are divided
+    environment: dict[str, str]  # that of the training process
+    compared: set[str]  # the identities of the workers that earlier iterations have compared
+    threads: memoryview  # one shared integer, in which the relay publishes the number of the cluster's threads

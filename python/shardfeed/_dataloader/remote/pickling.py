@@ -1,0 +1,131 @@
+"""Pickle the user's code for another machine, and its results for the way back."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import io
+import mmap
+import os
+import pickle
+import sys
+from contextlib import suppress
+from types import FunctionType
+from typing import Any, BinaryIO
+
+import cloudpickle
+import numpy
+import torch
+
+from ..._base.hints import Array
+from ..._workers import tensor_pickling
+from ..._workers.shared_memory import LARGE
+from ..reading.reader_spec import ReaderSpec
+
+_PIECE_BYTES = 4 << 20
+_MAIN_MODULES = "__main__", "__mp_main__"  # the second is the main module's name in a spawned rank
+
+
+class Code:
+    """A pickled ReaderSpec, in pieces that are named by their hashes, so that only changed pieces are sent again."""
+
+    def __init__(self, spec: ReaderSpec, num_workers: int, is_persistent: bool) -> None:
+        main = sys.modules["__main__"]
+        if main.__name__ == "__mp_main__":
+            cloudpickle.register_pickle_by_value(main)
+        file = io.BytesIO()
+        pickle.dump((os.getcwd(), sys.path, torch.get_default_dtype()), file)
+        # The Dataset comes first, so that the spec's new seeds do not shift its bytes.
+        _CodePickler(file, is_persistent).dump((spec.dataset, spec, num_workers))
+        data = file.getbuffer()
+        pieces = [data[start : start + _PIECE_BYTES] for start in range(0, len(data), _PIECE_BYTES)]
+        self.names = [hashlib.sha256(piece).hexdigest() for piece in pieces]
+        self.pieces = dict(zip(self.names, pieces))
+
+
+def load_code(file: BinaryIO) -> tuple[ReaderSpec, int]:
+    """Adopt the training process's directory and module path, and return the spec and num_workers of a Code."""
+    directory, module_path, dtype = pickle.load(file)
+    with suppress(OSError):  # a Dataset with absolute paths does not need the directory
+        os.chdir(directory)
+    sys.path += [entry for entry in module_path if entry not in sys.path]
+    torch.set_default_dtype(dtype)
+    _, spec, num_workers = pickle.load(file)
+    _map.cache_clear()  # the files may be replaced before the next iteration
+    return spec, num_workers
+
+
+class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
+    def __init__(self, file: BinaryIO, is_persistent: bool) -> None:
+        super().__init__(file, 5)
+        self._is_persistent = is_persistent
+
+    def reducer_override(self, value: Any) -> Any:
+        if type(value) in (numpy.memmap, numpy.ndarray) and (whole := _named_map_of(value)) is not None:
+            whole.flush()  # lets other machines see what the program has written
+            region = str(whole.filename), "r" if whole.mode == "r" else "c", whole.offset, whole.nbytes
+            start = value.ctypes.data - whole.ctypes.data
+            return _view, (type(value), region, start, value.shape, value.dtype, value.strides)
+        is_shared = isinstance(value, torch.Tensor) and value.is_shared()
+        if is_shared and self._is_persistent:
+            raise TypeError("changes to a tensor in shared memory would not reach persistent workers on other machines")
+        return super().reducer_override(value)
+
+
+def _named_map_of(array: Any) -> Any:
+    """Return the numpy.memmap that has an array's memory, or None unless its file has the same values."""
+    if array.size == 0:
+        return None
+    while isinstance(array.base, numpy.ndarray):
+        array = array.base
+    if not isinstance(array, numpy.memmap) or not isinstance(array.base, mmap.mmap):
+        return None
+    has_file = array.filename is not None and os.path.exists(array.filename)
+    return array if has_file and array.mode != "c" else None  # a copy-on-write map may have private changes
+
+
+@functools.cache
+def _map(file: str, mode: Any, offset: int, size: int) -> Any:
+    """Map a region once for all its views, because each map uses a file descriptor."""
+    return numpy.memmap(file, "uint8", mode, offset, (size,))
+
+
+def _view(kind: Any, region: tuple[str, str, int, int], start: int, shape: Any, dtype: Any, strides: Any) -> Any:
+    whole = _map(*region)
+    view = numpy.ndarray.__new__(kind, shape, dtype, whole, start, strides)
+    if kind is numpy.memmap:
+        vars(view).update(vars(whole))  # such as the file's name
+    return view
+
+
+class ResultPickler(tensor_pickling._Pickler):
+    """Pickles the main module's classes and functions by name, although a child has only copies of them."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, (type, FunctionType)) and value.__module__ in _MAIN_MODULES:
+            return _from_main, (value.__qualname__,)
+        return super().reducer_override(value)
+
+
+def _from_main(name: str) -> object:
+    return functools.reduce(getattr, name.split("."), sys.modules["__main__"])
+
+
+def dump_result(result: object) -> list[Array]:
+    """Return a pickle, followed by its large buffers, which are not copied."""
+    buffers: list[Array] = []
+
+    def in_band(buffer: pickle.PickleBuffer) -> bool:
+        if buffer.raw().nbytes < LARGE:
+            return True
+        buffers.append(numpy.frombuffer(buffer.raw(), "uint8"))
+        return False
+
+    file = io.BytesIO()
+    ResultPickler(file, 5, buffer_callback=in_band).dump(result)
+    return [numpy.frombuffer(file.getvalue(), "uint8"), *buffers]
+
+
+def load_result(parts: list[Array]) -> Any:
+    """Unpickle the result of dump_result."""
+    return pickle.loads(parts[0].data, buffers=parts[1:])

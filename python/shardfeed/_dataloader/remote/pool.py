@@ -1,0 +1,158 @@
+"""The worker pool of a DataLoader with an executor. Its only process is the relay."""
+
+from __future__ import annotations
+
+import math
+import mmap
+import multiprocessing
+import os
+import time
+import uuid
+import weakref
+from collections import deque
+from collections.abc import Collection
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from torch.utils.data import DistributedSampler
+
+from ..._pace.pacer import Pacer, Settings
+from ..._pace.usage import Cost
+from ..._workers.pool import Pool
+from ..reading.reader_spec import ReaderSpec, Result
+from ..state.identity import ByIdentity
+from ..state.sampler_stack import SamplerStack, TorchLoader
+from ..tracking.position import Position
+from .comparison import environment
+from .messages import Broken, Delivery, Finding, Job, RelaySettings
+from .pickling import load_result
+from .relay import Greeting, Relay
+
+EMPTY_SECONDS = 20.0  # warn after waiting this long for a cluster without workers
+_SILENT_SECONDS = 60.0  # warn after waiting this long for a cluster with workers
+_CHECK_SECONDS = 0.1  # how often a wait checks those limits and the loader's timeout
+
+
+class Unsendable(Exception):
+    """The user's code cannot be pickled."""
+
+
+@dataclass
+class _History:
+    """What a loader's pools pass on to its later ones."""
+
+    environment: dict[str, str] = field(default_factory=environment)
+    compared: set[str] = field(default_factory=set)  # see RelaySettings
+    users: dict[str, weakref.finalize[Any, Any]] = field(default_factory=dict)  # each name's latest Pool.close
+
+    def name_for(self, pool: Pool) -> str:
+        """Return a Job.loader. Iterations that run at the same time get different ones, as do forked ranks."""
+        name = next((name for name, close in self.users.items() if not close.alive), uuid.uuid4().hex)
+        self.users[name] = pool.close
+        return f"{name}-{os.getpid()}"
+
+
+_histories: ByIdentity[_History] = ByIdentity()  # by Position
+
+
+class RelayPool(Pool):
+    """A Pool whose take returns only what the user's code has produced. For any other outcome, wait raises."""
+
+    def __init__(self, loader: TorchLoader, spec: ReaderSpec, position: Position) -> None:
+        pacer = position.times.pacer
+        # Start the relay as a single worker that sees all tasks in flight, but report to the loader's own pacer.
+        relay_pacer = Pacer()
+        relay_pacer.begin(Settings(workers=1, factor=pacer.settings.sampler_ahead()))
+        super().__init__(_CHECK_SECONDS, relay_pacer)
+        self.pacer = pacer
+        self._position = weakref.proxy(position)  # the pool's finalizer must not keep the loader's state alive
+        self._loader_timeout = loader.timeout or math.inf
+        self._address = pacer.settings.executor.address
+        self._findings: deque[Finding] = deque()
+        self._threads = memoryview(mmap.mmap(-1, 8)).cast("q")
+        self._history = _histories.get(position) or _History()
+        _histories.set(position, self._history)
+        settings = RelaySettings(
+            executor=pacer.settings.executor,
+            job=Job(self._history.name_for(self), uuid.uuid4().hex),
+            spec=replace(spec, reseeding=spec.reseeding._replace(for_each_batch=True)),
+            num_workers=int(loader.num_workers),
+            is_persistent=loader.persistent_workers,
+            ranks=_ranks_of(loader, spec),
+            environment=self._history.environment,
+            compared=self._history.compared,
+            threads=self._threads,
+        )
+        try:
+            self.start(multiprocessing.get_context("fork"), Relay(settings), 1)
+            self._greet()
+        except BaseException:
+            self.abort()
+            self.close()
+            raise
+        self._totals = position.times.executor = position.times.executor or {"threads": 0, "bytes_received": 0}
+
+    def _greet(self) -> None:
+        """Wait until the relay has pickled the Dataset."""
+        ticket = self.submit(Greeting(), 0)
+        while not super().wait([ticket]):
+            pass
+        if problem := super().take(ticket):
+            raise Unsendable(problem)
+        self.forget([ticket], cancel=False)
+
+    def wait(self, tickets: Collection[int]) -> bool:
+        """Wait as Pool.wait does. Also raise RuntimeError if the executor has failed to build the wanted batch."""
+        began = time.monotonic()
+        need = self.pacer.latest.need
+        while not super().wait(tickets):
+            self.pacer.latest.need = need  # Pool.wait has added the wait, but the batch will report its own time
+            waited = time.monotonic() - began
+            threads = self._totals["threads"] = self._threads[0]
+            if waited > self._loader_timeout:
+                return False
+            patience = _SILENT_SECONDS if threads else EMPTY_SECONDS
+            if waited > patience:
+                self._position.warn_once(f"DataLoader has waited {patience:g} seconds for a batch. {self.hanging(0)}")
+        while self._findings:
+            worker, warning = self._findings.popleft()
+            if warning:
+                self._position.warn_once(warning)
+            self._history.compared.add(worker)
+        first = next((self._results[ticket] for ticket in tickets if ticket in self._results), None)
+        if first is None or isinstance(first, Result):
+            return True
+        raise RuntimeError(first.problem if isinstance(first, Broken) else f"The executor failed in {first}")
+
+    def take(self, ticket: int) -> Any:
+        """Return a task's Result, or None. A failure of the executor stays here until its batch is waited for."""
+        return super().take(ticket) if isinstance(self._results.get(ticket), Result) else None
+
+    def hanging(self, ticket: int) -> str:
+        if not self._threads[0]:
+            return f"The Dask cluster at {self._address} has no workers, or cannot be reached. Check that it runs."
+        return f"Check whether the workers of the Dask cluster at {self._address} are busy, or stuck in the Dataset."
+
+    def _accept(self, answer: object, cost: Cost) -> tuple[object, Cost]:
+        """Replace a Delivery with the child's Result and cost."""
+        if not isinstance(answer, Delivery):
+            return answer, cost
+        self._findings += answer.findings
+        self._totals["threads"] = self._threads[0]
+        self._totals["bytes_received"] += sum(part.nbytes for part in answer.reply.parts)
+        try:
+            return load_result(answer.reply.parts), answer.reply.cost
+        except Exception as error:
+            return Broken(
+                f"Cannot unpickle a batch from the executor ({type(error).__name__}: {error}). Define the batch's "
+                "classes at the top level of a module that both machines have."
+            ), cost
+
+
+def _ranks_of(loader: TorchLoader, spec: ReaderSpec) -> tuple[int, int]:
+    """Return the rank and the world size. Without a process group, a sampler may know them."""
+    if spec.world_size == 1:
+        for sampler in SamplerStack.of(loader).members:
+            if isinstance(sampler, DistributedSampler):
+                return getattr(sampler, "rank", 0), getattr(sampler, "num_replicas", 1)
+    return spec.rank, spec.world_size

@@ -1,0 +1,108 @@
+"""The main thread of the relay, which passes tasks to the Dispatcher's thread and returns their batches in order."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import threading
+import warnings
+from collections.abc import Callable
+from concurrent import futures
+
+import cloudpickle
+import distributed.utils
+
+from ..._base.hints import Array
+from ..._workers.context import MUST_EXIT, WorkerContext
+from ..._workers.shared_memory import LARGE
+from ..reading.reader_spec import ReaderTask
+from .dispatch import Dispatcher
+from .messages import Broken, Delivery, RelaySettings, Reply
+from .onboarding import Onboarding
+from .pickling import Code
+
+_POLL_SECONDS = 0.01  # how often to look for new tasks while waiting for a batch
+
+
+class Greeting:
+    """The relay's first task. The answer says why the Dataset cannot be pickled, or is ""."""
+
+    def describe(self) -> str:
+        return "the Dataset's pickle"
+
+
+class Relay:
+    """The WorkerSpec of the relay. The relay is forked, so it has the Dataset as it was when the iteration began."""
+
+    _code: Code  # set by the Greeting
+    _onboarding: Onboarding  # set with the Dispatcher, by the first batch's task
+
+    def __init__(self, settings: RelaySettings) -> None:
+        self._settings = settings
+        self._dispatcher: Dispatcher | None = None
+        # The submitted tasks by their id(). Each entry has its task, so that no other task can get the same id.
+        self._submitted: dict[int, tuple[ReaderTask, futures.Future[Reply | Broken]]] = {}
+
+    def start(self, context: WorkerContext) -> Callable[[ReaderTask], object]:
+        self._context = context
+        # If the program has used Dask, this executor believes that it has a thread, which the fork has not copied.
+        distributed.utils._offload_executor = futures.ThreadPoolExecutor(1)
+        # Failures are either retried or raised in the training process.
+        warnings.simplefilter("ignore")
+        logging.disable(logging.ERROR)
+        self._loop = asyncio.new_event_loop()
+        threading.Thread(target=self._loop.run_forever, daemon=True).start()
+        return self._run
+
+    def _run(self, task: ReaderTask) -> str | Delivery | Broken:
+        if isinstance(task, Greeting):
+            return self._pickle_code()
+        try:
+            answer = self._wait_for(task)
+            if isinstance(answer, Reply):
+                return self._delivery_of(answer)
+        except Exception as error:
+            answer = Broken(f"{type(error).__name__}: {error}")
+        return Broken(f"The executor failed to build {task.describe()}. {answer.problem}")
+
+    def _pickle_code(self) -> str:
+        settings = self._settings
+        try:
+            self._code = Code(settings.spec, settings.num_workers, settings.is_persistent)
+        except Exception as error:
+            name = type(settings.spec.dataset).__name__
+            return f"the Dataset ({name}), collate_fn or worker_init_fn cannot be sent to other machines: {error}"
+        return ""
+
+    def _wait_for(self, task: ReaderTask) -> Reply | Broken:
+        """Wait for a task's reply. Meanwhile, submit the later tasks as they arrive."""
+        if self._dispatcher is None:
+            self._onboarding = Onboarding(self._settings, self._code, cloudpickle.dumps(task))
+            self._dispatcher = Dispatcher(self._settings, self._onboarding)
+        while not self._context.status[MUST_EXIT]:
+            for each in task, *self._context.next_tasks():
+                if id(each) not in self._submitted:
+                    building = self._dispatcher.build(cloudpickle.dumps(each))
+                    self._submitted[id(each)] = each, asyncio.run_coroutine_threadsafe(building, self._loop)
+            _, future = self._submitted[id(task)]
+            if futures.wait([future], _POLL_SECONDS).done:
+                del self._submitted[id(task)]
+                return future.result()
+            if self._dispatcher.failure is not None:
+                return self._dispatcher.failure
+        os._exit(0)  # the scheduler forgets the tasks of a client that has left
+
+    def _delivery_of(self, reply: Reply) -> Delivery:
+        shared = Reply([self._share(part) for part in reply.parts], reply.cost, {})
+        reply.parts.clear()  # frees the memory now, even if a reference cycle of Dask or asyncio has the reply
+        findings = self._onboarding.findings
+        return Delivery(shared, [findings.popleft() for _ in range(len(findings))])
+
+    def _share(self, part: Array) -> Array:
+        """Copy a large buffer to shared memory. The copy is writable, which Dask's buffer may not be."""
+        if part.nbytes < LARGE:
+            return part
+        shared = self._context.memory().allocate(part.nbytes)
+        shared[:] = part
+        return shared
