@@ -66,7 +66,7 @@ class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
             region = str(whole.filename), "r" if whole.mode == "r" else "c", whole.offset, whole.nbytes
             start = value.ctypes.data - whole.ctypes.data
             return _view, (type(value), region, start, value.shape, value.dtype, value.strides)
-        is_shared = isinstance(value, torch.Tensor) and value.is_shared()
+        is_shared = isinstance(value, torch.Tensor) and value.is_shared()  # type: ignore[no-untyped-call]
         if is_shared and self._is_persistent:
             raise TypeError("changes to a tensor in shared memory would not reach persistent workers on other machines")
         return super().reducer_override(value)

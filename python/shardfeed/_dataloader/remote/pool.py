@@ -109,11 +109,11 @@ class RelayPool(Pool):
             self.pacer.latest.need = need  # Pool.wait has added the wait, but the batch will report its own time
             waited = time.monotonic() - began
             threads = self._totals["threads"] = self._threads[0]
-            if waited > self._loader_timeout:
-                return False
             patience = _SILENT_SECONDS if threads else EMPTY_SECONDS
             if waited > patience:
                 self._position.warn_once(f"DataLoader has waited {patience:g} seconds for a batch. {self.hanging(0)}")
+            if waited > self._loader_timeout:
+                return False
         while self._findings:
             worker, warning = self._findings.popleft()
             if warning:
