@@ -19,7 +19,7 @@ var testFoldersOf = map[string][]string{
 	"_base":       {"dataloader", "package"},
 	"_batches":    {"loader"},
 	"_data":       {"dataset", "stream"},
-	"_dataloader": {"dataloader", "resume"},
+	"_dataloader": {"dataloader", "remote", "resume"},
 	"_deferred":   {"deferred"},
 	"_feed":       {"loader"},
 	"_frameworks": {"frameworks"},

@@ -185,6 +185,8 @@ def test_a_system_that_hides_the_queue_for_cores(kind, monkeypatch):
 def test_code_that_computes(kind, workers, fix, two_cores):
     loader = kind(Rows(20, compute), num_workers=workers, persistent_workers=True)
     assert_advice(loader, "CPU-bound", fix, "precompute the deterministic preprocessing steps")
+    is_dataloader = isinstance(loader, shardfeed.DataLoader)
+    assert ("executor" in loader.stats()["advice"]) == (is_dataloader and workers == 2)
 
 
 def test_a_collate_fn_in_the_main_process(table):

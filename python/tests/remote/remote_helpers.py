@@ -1,0 +1,134 @@
+"""Datasets for the tests of executors, and comparisons with local workers."""
+
+import contextlib
+import dataclasses
+import hashlib
+import os
+import random
+import re
+import time
+import warnings
+
+import numpy as np
+import psutil
+import pytest
+import torch
+import torch.utils.data as td
+from dask_cluster import Cluster, own_address
+
+import shardfeed
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    """Return a cluster that has no workers yet."""
+    monkeypatch.setattr("distributed.utils._get_ip", own_address)
+    for limit in "_MIN_OVERDUE_SECONDS", "_FIRST_OVERDUE_SECONDS":  # a busy machine must not cause resubmissions
+        monkeypatch.setattr(f"shardfeed._dataloader.remote.dispatch.{limit}", 600)
+    with Cluster() as running:
+        yield running
+
+
+def plain(value):
+    """Convert a batch to values that compare exactly, including its types."""
+    if isinstance(value, torch.Tensor):
+        data = value.contiguous().flatten().view(torch.uint8).numpy()
+        return str(value.dtype), tuple(value.shape), value.stride(), hashlib.sha256(data).hexdigest()[:12]
+    if dataclasses.is_dataclass(value):
+        return type(value), plain(vars(value))
+    if isinstance(value, dict):
+        return {key: plain(each) for key, each in value.items()}
+    return (type(value), [plain(each) for each in value]) if isinstance(value, (list, tuple)) else value
+
+
+def make(dataset, executor=None, **options):
+    for seed in torch.manual_seed, random.seed, np.random.seed:
+        seed(7)
+    options = {"batch_size": 4, "shuffle": "sampler" not in options, "num_workers": 2, **options}
+    return shardfeed.DataLoader(dataset, executor=executor, **options)
+
+
+def read(loader, epochs=1, at=None):
+    """Return the batches. `at` maps a number of batches to a function to call after so many."""
+    batches = []
+    for epoch in range(epochs):
+        for each in loader.dataset, loader.sampler:
+            getattr(each, "set_epoch", int)(epoch)
+        for batch in loader:
+            batches.append(plain(batch))
+            (at or {}).get(len(batches), int)()
+    return batches
+
+
+@contextlib.contextmanager
+def our_warnings():
+    texts = []
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        yield texts
+    expected = re.compile("suggested max|has waited")  # these depend on the machine and its load
+    texts += [str(w.message) for w in caught if w.category is UserWarning and not expected.search(str(w.message))]
+
+
+def as_local(dataset, executor, epochs=1, at=None, **options):
+    """Check that the executor gives the batches of local workers, and causes no new warning."""
+    with our_warnings() as usual:
+        wanted = read(make(dataset, **options), epochs)
+    with our_warnings() as told:
+        loader = make(dataset, executor, **options)
+        got = read(loader, epochs, at)
+    assert got == wanted, (got, wanted)
+    assert set(told) <= set(usual), told
+    return loader
+
+
+def eventually(condition, seconds=120):
+    """Poll for a change in another process."""
+    end = time.monotonic() + seconds
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(0.05)
+
+
+def is_running(pid):
+    with contextlib.suppress(psutil.NoSuchProcess):
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    return False
+
+
+def named(name):
+    return f"import os; os.environ['MACHINE'] = {name!r}\n"
+
+
+def readers(folder, machine="*"):
+    """Return the processes in which a Noisy with this log folder has read rows."""
+    return [int(path.name.split("-")[2]) for path in folder.glob(f"read-{machine}-*")]
+
+
+class Noisy(td.Dataset):
+    def __init__(self, rows=32, log=None, megabytes=0):
+        self.rows, self.log, self.epoch = rows, log, 0
+        self.table = np.random.default_rng(0).random(1 + megabytes * 125_000)
+
+    def __len__(self):
+        return self.rows
+
+    def set_epoch(self, epoch):
+        self.epoch = epoch
+
+    def __getitem__(self, row):
+        if self.log and "MACHINE" in os.environ:
+            (self.log / f"read-{os.environ['MACHINE']}-{os.getpid()}").touch()
+        stored = self.table[row * 999_983 % len(self.table)]
+        return row, self.epoch, stored, random.random(), np.random.rand(), torch.randn(3)
+
+
+class Calls(td.Dataset):
+    def __init__(self, function, rows=16):
+        self.function, self.rows = function, rows
+
+    def __len__(self):
+        return self.rows
+
+    def __getitem__(self, row):
+        return self.function(row)

@@ -1,0 +1,205 @@
+"""Failures of a cluster change no batch, and differences or unsupported loaders are reported."""
+
+import importlib
+import multiprocessing
+import os
+import random
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+torch = pytest.importorskip("torch")
+pytest.importorskip("distributed")
+
+import remote_helpers
+from dask_cluster import FORK
+from remote_helpers import (
+    Calls,
+    Noisy,
+    as_local,
+    eventually,
+    is_running,
+    make,
+    named,
+    our_warnings,
+    plain,
+    read,
+    readers,
+)
+
+
+cluster = remote_helpers.cluster
+REMOTE = "shardfeed._dataloader.remote"
+
+
+def test_worker_is_killed(cluster, tmp_path):
+    cluster.add()
+    victim = cluster.add(2, named("victim"))
+    as_local(Noisy(96, tmp_path), cluster.address, at={8: lambda: os.kill(victim, signal.SIGKILL)})
+    assert readers(tmp_path)
+    eventually(lambda: not any(map(is_running, readers(tmp_path))))
+
+
+def test_worker_freezes(cluster, monkeypatch):
+    monkeypatch.setattr(f"{REMOTE}.dispatch._MIN_OVERDUE_SECONDS", 1)
+    cluster.add()
+    victim = cluster.add()
+    as_local(Noisy(160), cluster.address, at={16: lambda: os.kill(victim, signal.SIGSTOP)}, timeout=120)
+
+
+def test_only_worker_dies_in_its_first_batch(cluster):
+    def sample(row):
+        if "MACHINE" in os.environ:
+            os.kill(victim, signal.SIGKILL)
+        return row, random.random()
+
+    victim = cluster.add(1, named("victim"))
+    client = cluster.client()
+    wanted = read(make(Calls(sample)))
+    batches = iter(make(Calls(sample), client, timeout=120))
+    eventually(lambda: not client.nthreads())
+    cluster.add()
+    assert list(map(plain, batches)) == wanted
+
+
+def test_single_crash_is_retried(cluster, tmp_path):
+    def sample(row):
+        if "MACHINE" in os.environ and not os.listdir(tmp_path):
+            (tmp_path / "crashed").touch()
+            os._exit(1)
+        return random.random()
+
+    cluster.add(1, named("a"))
+    as_local(Calls(sample), cluster.address)
+    assert os.listdir(tmp_path)
+
+
+@pytest.mark.parametrize("in_order", [True, False])
+def test_batch_that_always_crashes_is_not_delivered(cluster, in_order):
+    worker = cluster.add(2, named("a"))
+    dataset = Calls(lambda row: os._exit(1) if row == 37 and "MACHINE" in os.environ else row, 48)
+    loader, got = make(dataset, cluster.address, shuffle=False, in_order=in_order), []
+    batches = iter(loader)
+    with pytest.raises(RuntimeError, match="batch 9.*row 37"):
+        got.extend(batches)
+    with pytest.raises(RuntimeError):
+        next(batches)
+    resumed = make(dataset, shuffle=False, in_order=in_order)
+    resumed.load_state_dict(loader.state_dict())
+    assert sorted(torch.cat([*got, *resumed]).tolist()) == list(range(48))
+    assert is_running(worker)
+
+
+def test_accelerate_loses_no_prefetched_batch(cluster):
+    prepare = pytest.importorskip("accelerate").Accelerator(cpu=True).prepare
+    cluster.add(1, named("a"))
+    dataset = Calls(lambda row: os._exit(1) if row == 17 and "MACHINE" in os.environ else row, 32)
+    loader, got = prepare(make(dataset, cluster.address, shuffle=False)), []
+    with pytest.raises(RuntimeError, match="row 17"):
+        got.extend(loader)
+    resumed = prepare(make(dataset, shuffle=False))
+    resumed.load_state_dict(loader.state_dict())
+    assert set(torch.cat([*got, *resumed]).tolist()) == set(range(32))  # the last delivered batch may be repeated
+
+
+def test_scheduler_dies(cluster):
+    cluster.add()
+    wanted = read(make(Noisy(96)))
+    loader = make(Noisy(96), cluster.address)
+    batches = map(plain, loader)
+    got = [next(batches) for _ in range(3)]
+    os.kill(cluster.scheduler, signal.SIGKILL)
+    with pytest.raises(RuntimeError, match="Cannot reach the Dask scheduler"):
+        got.extend(batches)
+    resumed = make(Noisy(96))
+    resumed.load_state_dict(loader.state_dict())
+    assert got + read(resumed) == wanted
+
+
+def test_empty_cluster(cluster, monkeypatch):
+    monkeypatch.setattr(f"{REMOTE}.pool.EMPTY_SECONDS", 0)
+    with pytest.warns(UserWarning, match="has no workers"), pytest.raises(RuntimeError, match="timed out after 1 s"):
+        read(make(Noisy(), cluster.address, timeout=1))
+
+
+def assert_cleaned_up(cluster, log):
+    client = cluster.client()
+    eventually(lambda: not client.run_on_scheduler(lambda dask_scheduler: len(dask_scheduler.tasks)))
+    eventually(lambda: not any(map(is_running, readers(log))))
+    assert readers(log) and client.submit(abs, -1).result() == 1
+
+
+def test_idle_dataset_is_dropped_and_sent_again(cluster, tmp_path):
+    cluster.add(2, named("a") + f"from {REMOTE} import host; host.IDLE_SECONDS = 1")
+    at = {2: lambda: eventually(lambda: not any(map(is_running, readers(tmp_path))))}
+    with as_local(Noisy(64, tmp_path), cluster.address, at=at) as loader:
+        for _ in loader:
+            break
+    assert_cleaned_up(cluster, tmp_path)
+
+
+def test_killed_program_leaves_no_stuck_child(cluster, tmp_path):
+    cluster.add(1, named("a"))
+    logged = Noisy(log=tmp_path)
+    dataset = Calls(lambda row: (logged[row], signal.pause()))
+    program = FORK.Process(target=lambda: read(make(dataset, cluster.address)))
+    program.start()
+    try:
+        eventually(lambda: readers(tmp_path))
+    finally:
+        program.kill()
+        program.join()
+    assert_cleaned_up(cluster, tmp_path)
+
+
+def test_worker_with_other_results(cluster):
+    cluster.add(1, named("a"))
+    (address,) = cluster.client().nthreads()
+    cluster.add()
+    with our_warnings() as told:
+        read(make(Calls(lambda row: "MACHINE" in os.environ), cluster.address), 2)
+    assert len(told) == 1 and address in told[0] and "different values" in told[0]
+
+
+@pytest.mark.parametrize("folder, module, text", [("site-packages", "clips", "version"), ("src", "cuts", "source")])
+def test_worker_with_other_code(cluster, tmp_path, monkeypatch, folder, module, text):
+    for last in 14, 15:
+        path = tmp_path / str(last) / folder
+        path.mkdir(parents=True)
+        (path / f"{module}.py").write_text(f"__version__ = '{last}'\ndef sample(row): return min(row, {last})")
+    cluster.add(1, f"import sys; sys.path.insert(0, '{tmp_path}/14/{folder}')")
+    monkeypatch.syspath_prepend(path)
+    with pytest.warns(UserWarning, match=f"{text} of {module}"):
+        read(make(Calls(importlib.import_module(module).sample), cluster.address, shuffle=False))
+
+
+@pytest.mark.parametrize(
+    "setup, text",
+    [
+        ("import sys; sys.modules['remote_helpers'] = None", "Cannot load the Dataset"),
+        (f"from {REMOTE} import host; host.RELEASE = 'Python 2'", "has Python 2"),
+    ],
+)
+def test_unusable_worker(cluster, setup, text):
+    cluster.add(1, setup)
+    loader = make(Noisy(), cluster.address)
+    with pytest.raises(RuntimeError, match=text):
+        read(loader)
+    assert "at batch 0" in repr(loader)
+
+
+def test_unsupported_loaders(cluster):
+    with pytest.raises(ValueError, match="IterableDataset"):
+        make(torch.utils.data.ChainDataset([]), cluster.address, shuffle=False)
+    for workers in 0, "auto":
+        with pytest.raises(ValueError, match="Set num_workers"):
+            make(Noisy(), cluster.address, num_workers=workers)
+    with pytest.raises(TypeError, match="must be a Dask Client"):
+        make(Noisy(), ThreadPoolExecutor())
+    dataset = Noisy()
+    for value in threading.Lock(), multiprocessing.Value("i"), torch.zeros(1).share_memory_():
+        dataset.value = value
+        with pytest.raises(TypeError, match="cannot be sent to other machines"):
+            iter(make(dataset, cluster.address, persistent_workers=True))
