@@ -190,6 +190,7 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
     discarded = adapter.skip_batches
     adapter.skip_batches = discarded if over else max(0, discarded - steps)
     notes.running = True
+    calls_received = position.iterations.calls
     try:
         for number, batch in enumerate(original(adapter)):
             calls_ahead = _calls_ahead(adapter)
@@ -201,6 +202,12 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
             yield batch
             # After the last step, no further next() would make this iteration current again.
             position.iterations.forget_peek()
+            calls_received = position.iterations.calls - calls_ahead
+    except (Exception, KeyboardInterrupt):
+        # counting_ahead counts a call before it is made, but one that fails while waiting takes no batch.
+        completed_ahead = position.iterations.calls - calls_received
+        position.iterations.note_calls_ahead(min(position.iterations.calls_ahead, completed_ahead))
+        raise
     finally:
         adapter.skip_batches = discarded
         notes.running = False

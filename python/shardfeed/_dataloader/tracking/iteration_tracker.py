@@ -32,6 +32,7 @@ class IterationTracker:
     def __init__(self) -> None:
         self.current: Record | None = None
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the current iteration's iterator
+        self.calls = 0  # the number of next() calls that were logged, in all iterations
         self.calls_ahead = 0  # the number of next() calls that Accelerate has made to prefetch
         self._rewind_log = RewindLog()
         self._previous: _PreviousIteration | None = None  # becomes current again if the newest iteration is only a peek
@@ -59,6 +60,7 @@ class IterationTracker:
             self.current = record
             self.iterator = weakref.ref(iterator)
         self._rewind_log.add(record, before, at_end)
+        self.calls += 1
 
     def note_calls_ahead(self, calls: int) -> None:
         """Record how many of the latest next() calls a framework has made to prefetch."""
