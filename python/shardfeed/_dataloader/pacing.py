@@ -169,7 +169,8 @@ def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
         setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers set to at least 1"
     setup.has_executor = settings.executor is not None
     if not needs_fixed_workers:
-        setup.for_executor = "pass executor=ADDRESS" if is_of_our_class(loader) else "set SHARDFEED_EXECUTOR"
+        action = "pass executor=ADDRESS" if is_of_our_class(loader) else "set SHARDFEED_EXECUTOR"
+        setup.for_executor = f"{action}, with a fixed num_workers"
     return setup
 
 

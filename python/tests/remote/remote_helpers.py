@@ -67,7 +67,8 @@ def our_warnings():
         warnings.simplefilter("always")
         yield texts
     expected = re.compile("suggested max|has waited")  # these depend on the machine and its load
-    texts += [str(w.message) for w in caught if w.category is UserWarning and not expected.search(str(w.message))]
+    messages = [str(each.message) for each in caught if issubclass(each.category, UserWarning)]
+    texts += [message for message in messages if not expected.search(message)]
 
 
 def as_local(dataset, executor, epochs=1, at=None, **options):

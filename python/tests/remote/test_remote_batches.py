@@ -42,7 +42,11 @@ def megabytes_received(client):
 def test_batches_and_states(cluster, tmp_path):
     def run(executor):
         loader = make(Noisy(log=tmp_path), executor)
-        return [(plain(batch), loader.state_dict(), random.random()) for _ in range(2) for batch in loader]
+        steps = []
+        for epoch in range(2):
+            loader.dataset.set_epoch(epoch)
+            steps += [(plain(batch), loader.state_dict(), random.random()) for batch in loader]
+        return steps
 
     cluster.add(1, named("a")), cluster.add(1, named("b"))
     assert run(cluster.client(direct_to_workers=True)) == run(None)
@@ -85,6 +89,30 @@ def test_generators_of_worker_init_fn(cluster):
     dataset = Calls(lambda row: torch.utils.data.get_worker_info().dataset.generator.random())
     wanted = read(make(dataset, num_workers="auto", worker_init_fn=seed), 2)
     assert read(make(dataset, cluster.address, worker_init_fn=seed), 2) == wanted
+
+
+def test_patches_of_worker_init_fn_do_not_accumulate(cluster):
+    def patch(number):
+        os.environ["PATCHES"] = os.environ.get("PATCHES", "") + "x"
+
+    cluster.add()
+    dataset = Calls(lambda row: os.environ["PATCHES"], 1)
+    assert read(make(dataset, cluster.address, batch_size=None, worker_init_fn=patch), 3) == ["x"] * 3
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports replaced files")
+def test_memory_map_of_a_replaced_file(cluster, tmp_path):
+    np.save(tmp_path / "table.npy", np.zeros(4))
+    np.save(tmp_path / "new.npy", np.ones(4))
+    os.utime(tmp_path / "table.npy", (0, 0))
+    table = np.load(tmp_path / "table.npy", mmap_mode="r")
+    dataset = Calls(lambda row: float(table[row]), 4)
+    begun = iter(make(dataset, cluster.address, batch_size=None))
+    os.replace(tmp_path / "new.npy", tmp_path / "table.npy")
+    cluster.add()
+    with pytest.raises(RuntimeError, match="another modification time"):
+        next(begun)
+    assert read(make(dataset, cluster.address, batch_size=None)) == [0] * 4
 
 
 def test_read_ahead(cluster):

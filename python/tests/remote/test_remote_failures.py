@@ -92,16 +92,30 @@ def test_batch_that_always_crashes_is_not_delivered(cluster, in_order):
     assert is_running(worker)
 
 
-def test_accelerate_loses_no_prefetched_batch(cluster):
+@pytest.mark.parametrize("bad", [1, 5, 17])
+def test_accelerate_loses_no_prefetched_batch(cluster, bad):
     prepare = pytest.importorskip("accelerate").Accelerator(cpu=True).prepare
     cluster.add(1, named("a"))
-    dataset = Calls(lambda row: os._exit(1) if row == 17 and "MACHINE" in os.environ else row, 32)
+    dataset = Calls(lambda row: os._exit(1) if row == bad and "MACHINE" in os.environ else row, 32)
     loader, got = prepare(make(dataset, cluster.address, shuffle=False)), []
-    with pytest.raises(RuntimeError, match="row 17"):
+    with pytest.raises(RuntimeError, match=f"row {bad}"):
         got.extend(loader)
     resumed = prepare(make(dataset, shuffle=False))
     resumed.load_state_dict(loader.state_dict())
-    assert set(torch.cat([*got, *resumed]).tolist()) == set(range(32))  # the last delivered batch may be repeated
+    assert torch.cat([*got, *resumed]).tolist() == list(range(32))
+
+
+def test_compared_batch_hangs_once(cluster, tmp_path, monkeypatch):
+    def sample(row):
+        if "MACHINE" in os.environ and not os.listdir(tmp_path):
+            (tmp_path / "hung").touch()
+            signal.pause()
+        return random.random()
+
+    monkeypatch.setattr(f"{REMOTE}.onboarding._PROFILE_SECONDS", 1)
+    cluster.add(1, named("a"))
+    as_local(Calls(sample), cluster.address, timeout=120)
+    assert os.listdir(tmp_path)
 
 
 def test_scheduler_dies(cluster):

@@ -19,7 +19,8 @@ def remote_fetcher(loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, posi
     except Unsendable as reason:
         if isinstance(loader.num_workers, RemoteWorkers):
             raise TypeError(
-                f"Cannot use an executor because {reason}. Remove that object, or create it on first use in the worker."
+                f"Cannot use an executor because {reason}. Create locks and open files on first use in the worker. "
+                "Replace shared values with plain attributes, and set persistent_workers=False if they change."
             ) from None
         position.warn_once(ignored_because(str(reason)))
         pacer.begin(pacer.settings._replace(executor=None))

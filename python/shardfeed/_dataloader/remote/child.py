@@ -20,7 +20,7 @@ from ..._workers.errors import Failure
 from ..._workers.pool import Pool
 from ..reading.reader_spec import Reader, ReaderSpec, ReaderTask, Result
 from .comparison import environment, profile_of
-from .messages import Broken, Profile, Reply
+from .messages import Broken, Job, Profile, Reply
 from .pickling import dump_result, load_code
 
 _CHECK_SECONDS = 1  # how often to check whether a running call is still wanted
@@ -66,7 +66,7 @@ class Builder:
             return Broken(f"{type(error).__name__}: {error}")
 
     def receive(self, piece: bytes) -> None:
-        """Append a piece of a Code."""
+        """Append a piece of a PickledSpec."""
         self._received.write(piece)
 
     def load(self) -> None:
@@ -115,7 +115,7 @@ class Child:
     """Forks a process for a Builder. While a call runs, is_wanted is asked whether to keep waiting for it."""
 
     def __init__(self, builder: Builder, is_wanted: Callable[[], bool] = lambda: True) -> None:
-        self.iteration = ""  # the Job.iteration whose Dataset is loaded
+        self.job: Job | None = None  # the job whose Dataset is loaded
         self.used_at = 0.0
         self._is_wanted = is_wanted
         process = multiprocessing.current_process()
@@ -127,6 +127,10 @@ class Child:
                 self._pool.start(multiprocessing.get_context("fork"), builder, 1)
             finally:
                 process.daemon = was_daemon
+
+    def can_serve(self, job: Job) -> bool:
+        """Report whether this process is free of the effects of another job's worker_init_fn."""
+        return self.job is None or self.job == job or not self.job.has_init_fn
 
     def call(self, method: Callable[..., object], *arguments: object) -> Any:
         """Call a method of the Builder. After an error, the child must be closed."""

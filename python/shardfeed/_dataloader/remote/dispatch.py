@@ -63,7 +63,7 @@ class Dispatcher:
                     self._recent_seconds.append(time.monotonic() - began)
                     return each.result()
                 if not isinstance(error, Lost):
-                    return Broken(f"The task for the Dask worker {link.name} raised {type(error).__name__}: {error}")
+                    return Broken(f"It failed on the Dask worker {link.name}. {_text_of(error)}")
                 losses += 1
         return Broken(f"The batch was lost with its Dask worker {losses} times. Check the workers' logs and memory.")
 
@@ -125,3 +125,8 @@ class Dispatcher:
             f"Cannot reach the Dask scheduler at {self._settings.executor.address} ({type(error).__name__}: {error}). "
             "Check that the scheduler is running, and that its address and TLS settings are correct."
         )
+
+
+def _text_of(error: BaseException) -> str:
+    """Describe an error. This package's own are RuntimeErrors, whose messages are complete."""
+    return str(error) if isinstance(error, RuntimeError) else f"{type(error).__name__}: {error}"

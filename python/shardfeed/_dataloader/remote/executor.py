@@ -32,7 +32,7 @@ def remote_workers(num_workers: Any, executor: object) -> RemoteWorkers:
             "the cluster should build at the same time."
         )
     workers = RemoteWorkers(num_workers)
-    workers.executor = _executor_of(executor)
+    workers.executor = _parse_executor(executor)
     return workers
 
 
@@ -52,7 +52,7 @@ def ignored_because(reason: str) -> str:
     return f"SHARDFEED_EXECUTOR is ignored for this DataLoader because {reason}. Using local workers."
 
 
-def _executor_of(value: Any) -> Executor:
+def _parse_executor(value: Any) -> Executor:
     if isinstance(value, str):
         return Executor(value)
     distributed = sys.modules.get("distributed")

@@ -27,7 +27,7 @@ _RETRIES = 2  # how often a batch is built again after its child has died
 
 
 @dataclass
-class _Guest:
+class _LoaderState:
     """What a Dask worker keeps for one loader."""
 
     iteration: str = ""  # the Job.iteration whose pieces are all present, or ""
@@ -38,7 +38,7 @@ class _Guest:
     used_at: float = 0
 
 
-_guests: dict[str, _Guest] = {}
+_loaders: dict[str, _LoaderState] = {}
 _lock = threading.Lock()
 
 
@@ -54,30 +54,33 @@ def _identity(pid: int) -> str:
 
 
 def store(job: Job, names: list[str], pieces: dict[str, bytes]) -> list[str]:
-    """Keep some pieces of the Code that consists of `names`, and return the names of those that are still missing."""
+    """Keep some pieces of the PickledSpec that consists of `names`, and return the names of the missing ones."""
     with _lock:
-        if not _guests:
+        if not _loaders:
             threading.Thread(target=_sweep, name="shardfeed sweeper", daemon=True).start()
-        for other in _guests.values():  # earlier iterations and other ranks usually have most of the pieces
+        for other in _loaders.values():  # earlier iterations and other ranks usually have most of the pieces
             pieces.update(other.pieces)
         missing = sorted(set(names) - pieces.keys())
-        guest = _guests.setdefault(job.loader, _Guest())
-        guest.names = names
-        guest.pieces = {name: pieces[name] for name in names if name in pieces}
-        guest.iteration = "" if missing else job.iteration
-        guest.used_at = time.monotonic()
+        loader = _loaders.setdefault(job.loader, _LoaderState())
+        loader.names = names
+        loader.pieces = {name: pieces[name] for name in names if name in pieces}
+        loader.iteration = "" if missing else job.iteration
+        loader.used_at = time.monotonic()
     return missing
 
 
 def run(job: Job, method: Callable[..., object], task: bytes) -> object:
     """Call a method of Builder in a child that has the job's Dataset. Return None if that has to be stored first."""
     with _lock:
-        guest = _guests.get(job.loader)
-        if guest is None or guest.iteration != job.iteration:
+        loader = _loaders.get(job.loader)
+        if loader is None or loader.iteration != job.iteration:
             return None
-        pieces = [guest.pieces[name] for name in guest.names]
-        idle_child = guest.idle.pop() if guest.idle else None
-        guest.running += 1
+        pieces = [loader.pieces[name] for name in loader.names]
+        idle_child = loader.idle.pop() if loader.idle else None
+        loader.running += 1
+    if idle_child is not None and not idle_child.can_serve(job):
+        idle_child.close()
+        idle_child = None
 
     def run_in(child: Child | None) -> object:
         child = child or Child(Builder(), _is_task_wanted)
@@ -89,7 +92,7 @@ def run(job: Job, method: Callable[..., object], task: bytes) -> object:
             raise
         with _lock:
             child.used_at = time.monotonic()
-            guest.idle.append(child)
+            loader.idle.append(child)
         return answer
 
     try:
@@ -100,16 +103,16 @@ def run(job: Job, method: Callable[..., object], task: bytes) -> object:
         return run_in(None)
     finally:
         with _lock:
-            guest.running -= 1
-            guest.used_at = time.monotonic()
+            loader.running -= 1
+            loader.used_at = time.monotonic()
 
 
 def _load(child: Child, job: Job, pieces: list[bytes]) -> None:
-    if child.iteration != job.iteration:
+    if child.job != job:
         for piece in pieces:
             child.call(Builder.receive, piece)
         child.call(Builder.load)
-        child.iteration = job.iteration
+        child.job = job
 
 
 def _is_task_wanted() -> bool:
@@ -120,22 +123,22 @@ def _is_task_wanted() -> bool:
 
 
 def _sweep() -> None:
-    """Drop idle children and guests, until no guest is left."""
-    has_guests = True
-    while has_guests:
+    """Drop idle children and loaders, until no loader is left."""
+    has_loaders = True
+    while has_loaders:
         time.sleep(_SWEEP_SECONDS)
         with _lock:
             expired = _remove_unused_since(time.monotonic() - IDLE_SECONDS)
-            has_guests = bool(_guests)
+            has_loaders = bool(_loaders)
         for child in expired:
             child.close()
 
 
 def _remove_unused_since(moment: float) -> list[Child]:
     expired = []
-    for name, guest in list(_guests.items()):
-        while guest.idle and guest.idle[0].used_at < moment:
-            expired.append(guest.idle.pop(0))
-        if guest.used_at < moment and not guest.running:
-            del _guests[name]
+    for name, loader in list(_loaders.items()):
+        while loader.idle and loader.idle[0].used_at < moment:
+            expired.append(loader.idle.pop(0))
+        if loader.used_at < moment and not loader.running:
+            del _loaders[name]
     return expired

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import pickle
+import time
 import uuid
 from collections.abc import Callable
 from typing import Any
@@ -11,6 +13,7 @@ from typing import Any
 from distributed import KilledWorker
 from distributed.worker import get_data_from_worker
 
+_DETOUR_SECONDS = 600  # how long results pass through the scheduler after a direct connection has failed
 _BUSY_SECONDS = 0.05  # the pause before asking again if a worker has too many transfers
 
 
@@ -47,7 +50,7 @@ class Link:
         self.onboarding: asyncio.Task[None] | None = None
         self.gone: asyncio.Future[None] = asyncio.Future()  # completes when the worker has left the cluster
         self._client = client
-        self._is_direct = is_direct
+        self._detour_until = -math.inf if is_direct else math.inf
 
     def has_capacity(self) -> bool:
         """Report whether the worker should get another batch."""
@@ -85,9 +88,9 @@ class Link:
 
     async def _fetch(self, key: str) -> Any:
         """Request one result. Client.gather merges concurrent requests, so one frozen worker would block them all."""
-        if self._is_direct:
+        if time.monotonic() > self._detour_until:
             try:
                 return await get_data_from_worker(self._client.rpc, [key], self.address)
             except OSError:  # a firewall may allow only the scheduler to reach the worker
-                self._is_direct = False
+                self._detour_until = time.monotonic() + _DETOUR_SECONDS
         return await self._client.scheduler.gather(keys=[key])

@@ -16,6 +16,7 @@ class Job(NamedTuple):
 
     loader: str  # stays the same in a loader's next iteration, which can therefore reuse the children
     iteration: str  # identifies one pickle of the Dataset
+    has_init_fn: bool  # a worker_init_fn may patch libraries, so a child that has run it serves no other iteration
 
 
 class Profile(NamedTuple):

@@ -12,15 +12,16 @@ from .child import Builder, Child
 from .comparison import RELEASE, warning_about
 from .link import Link
 from .messages import Finding, Profile, RelaySettings, Reply
-from .pickling import Code
+from .pickling import PickledSpec
 
+_PROFILE_SECONDS = 60  # the time for the first attempt at the compared batch, including the imports
 _PIECES_PER_CALL = 2  # limits the scheduler's memory while many workers receive the Dataset
 
 
 class Onboarding:
     """Builds batches on workers, each of which it prepares first. sample_task is the pickled task that is compared."""
 
-    def __init__(self, settings: RelaySettings, code: Code, sample_task: bytes) -> None:
+    def __init__(self, settings: RelaySettings, code: PickledSpec, sample_task: bytes) -> None:
         self.findings: deque[Finding] = deque()  # emptied by the relay's main thread
         self._settings = settings
         self._code = code
@@ -81,10 +82,20 @@ class Onboarding:
     async def _compare(self, link: Link) -> None:
         if self._own_profile is None:
             self._own_profile = asyncio.create_task(asyncio.to_thread(self._profile_this_machine))
-        while (theirs := await link.call(host.run, self._settings.job, Builder.profile, self._sample_task)) is None:
+        while (theirs := await self._profile_worker(link)) is None:
             await self._send_code(link)
         self.findings.append(Finding(link.identity, warning_about(link.name, theirs, await self._own_profile)))
         self._compared.add(link.identity)
+
+    async def _profile_worker(self, link: Link) -> Profile | None:
+        """Build the sample batch on a worker. All its batches wait for this one, so start again if it hangs."""
+        seconds = _PROFILE_SECONDS
+        while True:
+            with suppress(asyncio.TimeoutError):
+                call = link.call(host.run, self._settings.job, Builder.profile, self._sample_task)
+                profile: Profile | None = await asyncio.wait_for(call, seconds)
+                return profile
+            seconds *= 2
 
     def _profile_this_machine(self) -> Profile:
         """Build the sample batch as a local worker would. This uses a child, so that a crash spares the relay."""

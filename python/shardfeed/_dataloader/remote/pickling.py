@@ -11,7 +11,7 @@ import pickle
 import sys
 from contextlib import suppress
 from types import FunctionType
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 import cloudpickle
 import numpy
@@ -26,7 +26,7 @@ _PIECE_BYTES = 4 << 20
 _MAIN_MODULES = "__main__", "__mp_main__"  # the second is the main module's name in a spawned rank
 
 
-class Code:
+class PickledSpec:
     """A pickled ReaderSpec, in pieces that are named by their hashes, so that only changed pieces are sent again."""
 
     def __init__(self, spec: ReaderSpec, num_workers: int, is_persistent: bool) -> None:
@@ -44,7 +44,7 @@ class Code:
 
 
 def load_code(file: BinaryIO) -> tuple[ReaderSpec, int]:
-    """Adopt the training process's directory and module path, and return the spec and num_workers of a Code."""
+    """Adopt the training process's directory and module path, and return the spec and num_workers of a PickledSpec."""
     directory, module_path, dtype = pickle.load(file)
     with suppress(OSError):  # a Dataset with absolute paths does not need the directory
         os.chdir(directory)
@@ -59,17 +59,32 @@ class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
     def __init__(self, file: BinaryIO, is_persistent: bool) -> None:
         super().__init__(file, 5)
         self._is_persistent = is_persistent
+        self._deleted_maps = _deleted_maps()
 
     def reducer_override(self, value: Any) -> Any:
-        if type(value) in (numpy.memmap, numpy.ndarray) and (whole := _named_map_of(value)) is not None:
+        whole = _named_map_of(value) if type(value) in (numpy.memmap, numpy.ndarray) else None
+        if whole is not None and not any(whole.ctypes.data in addresses for addresses in self._deleted_maps):
             whole.flush()  # lets other machines see what the program has written
-            region = str(whole.filename), "r" if whole.mode == "r" else "c", whole.offset, whole.nbytes
+            mode = "r" if whole.mode == "r" else "c"
+            modified = int(os.path.getmtime(whole.filename)) if mode == "r" else None
+            region = _Region(str(whole.filename), mode, whole.offset, whole.nbytes, modified)
             start = value.ctypes.data - whole.ctypes.data
             return _view, (type(value), region, start, value.shape, value.dtype, value.strides)
         is_shared = isinstance(value, torch.Tensor) and value.is_shared()  # type: ignore[no-untyped-call]
         if is_shared and self._is_persistent:
             raise TypeError("changes to a tensor in shared memory would not reach persistent workers on other machines")
         return super().reducer_override(value)
+
+
+def _deleted_maps() -> list[range]:
+    """Return the addresses of the maps whose files were deleted or replaced. Only Linux reports them."""
+    found = []
+    with suppress(OSError), open("/proc/self/maps", "rb") as lines:
+        for line in lines:
+            if line.endswith(b" (deleted)\n"):
+                start, stop = line.split()[0].split(b"-")
+                found.append(range(int(start, 16), int(stop, 16)))
+    return found
 
 
 def _named_map_of(array: Any) -> Any:
@@ -84,14 +99,29 @@ def _named_map_of(array: Any) -> Any:
     return array if has_file and array.mode != "c" else None  # a copy-on-write map may have private changes
 
 
+class _Region(NamedTuple):
+    """The mapped part of a file."""
+
+    file: str
+    mode: Any
+    offset: int
+    size: int
+    modified: int | None  # the file's modification time in seconds, or None if the program may write to the map
+
+
 @functools.cache
-def _map(file: str, mode: Any, offset: int, size: int) -> Any:
+def _map(region: _Region) -> Any:
     """Map a region once for all its views, because each map uses a file descriptor."""
-    return numpy.memmap(file, "uint8", mode, offset, (size,))
+    if region.modified not in (None, int(os.path.getmtime(region.file))):
+        raise OSError(
+            f"{region.file} has another modification time than the file that the program has mapped. Do not replace "
+            "it during an iteration, and preserve that time in any copies"
+        )
+    return numpy.memmap(region.file, "uint8", region.mode, region.offset, (region.size,))
 
 
-def _view(kind: Any, region: tuple[str, str, int, int], start: int, shape: Any, dtype: Any, strides: Any) -> Any:
-    whole = _map(*region)
+def _view(kind: Any, region: _Region, start: int, shape: Any, dtype: Any, strides: Any) -> Any:
+    whole = _map(region)
     view = numpy.ndarray.__new__(kind, shape, dtype, whole, start, strides)
     if kind is numpy.memmap:
         vars(view).update(vars(whole))  # such as the file's name

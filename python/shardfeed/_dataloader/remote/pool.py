@@ -43,12 +43,12 @@ class _History:
 
     environment: dict[str, str] = field(default_factory=environment)
     compared: set[str] = field(default_factory=set)  # see RelaySettings
-    users: dict[str, weakref.finalize[Any, Any]] = field(default_factory=dict)  # each name's latest Pool.close
+    close_by_name: dict[str, weakref.finalize[Any, Any]] = field(default_factory=dict)  # the latest Pool.close
 
     def name_for(self, pool: Pool) -> str:
         """Return a Job.loader. Iterations that run at the same time get different ones, as do forked ranks."""
-        name = next((name for name, close in self.users.items() if not close.alive), uuid.uuid4().hex)
-        self.users[name] = pool.close
+        name = next((name for name, close in self.close_by_name.items() if not close.alive), uuid.uuid4().hex)
+        self.close_by_name[name] = pool.close
         return f"{name}-{os.getpid()}"
 
 
@@ -74,7 +74,7 @@ class RelayPool(Pool):
         _histories.set(position, self._history)
         settings = RelaySettings(
             executor=pacer.settings.executor,
-            job=Job(self._history.name_for(self), uuid.uuid4().hex),
+            job=Job(self._history.name_for(self), uuid.uuid4().hex, has_init_fn=spec.init is not None),
             spec=replace(spec, reseeding=spec.reseeding._replace(for_each_batch=True)),
             num_workers=int(loader.num_workers),
             is_persistent=loader.persistent_workers,

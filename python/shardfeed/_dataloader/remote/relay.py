@@ -20,7 +20,7 @@ from ..reading.reader_spec import ReaderTask
 from .dispatch import Dispatcher
 from .messages import Broken, Delivery, RelaySettings, Reply
 from .onboarding import Onboarding
-from .pickling import Code
+from .pickling import PickledSpec
 
 _POLL_SECONDS = 0.01  # how often to look for new tasks while waiting for a batch
 
@@ -35,7 +35,7 @@ class Greeting:
 class Relay:
     """The WorkerSpec of the relay. The relay is forked, so it has the Dataset as it was when the iteration began."""
 
-    _code: Code  # set by the Greeting
+    _code: PickledSpec  # set by the Greeting
     _onboarding: Onboarding  # set with the Dispatcher, by the first batch's task
 
     def __init__(self, settings: RelaySettings) -> None:
@@ -69,7 +69,7 @@ class Relay:
     def _pickle_code(self) -> str:
         settings = self._settings
         try:
-            self._code = Code(settings.spec, settings.num_workers, settings.is_persistent)
+            self._code = PickledSpec(settings.spec, settings.num_workers, settings.is_persistent)
         except Exception as error:
             name = type(settings.spec.dataset).__name__
             return f"the Dataset ({name}), collate_fn or worker_init_fn cannot be sent to other machines: {error}"
