@@ -4,19 +4,18 @@ import (
 	"io/fs"
 	"runtime"
 	"testing"
-	"time"
 	"weak"
 )
 
 func TestAttemptIsFreedWithItsError(t *testing.T) {
 	failures := []error{new(fs.PathError), new(fs.PathError)}
 	key := weak.Make(Attach[fs.PathError](failures[0], Attempt{Others: failures[1:]}).(*fs.PathError))
-	for range 1000 {
+	for range 10000 {
 		runtime.GC()
 		if _, ok := attempts.Load(key); !ok {
 			return
 		}
-		time.Sleep(5 * time.Millisecond)
+		runtime.Gosched() // cleanups run in another goroutine
 	}
 	t.Error("the Attempt is still stored")
 }
