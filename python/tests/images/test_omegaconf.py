@@ -239,5 +239,4 @@ def test_a_list_of_files_gets_the_advice_to_join_them(container):
         Loader(paths, 2, columns=["a"])
     with pytest.raises(TypeError, match=r"pattern.*concat"):
         Dataset(paths, columns=["a"])
-    with pytest.raises(TypeError, match=r"pattern.*mix"):
-        Stream(paths, columns=["a"])
+    assert sorted(first(Loader(Stream(paths, columns=["a"]), 16))["a"]) == sorted([*range(8)] * 2)
