@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
@@ -37,10 +36,7 @@ func (d *Folder) Read(number int, content []byte) error {
 	if !filepath.IsAbs(f.Name) && !os.IsPathSeparator(f.Name[0]) {
 		f.Name = d.dir + f.Name
 	}
-	err := readStart(f, content)
-	if fault.IsPassing(err) { // its mount may just have reconnected
-		err = readStart(f, content)
-	}
+	err := acrossReconnect(func() error { return readStart(f, content) })
 	if f.indexed != nil && errors.Is(err, remote.ErrChanged) { // the checksum in its index decides
 		if f, err = Current(context.Background(), f); err == nil {
 			err = readStart(f, content)
