@@ -1,4 +1,4 @@
-"""Compare the CPU time of loader.batches() with that of an ordinary loop. Run it as: python bench/numbered.py
+"""Compare the CPU times of loader.batches() and an ordinary loop. Run it as: python bench/numbered.py
 
 The batches are tiny, so that the loader's overhead dominates. Each figure is the best of several alternating rounds,
 and includes the loader's child processes.

@@ -14,8 +14,8 @@ _PACKAGE = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
 class ResumeWarning(UserWarning):
     """Warns that resuming from a checkpoint may lose, repeat or reorder rows.
 
-    If the environment variable SHARDFEED_STRICT_RESUME is 1, shardfeed raises this class as an error instead, whatever
-    warning filters the program has set.
+    If the environment variable SHARDFEED_STRICT_RESUME is 1, shardfeed raises this class as an error instead, even if
+    the program filters out warnings.
     """
 
     __module__ = "shardfeed"

@@ -75,7 +75,7 @@ def _why_not_remote(loader: TorchLoader, executor: Executor) -> str:
 
 
 def _executor_of(loader: TorchLoader, position: Position) -> Executor | None:
-    """Return the loader's executor, or else that of SHARDFEED_EXECUTOR. Warn if the latter cannot be used."""
+    """Return the loader's executor, falling back to SHARDFEED_EXECUTOR. Warn if that variable is ignored."""
     own: Executor | None = getattr(loader.num_workers, "executor", None)
     address = os.environ.get("SHARDFEED_EXECUTOR", "")
     if own is not None or not address:

@@ -68,6 +68,6 @@ class RelaySettings(NamedTuple):
     num_workers: int
     is_persistent: bool
     ranks: tuple[int, int]  # the rank and the world size, by which the cluster's threads are divided
-    environment: dict[str, str]  # that of the training process
+    environment: dict[str, str]  # the training process's library versions and source hashes
     compared: set[str]  # the identities of the workers that earlier iterations have compared
     threads: memoryview  # one shared integer, in which the relay publishes the number of the cluster's threads

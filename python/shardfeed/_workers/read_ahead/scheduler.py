@@ -157,7 +157,7 @@ class Scheduler:
     def count_unpredicted(self, mark: Mark) -> None:
         """Count a call that could not be read ahead because of its arguments."""
         plan = self._plans.get(id(self._task))
-        if plan is not None and plan.rows:  # otherwise nothing was predicted, whatever the arguments
+        if plan is not None and plan.rows:  # without planned rows, no call was predicted
             report = self._current_report()
             report.unpredicted[mark.name] += 1
             report.threads = max(report.threads, mark.threads)
