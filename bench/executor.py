@@ -24,6 +24,7 @@ import psutil
 import torch
 
 import shardfeed
+from shardfeed._dataloader.remote.link import new_key
 
 HELPERS = runpy.run_path(str(Path(__file__).parents[1] / "python/tests/remote/dask_cluster.py"))
 Cluster = HELPERS["Cluster"]
@@ -61,6 +62,12 @@ def waits(batches: Iterator[object], count: int, step: float = 0) -> list[float]
     return seconds
 
 
+def cpu_seconds(batches: Any) -> tuple[float, float]:
+    """Return the CPU time of this process and of an iterator's first worker, which is the relay with an executor."""
+    worker = psutil.Process(batches._workers[0].pid).cpu_times()
+    return time.process_time(), worker.user + worker.system
+
+
 def cpu(scale: float) -> None:
     count = int(100 * scale)
     with Cluster(2) as cluster:
@@ -68,11 +75,12 @@ def cpu(scale: float) -> None:
             used = []
             for executor in None, cluster.address:
                 with warm(Batches(megabytes), executor, 2, 0.1) as batches:
-                    began = time.process_time()
+                    before = cpu_seconds(batches)
                     waits(batches, count, 0.1)
-                    used.append(1000 * (time.process_time() - began) / count)
-            local, remote = used
+                    used.append([1000 * (end - start) / count for start, end in zip(before, cpu_seconds(batches))])
+            (local, _), (remote, relay) = used
             print(f"cpu, {megabytes} MB: {remote:.2f} ms per batch, {remote / local:.2f} times that with local workers")
+            print(f"relay's cpu, {megabytes} MB: {relay:.1f} ms per batch")
 
 
 def wait(scale: float) -> None:
@@ -103,6 +111,9 @@ def memory(scale: float) -> None:
         "admin.system-monitor.log-length",
         "scheduler.dashboard.tasks.task-stream-length",
     ]
+    # Dask also has a bounded cache of task names. Fill it here, so that the forked processes inherit a full one.
+    for _ in range(3 * dask.utils.key_split.cache_info().maxsize):
+        dask.utils.key_split(new_key())
     count = int(2000 * scale)
     with (
         dask.config.set({f"distributed.{name}": 100 for name in logs}),

@@ -145,6 +145,18 @@ def assert_cleaned_up(cluster, log):
     assert readers(log) and client.submit(abs, -1).result() == 1
 
 
+def test_scheduler_keeps_no_record_of_each_batch(cluster):
+    def records(dask_scheduler):
+        spans = dask_scheduler.extensions["spans"].spans.values()
+        return sum(len(span.groups) + len((span.metadata or {}).get("collections", ())) for span in spans)
+
+    cluster.add()
+    client, counts = cluster.client(), []
+    at = dict.fromkeys([8, 40], lambda: counts.append(client.run_on_scheduler(records)))
+    read(make(Noisy(192), cluster.address, num_workers=1, prefetch_factor=1), at=at)
+    assert counts == [1, 1]
+
+
 def test_idle_dataset_is_dropped_and_sent_again(cluster, tmp_path):
     cluster.add(2, named("a") + f"from {REMOTE} import host; host.IDLE_SECONDS = 1")
     at = {2: lambda: eventually(lambda: not any(map(is_running, readers(tmp_path))))}

@@ -29,6 +29,15 @@ class _Attempt(NamedTuple):
     began: float
 
 
+class _Client(distributed.Client):
+    """A Dask client that sends no span metadata, because the scheduler would keep an entry for each task forever."""
+
+    def _graph_to_futures(self, *arguments: Any, **options: Any) -> Any:
+        if "span_metadata" in options:  # older versions of Dask lack this argument
+            options["span_metadata"] = None
+        return super()._graph_to_futures(*arguments, **options)
+
+
 class Dispatcher:
     """Owns the relay's Dask client."""
 
@@ -94,7 +103,7 @@ class Dispatcher:
     async def _connect(self) -> None:
         address, security, is_direct = self._settings.executor
         try:
-            client: Any = await distributed.Client(
+            client: Any = await _Client(
                 address, security=security, timeout=_CONNECT_SECONDS, asynchronous=True, set_as_default=False
             )
             # While one task of ours exists, the scheduler keeps one record of their group instead of adding new ones.
