@@ -8,10 +8,12 @@ Sleeps stand for the remote work and for the training step. --smoke runs a few b
 from __future__ import annotations
 
 import argparse
+import functools
 import gc
 import os
 import runpy
 import signal
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -24,7 +26,6 @@ import psutil
 import torch
 
 import shardfeed
-from shardfeed._dataloader.remote.link import new_key
 
 HELPERS = runpy.run_path(str(Path(__file__).parents[1] / "python/tests/remote/dask_cluster.py"))
 Cluster = HELPERS["Cluster"]
@@ -104,6 +105,15 @@ def kill(scale: float) -> None:
         print(f"longest pause after a kill: {max(waits(batches, max(16, int(100 * scale)))):.2f} s")
 
 
+def shorten_cache_of_task_names() -> None:
+    """Make Dask cache 100 task names instead of 100,000. Unlike its logs, this cache has no setting."""
+    original = dask.utils.key_split
+    shortened = functools.lru_cache(100)(original.__wrapped__)
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("dask", "distributed")) and vars(module).get("key_split") is original:
+            vars(module)["key_split"] = shortened
+
+
 def memory(scale: float) -> None:
     # Shorten Dask's bounded logs, so that they are full before the first measurement.
     logs = [
@@ -111,9 +121,7 @@ def memory(scale: float) -> None:
         "admin.system-monitor.log-length",
         "scheduler.dashboard.tasks.task-stream-length",
     ]
-    # Dask also has a bounded cache of task names. Fill it here, so that the forked processes inherit a full one.
-    for _ in range(3 * dask.utils.key_split.cache_info().maxsize):
-        dask.utils.key_split(new_key())
+    shorten_cache_of_task_names()
     count = int(2000 * scale)
     with (
         dask.config.set({f"distributed.{name}": 100 for name in logs}),

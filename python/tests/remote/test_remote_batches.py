@@ -53,6 +53,34 @@ def test_batches_and_states(cluster, tmp_path):
     assert readers(tmp_path, "a") and readers(tmp_path, "b")
 
 
+@pytest.mark.parametrize("threads", [1, 2])
+def test_warning_about_identical_views(cluster, threads):
+    cluster.add(threads)
+    rows = Noisy()
+    first, second = (make(rows, cluster.address, sampler=torch.utils.data.DistributedSampler(rows, 1, 0)) for _ in "ab")
+    with pytest.warns(UserWarning, match="two augmented views"):
+        list(zip(first, second))
+
+
+def test_references_to_the_global_generators(cluster):
+    # A script has such references after "from random import uniform", for example.
+    draws = [random.random, random.uniform, np.random.rand, np.random.Generator(np.random.get_bit_generator()).random]
+    generator = torch.default_generator
+
+    def sample(row):
+        return draws[0](), draws[1](0, 9), draws[2](), draws[3](), torch.rand(1, generator=generator)
+
+    cluster.add(2)
+    as_local(Calls(sample), cluster.address)
+
+
+def test_warning_about_fixed_noise(cluster):
+    cluster.add()
+    loader = make(Noisy(), cluster.address, shuffle=False, worker_init_fn=random.seed)
+    with pytest.warns(UserWarning, match="fixed noise"):
+        read(loader, 2)
+
+
 def test_the_guide(cluster, capsys):
     page = (Path(__file__).parents[3] / "docs/guides/remote-workers.md").read_text(encoding="utf-8")
     program, output = re.findall("```(?:python|text)\n(.*?)```", page, re.S)

@@ -145,7 +145,7 @@ def assert_cleaned_up(cluster, log):
     assert readers(log) and client.submit(abs, -1).result() == 1
 
 
-def test_scheduler_keeps_no_record_of_each_batch(cluster):
+def test_scheduler_records_do_not_grow(cluster):
     def records(dask_scheduler):
         spans = dask_scheduler.extensions["spans"].spans.values()
         return sum(len(span.groups) + len((span.metadata or {}).get("collections", ())) for span in spans)

@@ -43,8 +43,8 @@ class MapReader:
 
         needs_seeds = spec.may_use_random_numbers()
         collation = collation_for(spec.collate_fn, spec.batched, context, self._recorder)
-        self._seeder = Seeder(spec.torch_seeds, finds_first_batch=spec.compares and needs_seeds)
-        self._builder = builder_for(spec, context, self._seeder, collation, self.runner)
+        self.seeder = Seeder(spec.torch_seeds, finds_first_batch=spec.compares and needs_seeds)
+        self._builder = builder_for(spec, context, self.seeder, collation, self.runner)
         self._seeds_whole_batch = needs_seeds and not self._builder.seeds_samples
 
         # Only a TensorDataset with default_collate needs no seeds, because it runs no user code.
@@ -79,16 +79,16 @@ class MapReader:
         is_new_iteration = self.runner.note_batch(epoch_key, task.number)
         if is_new_iteration:
             self._builder.begin_iteration()
-        self._seeder.begin_batch(task)
+        self.seeder.begin_batch(task)
         try:
             self.read_ahead.begin_batch(task)
             if generators is not None:
                 generators.begin_batch()
             if self._seeds_whole_batch:
-                self._seeder.seed(batch_seed_text(task))
+                self.seeder.seed(batch_seed_text(task))
             with self._recorder.batch(self._size_of(task)), self._holdout:
                 batch = self._builder.build(task)
-            first_random_batch = self._seeder.end_batch(task, batch)
+            first_random_batch = self.seeder.end_batch(task, batch)
         except Exception as error:
             row = context.status[CURRENT_ROW]  # the row that was being read, if the builder has published one
             where = task.describe() if row == NO_ROW else f"row {row}"

@@ -15,10 +15,13 @@ from typing import Any, NamedTuple
 from torch.utils.data._utils import worker
 
 from ..._pace.usage import Stopwatch
+from ..._random.states import get_states, set_states
 from ..._workers.context import WorkerContext
 from ..._workers.errors import Failure
 from ..._workers.pool import Pool
+from ..map_style.map_reader import MapReader
 from ..reading.reader_spec import Reader, ReaderSpec, ReaderTask, Result
+from ..seeding.batch_seeds import Seeder
 from .comparison import environment, profile_of
 from .messages import Broken, Job, Profile, Reply
 from .pickling import dump_result, load_code
@@ -51,6 +54,7 @@ class Builder:
         self._read: Callable[[ReaderTask], Result] | None = None
         self._cleanup = ExitStack()  # stops the reader's threads and its Go process
         self._has_built = False
+        self._seeder: Seeder | None = None  # the reader's Seeder, if the training process wants a Result.first
 
     def start(self, context: WorkerContext) -> Callable[[_Call], object]:
         self._context = context._replace(next_tasks=list)
@@ -84,13 +88,28 @@ class Builder:
             reader = spec.reader(*arguments)
             self._cleanup.callback(reader.runner.close)
             self._cleanup.callback(reader.read_ahead.close)
+            if spec.compares and isinstance(reader, MapReader):
+                self._seeder = reader.seeder
             return reader
 
+        self._seeder = None
+        own_spec = replace(spec, reader=new_reader, compares=False)  # only build_first starts the search
         try:
-            self._read = replace(spec, reader=new_reader).start(self._context._replace(workers=num_workers))
+            self._read = own_spec.start(self._context._replace(workers=num_workers))
         except Exception as error:
             failed = Result(failure=Failure(error, "the worker_init_fn on a Dask worker"))
             self._read = lambda task: failed
+        self._initial_states = get_states()
+
+    def build_first(self, task: bytes) -> Reply:
+        """Build the pool's first batch as a new worker would, so that seed_warnings.py gets its description.
+
+        This child may already have built later batches, or the batch that is compared with the training machine.
+        """
+        if self._seeder is not None:
+            set_states(self._initial_states)
+            self._seeder.restart_search()
+        return self.build(task)
 
     def build(self, task: bytes) -> Reply:
         """Build the batch of a pickled task."""

@@ -33,9 +33,9 @@ class _Client(distributed.Client):
     """A Dask client that sends no span metadata, because the scheduler would keep an entry for each task forever."""
 
     def _graph_to_futures(self, *arguments: Any, **options: Any) -> Any:
-        if "span_metadata" in options:  # older versions of Dask lack this argument
+        if "span_metadata" in options:  # the method is private, so its arguments may change
             options["span_metadata"] = None
-        return super()._graph_to_futures(*arguments, **options)
+        return super()._graph_to_futures(*arguments, **options)  # type: ignore[no-untyped-call]
 
 
 class Dispatcher:
@@ -103,10 +103,10 @@ class Dispatcher:
     async def _connect(self) -> None:
         address, security, is_direct = self._settings.executor
         try:
-            client: Any = await _Client(
+            client: Any = await _Client(  # type: ignore[no-untyped-call]
                 address, security=security, timeout=_CONNECT_SECONDS, asynchronous=True, set_as_default=False
             )
-            # While one task of ours exists, the scheduler keeps one record of their group instead of adding new ones.
+            # Keep one task alive. Otherwise the scheduler adds a task group after each idle moment, and never frees it.
             self._anchor = client.submit(int, key=new_key())
         except Exception as error:
             self._fail(error)

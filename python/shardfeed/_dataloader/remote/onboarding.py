@@ -19,13 +19,13 @@ _PIECES_PER_CALL = 2  # limits the scheduler's memory while many workers receive
 
 
 class Onboarding:
-    """Builds batches on workers, each of which it prepares first. sample_task is the pickled task that is compared."""
+    """Builds batches on workers, each of which it prepares first. The pickled first_task is also compared."""
 
-    def __init__(self, settings: RelaySettings, code: PickledSpec, sample_task: bytes) -> None:
+    def __init__(self, settings: RelaySettings, code: PickledSpec, first_task: bytes) -> None:
         self.findings: deque[Finding] = deque()  # emptied by the relay's main thread
         self._settings = settings
         self._code = code
-        self._sample_task = sample_task
+        self._first_task = first_task
         self._compared = set(settings.compared)
         self._own_profile: asyncio.Task[Profile] | None = None
 
@@ -37,10 +37,11 @@ class Onboarding:
 
     async def build(self, link: Link, task: bytes) -> Reply:
         """Build the batch of a pickled task on a worker."""
+        method = Builder.build_first if task == self._first_task else Builder.build
         while True:
             onboarding = self.begin(link)
             await onboarding
-            reply: Reply | None = await link.call(host.run, self._settings.job, Builder.build, task)
+            reply: Reply | None = await link.call(host.run, self._settings.job, method, task)
             if reply is not None:
                 break
             if link.onboarding is onboarding:  # the worker has restarted, or has dropped the idle Dataset
@@ -88,19 +89,19 @@ class Onboarding:
         self._compared.add(link.identity)
 
     async def _profile_worker(self, link: Link) -> Profile | None:
-        """Build the sample batch on a worker. All its batches wait for this one, so start again if it hangs."""
+        """Build the first batch on a worker. All its batches wait for this one, so start again if it hangs."""
         seconds = _PROFILE_SECONDS
         while True:
             with suppress(asyncio.TimeoutError):
-                call = link.call(host.run, self._settings.job, Builder.profile, self._sample_task)
+                call = link.call(host.run, self._settings.job, Builder.profile, self._first_task)
                 profile: Profile | None = await asyncio.wait_for(call, seconds)
                 return profile
             seconds *= 2
 
     def _profile_this_machine(self) -> Profile:
-        """Build the sample batch as a local worker would. This uses a child, so that a crash spares the relay."""
+        """Build the first batch as a local worker would. This uses a child, so that a crash spares the relay."""
         settings = self._settings
         profile = Profile(settings.environment)
         with closing(Child(Builder((settings.spec, settings.num_workers)))) as child, suppress(RuntimeError):
-            profile = child.call(Builder.profile, self._sample_task)
+            profile = child.call(Builder.profile, self._first_task)
         return profile

@@ -8,6 +8,7 @@ import io
 import mmap
 import os
 import pickle
+import random
 import sys
 from contextlib import suppress
 from types import FunctionType
@@ -60,8 +61,11 @@ class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         super().__init__(file, 5)
         self._is_persistent = is_persistent
         self._deleted_maps = _deleted_maps()
+        self._generator_names = {id(generator): name for name, generator in _global_generators().items()}
 
     def reducer_override(self, value: Any) -> Any:
+        if id(value) in self._generator_names:
+            return _global_generator, (self._generator_names[id(value)],)
         whole = _named_map_of(value) if type(value) in (numpy.memmap, numpy.ndarray) else None
         if whole is not None and not any(whole.ctypes.data in addresses for addresses in self._deleted_maps):
             whole.flush()  # lets other machines see what the program has written
@@ -74,6 +78,24 @@ class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         if is_shared and self._is_persistent:
             raise TypeError("changes to a tensor in shared memory would not reach persistent workers on other machines")
         return super().reducer_override(value)
+
+
+def _global_generators() -> dict[str, object]:
+    """Return the generators that the loader seeds. They are pickled by name, because a copy would not be seeded.
+
+    Functions such as random.uniform and numpy.random.rand are bound methods, so they refer to these objects.
+    """
+    of_numpy: Any = numpy.random.mtrand._rand
+    return {
+        "random": vars(random)["_inst"],
+        "numpy": of_numpy,
+        "numpy's bits": of_numpy._bit_generator,
+        "torch": torch.default_generator,
+    }
+
+
+def _global_generator(name: str) -> object:
+    return _global_generators()[name]
 
 
 def _deleted_maps() -> list[range]:

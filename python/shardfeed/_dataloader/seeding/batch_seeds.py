@@ -93,6 +93,11 @@ class Seeder:
         self._last_number: int | None = None  # the number of the last batch, or None before the first
         self.finder: FirstBatchFinder | None = None  # set only during the search
 
+    def restart_search(self) -> None:
+        """Search as if the next task were the reader's first."""
+        self._finds_first_batch = True
+        self._last_number = None
+
     def begin_batch(self, task: BatchTask) -> None:
         """Start or end the search. A reader searches only once, and only if its first task is batch 0."""
         if self._last_number is None:
