@@ -36,7 +36,7 @@ from . import (
     user_code,
     waits,
 )
-from .meter import hardware
+from .meter import commit, hardware
 from .recipe import Job
 
 MODULES = (
@@ -94,6 +94,7 @@ def run(args: argparse.Namespace) -> None:
             results[name] = contest.measure(RECIPES[name], job, args.rounds, results.get(name, {}))
         finally:
             shutil.rmtree(job.scratch)
+        results[name]["commit"] = commit()
         save(args.results, results)
         for system, why in results[name]["missing"].items():
             contest.say(f"  left out: {system}: {why}; see {args.root / 'log.txt'}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import platform
 import re
+import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -25,6 +26,15 @@ def hardware() -> str:
     model = re.search(r"model name\s*: (.+)", Path("/proc/cpuinfo").read_text())  # Linux on ARM has no such line
     memory = psutil.virtual_memory().total / 2**30
     return f"{CORES} cores ({model[1] if model else platform.machine()}) and {memory:.0f} GiB of memory"
+
+
+def commit(clone: Path = Path(__file__).parent) -> str:
+    """Return the commit of the measured sources, with "-dirty" if they were edited. Without git, return ""."""
+    describe = ["git", "-C", str(clone), "describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]
+    try:
+        return subprocess.run(describe, capture_output=True, text=True, check=True).stdout.strip()
+    except (OSError, subprocess.CalledProcessError):
+        return ""
 
 
 def family(pid: int | None = None) -> list[Any]:

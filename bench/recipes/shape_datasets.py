@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import io
+
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -181,3 +183,18 @@ def text(job: Job) -> Any:
         return {"ids": torch.tensor(ids + [0] * (LONGEST - len(ids)))}
 
     return Rows([(line, len(line) % 2) for line in texts(job)], read)
+
+
+def audio(job: Job) -> Any:
+    """Return a Dataset that decodes FLAC clips of 10 seconds at 16 kHz, which it keeps in memory."""
+    import soundfile
+
+    def encode(seed: int) -> bytes:
+        file = io.BytesIO()
+        soundfile.write(file, np.random.default_rng(seed).normal(0, 0.01, 160_000), 16_000, format="FLAC")
+        return file.getvalue()
+
+    def decode(clip: bytes) -> dict[str, Any]:
+        return {"audio": soundfile.read(io.BytesIO(clip), dtype="float32")[0]}
+
+    return Rows([(encode(seed), seed % 2) for seed in range(job.size(256, 8))], decode)

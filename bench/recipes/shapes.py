@@ -149,4 +149,5 @@ RECIPES = [
     *TENSORS,
     recipe("torch-seeds", "ImageFolder with stock transforms and PyTorch's seeds", datasets.stock, 32, seeds="pytorch"),
     recipe("own-text", "a Dataset of texts", datasets.text, 64),
+    recipe("own-audio", "a Dataset that decodes FLAC", datasets.audio, 16, "soundfile"),
 ]

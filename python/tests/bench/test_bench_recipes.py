@@ -74,6 +74,20 @@ def test_cpu_time_includes_children():
     assert watch.rate(1, "rows").cpu > 0.15
 
 
+def test_commit_says_whether_the_sources_were_edited(tmp_path):
+    def git(*arguments):
+        identity = ["-c", "user.name=test", "-c", "user.email=test@example.com"]
+        return subprocess.check_output(["git", "-C", tmp_path, *identity, *arguments], text=True)
+
+    assert meter.commit(tmp_path / "absent") == ""
+    (tmp_path / "source").write_text("a")
+    git("init"), git("add", "source"), git("commit", "-m", "first"), git("tag", "-a", "v1", "-m", "v1")
+    head = git("rev-parse", "HEAD")[:8]
+    assert meter.commit(tmp_path) == head
+    (tmp_path / "source").write_text("bb")
+    assert meter.commit(tmp_path) == f"{head}-dirty"
+
+
 def test_clean_keeps_other_files(job):
     @store.kept
     def data(job, folder):
