@@ -46,7 +46,7 @@ func Example_structs() {
 	}
 	for b, err := range loader.Map(ctx, epoch, scan, loader.Config{}) {
 		check(err)
-		fmt.Println(b.Items[:b.Rows()]) // without the rows that pad the last step of several ranks
+		fmt.Println(b.Items[:b.Rows()]) // without padding rows
 	}
 	// Output:
 	// [{late 2} {superb 5}]

@@ -72,7 +72,7 @@ type Streaming struct {
 // for any number of ranks, and each rank reads roughly its share of the files.
 //
 // A stream can be packed, and then mixed with other streams and datasets. The other operations require a known
-// number of rows. The order "sequential" reads the rows as they are stored. See docs/guides/streams.md.
+// number of rows. The order "sequential" reads the rows as they are stored. See docs/concepts/streams.md.
 //
 // Stream is unrelated to the "streaming" value of Config.Order, which is for datasets with known row counts.
 func Stream(path string, s Streaming) Dataset {

@@ -36,6 +36,8 @@ type Meaning struct {
 	// Unit is set if its integers count times. It is for batches: rows have the exact column.
 	Unit time.Duration `json:"unit,omitempty"`
 	// Encodings is for batches too. It says which values were decimals or bytes before a batch had them.
+	// Its optional key "format" tells batch.Scan what kind of file the values came from: "json", "csv",
+	// "binary" (for formats such as Parquet), or a comma-separated list of these and "unknown".
 	Encodings traits.Encodings `json:"encodings,omitempty"`
 
 	// Key is set in an exact column, which batches don't have. It has the values of this key as

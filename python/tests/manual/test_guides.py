@@ -5,7 +5,6 @@ time of importing PyTorch, each rank is a fork of the test, with the variables t
 """
 
 import contextlib
-import gzip
 import io
 import json
 import math
@@ -46,9 +45,13 @@ class Guide:
     def blocks(self, language):
         return re.findall(f"```{language}\n(.*?)```", self.text, re.S)
 
+    def outputs(self):
+        """Return the text blocks that are marked as compared by this file."""
+        return re.findall(r"test_guides\.py -->\n```text\n(.*?)```", self.text, re.S)
+
     def check_output(self, printed, numbers_vary=False):
-        """Compare the text block that is marked as compared by this file."""
-        (shown,) = re.findall(r"test_guides\.py -->\n```text\n(.*?)```", self.text, re.S)
+        """Compare the page's only marked text block."""
+        (shown,) = self.outputs()
         assert is_shown(printed, shown, numbers_vary), printed
 
     def shell(self, line):
@@ -63,10 +66,12 @@ class Guide:
         Return what rank 0 prints, and the rows of each Loader's steps: {(loader, epoch, index): rows}.
         """
         options = dict(re.findall(r"--([\w-]+)=(\S+)", line))
+        argv = [word for word in line.split()[1:] if not word.startswith("--")]
         local = int(options.get("nproc-per-node", 1))
         world = local * int(options.get("nnodes", 1))
         with socket.create_server(("127.0.0.1", 0)) as free:
             port = free.getsockname()[1]
+        fork = multiprocessing.get_context("fork")
         ranks = []
         for rank in range(world):
             env = {}
@@ -75,11 +80,7 @@ class Guide:
                     RANK=rank, WORLD_SIZE=world, LOCAL_WORLD_SIZE=local, MASTER_ADDR="127.0.0.1", MASTER_PORT=port
                 )
                 env.update(GLOO_SOCKET_IFNAME="lo", SHARDFEED_CACHE=Path(f"cache-{rank // local}").absolute())
-            ranks.append(
-                multiprocessing.get_context("fork").Process(
-                    target=run_rank, args=(line.split()[-1], rank, env, kill_after)
-                )
-            )
+            ranks.append(fork.Process(target=run_rank, args=(argv, rank, env, kill_after)))
             ranks[-1].start()
         try:
             for process in ranks:
@@ -100,9 +101,11 @@ class Guide:
         return Path("rank-0.txt").read_text(), {step: sorted(rows) for step, rows in steps.items()}
 
 
-def run_rank(script, rank, env, kill_after):
+def run_rank(argv, rank, env, kill_after):
     """Run a script, and log the number and a checksum of each row that its loops get."""
     os.environ.update({name: str(value) for name, value in env.items()})
+    sys.argv = argv
+    sys.path.insert(0, os.getcwd())
     if "torch" in sys.modules:
         sys.modules["torch"].set_num_threads(1)  # a fork has no thread pool
         sys.modules["torch"].manual_seed(0)  # or the first weights would depend on earlier tests
@@ -124,7 +127,7 @@ def run_rank(script, rank, env, kill_after):
 
     shardfeed.Loader = Logged
     with open(f"rank-{rank}.txt", "w", buffering=1) as output, contextlib.redirect_stdout(output):
-        runpy.run_path(script, run_name="__main__")
+        runpy.run_path(argv[0], run_name="__main__")
 
 
 def rows_of(batch):
@@ -174,7 +177,8 @@ def test_object_storage(guide, torch, tmp_path):
     from recipes import s3
 
     page = guide("object-storage.md")
-    index, train = page.lines
+    index, train = page.lines[:2]  # test_sizing runs the rest
+    losses, _ = page.outputs()
     write_archives(tmp_path / "s3/photos/train", archives=48, rows=11)  # 11 steps
     with contextlib.ExitStack() as stack:
         try:
@@ -184,7 +188,7 @@ def test_object_storage(guide, torch, tmp_path):
         page.shell(index)
         before = s3.sent.value
         printed, whole = page.python(train)
-        page.check_output(printed, numbers_vary=True)
+        assert is_shown(printed, losses, numbers_vary=True), printed
         assert s3.sent.value - before < 1.2 * size_of("s3/photos")  # both machines, in both epochs
         assert samples_of(whole, epoch=0) == samples_of(whole, epoch=1) == list(range(528))
         expected = torch.load("checkpoint.pt")["model"]
@@ -218,57 +222,62 @@ def test_frameworks(guide, torch):
     page.check_output(printed)
 
 
-def test_streams(guide, torch):
-    page = guide("streams.md")
-    corpus, train, train_on_three = page.lines
-    page.python(corpus)
+@pytest.fixture
+def pretraining(guide, torch):
+    """Return the pretraining guide, after running its corpus.py."""
+    pytest.importorskip("transformers.models.llama.modeling_llama")  # once, for all ranks
+    page = guide("pretraining.md")
+    page.python(page.lines[0])
+    return page
+
+
+def without_losses(printed):
+    return re.sub(r"loss \d+\.\d+", "loss", printed).splitlines()
+
+
+def test_streams(pretraining):
+    page = pretraining
+    train, train_on_three = page.lines[1:3]
     whole, whole_steps = page.python(train)
-    assert [line.split()[0] for line in whole.splitlines()] == [str(step) for step in range(25)]
+    assert [line.split(":")[0] for line in whole.splitlines()] == [f"step {step}" for step in range(25)]
 
     resumed, resumed_steps = page.python(train_on_three)
-    page.check_output(resumed)
-    assert resumed.splitlines() == whole.splitlines()[20:]
+    (shown,) = page.outputs()
+    assert without_losses(resumed) == without_losses(shown), resumed
+    assert without_losses(resumed) == without_losses(whole)[20:]
     for step in range(20, 25):
         assert len(resumed_steps[0, 0, step]) == 12
         assert resumed_steps[0, 0, step] == whole_steps[0, 0, step]
 
 
-def test_pretraining(guide, torch):
-    tokenizers = pytest.importorskip("tokenizers")
-    pytest.importorskip("transformers.models.llama.modeling_llama")  # once, for all ranks
-    page = guide("pretraining.md")
-    prepare, train, train_on_three = page.lines
-    words = ["<|endoftext|>", "web", "code", *map(str, range(100))]
-    tokenizer = tokenizers.Tokenizer(tokenizers.models.WordLevel({word: i for i, word in enumerate(words)}))
-    tokenizer.pre_tokenizer = tokenizers.pre_tokenizers.Whitespace()
-    tokenizer.save("tokenizer.json")
-    texts = {name: [f"{name} {i // 100} {i % 100} " * (1 + i % 20) for i in range(900)] for name in ("web", "code")}
-    for name in texts:
-        Path("raw", name).mkdir(parents=True)
-        Path("raw", name, "0.jsonl.gz").write_bytes(
-            gzip.compress("\n".join(json.dumps({"text": text}) for text in texts[name]).encode())
-        )
+def test_pretraining(pretraining, torch):
+    page = pretraining
+    prepare, train, train_on_three = page.lines[3:]
+    tokenizer = pytest.importorskip("tokenizers").Tokenizer.from_file("tokenizer.json")
 
     page.python(prepare)
-    for name in texts:
-        stored = [[words[token] for token in ids] for ids in shardfeed.Dataset(f"tokens/{name}").column("input_ids")]
-        assert stored == [[*text.split(), "<|endoftext|>"] for text in texts[name] if len(text) >= 20]
+    for name in "web", "code":
+        files = sorted(Path("raw", name).iterdir())
+        texts = [json.loads(line)["text"] for file in files for line in file.read_text().splitlines()]
+        tokens = shardfeed.Dataset(f"tokens/{name}").column("input_ids")
+        stored = [tokenizer.decode(list(ids), skip_special_tokens=False) for ids in tokens]
+        assert stored == [text + "<|endoftext|>" for text in texts if len(text) >= 20]
 
-    printed, whole = page.python("torchrun train.py")
-    page.check_output(printed, numbers_vary=True)
+    printed, whole = page.python("torchrun train.py tokens")
+    assert re.fullmatch("".join(rf"step {step}: '.+', loss \d\.\d+\n" for step in range(25)), printed), printed
     rows = samples_of(whole)
-    assert len(set(rows)) == len(rows) == 20 * 12
-    web_rows = len(shardfeed.Dataset("tokens/web").pack(128))
+    assert len(set(rows)) == len(rows) == 25 * 12
+    web_rows = len(shardfeed.Dataset("tokens/web").pack(256))
     assert sum(row < web_rows for row in rows) == pytest.approx(0.7 * len(rows), abs=3)
-    expected = torch.load("checkpoint.pt")["model"]
-    os.remove("checkpoint.pt")
+    expected = torch.load("tokens.pt")["model"]
+    os.remove("tokens.pt")
 
     _, killed = page.python(train, kill_after=12)
     _, resumed = page.python(train_on_three)
     assert min(resumed) == (0, 0, 10)
     assert {**killed, **resumed} == whole
     torch.testing.assert_close(
-        torch.load("checkpoint.pt")["model"], expected, rtol=0, atol=0.005
+        torch.load("tokens.pt")["model"], expected, rtol=0, atol=0.005
     )  # ranks weigh tokens differently
 
 
@@ -284,6 +293,7 @@ def test_tables(guide, torch):
 
     assert "Bern" in page.shell(inspect)
     printed, steps = page.python(train)
+    page.check_output(printed, numbers_vary=True)
     assert float(re.fullmatch(r"RMSE (\S+) on 500 houses\n", printed)[1]) < 0.2  # the prices vary by 1.4
     assert samples_of(steps, epoch=9) == list(range(4500))
     prices = [price for step, rows in steps.items() if step[1] == 0 for _, price in rows]
@@ -291,14 +301,15 @@ def test_tables(guide, torch):
 
 
 def test_sizing(guide, monkeypatch):
-    page = guide("sizing.md")
-    convert, index, report, export, rehearse, cache = page.lines
-    Path("raw").mkdir()
-    np.savez("raw/a.npz", id=np.arange(128_000), filler=np.zeros((128_000, 100), "uint8"))
+    page = guide("object-storage.md")
+    local_lines = [line.replace("s3://photos/", "") for line in page.lines[2:]]
+    convert, index, report, export, rehearse, cache = local_lines
+    Path("train").mkdir()
+    np.savez("train/a.npz", id=np.arange(128_000), filler=np.zeros((128_000, 100), "uint8"))
     page.shell(convert)
     page.shell(index)
     printed = page.shell(report)
-    for line in page.blocks("text")[0].splitlines():
+    for line in page.outputs()[1].splitlines():
         assert line in printed
 
     for assignment in export.split()[1:]:
@@ -310,4 +321,4 @@ def test_sizing(guide, monkeypatch):
     assert len({row // 1000 for row in rows}) == 128 // 8
     assert len({row // 1000 for row, _ in steps[0, 0, 0]}) == 64 // 8  # the download before the first step
     assert math.isclose(size_of("rehearsal"), size_of("shards") / 8, rel_tol=0.25)
-    assert "train.index" in page.shell(cache)
+    assert "shards.index" in page.shell(cache)

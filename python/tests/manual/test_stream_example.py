@@ -12,7 +12,7 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 EXAMPLE = ROOT / "examples/python/stream.py"
-GUIDE = (ROOT / "docs/guides/streams.md").read_text(encoding="utf-8")
+GUIDE = (ROOT / "docs/guides/pretraining.md").read_text(encoding="utf-8")
 
 
 def run_forked(command, stderr, text):

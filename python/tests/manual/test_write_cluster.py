@@ -1,4 +1,4 @@
-"""The program of the guide to clusters, on Dask, from S3 to S3."""
+"""The Dask program of the guide to converting, from S3 to S3."""
 
 import gzip
 import http.client
@@ -149,6 +149,16 @@ def make_corpus(bucket):
     return sizes
 
 
+def dask_guide(command):
+    """Write the pretraining guide's prepare.py with the main block for Dask, and return the page of that block."""
+    Guide("pretraining.md", command)
+    definitions, _ = Path("prepare.py").read_text().split('if __name__ == "__main__":')
+    guide = Guide("converting.md", command)
+    (main,) = [block for block in guide.blocks("python") if "dask" in block]
+    Path("prepare.py").write_text(definitions + main)
+    return guide
+
+
 def tokens_in(path):
     data = shardfeed.Dataset(path)
     return data._table["stored"], [list(row["input_ids"]) for row in data.__getitems__(range(len(data)))]
@@ -161,7 +171,7 @@ def test_dask_goes_on_after_a_dead_worker_and_a_dead_driver(s3, command, tmp_pat
     monkeypatch.setenv("DASK_TEMPORARY_DIRECTORY", str(tmp_path))
     monkeypatch.setenv("DASK_DISTRIBUTED__WORKER__PROFILE__ENABLED", "False")  # these two keep idle processes busy
     monkeypatch.setenv("DASK_DISTRIBUTED__ADMIN__TICK__INTERVAL", "1s")
-    guide, sizes, raw = Guide("clusters.md", command), make_corpus(s3), f"{s3.url}/raw"
+    guide, sizes, raw = dask_guide(command), make_corpus(s3), f"{s3.url}/raw"
     count = shardfeed.write("alone", raw, transform=runpy.run_path("prepare.py")["tokenize"], num_workers=0)
     assert 0 < count < 150 * FILES
 

@@ -58,4 +58,15 @@
 // such as Zarr, Lance, litdata, TFDS, LeRobot or a tokenizer. copies.go warns of files that may be copies
 // of each other, and empty.go of files that have lost their content. numbering.go warns if shards with names
 // such as train-00001-of-00005 are missing or stale, and energon.go of splits that only Megatron Energon knows.
+//
+// # Numbered shards
+//
+// The check for missing and stale shards matches names as follows:
+//
+//   - Numbers may start at 0 or 1, and may have any number of digits. The forms 1-of-5, 1_of_5 and 1of5 are
+//     all recognized.
+//   - One series of files may be spread over several directories.
+//   - A shard counts as missing only if the path, or the pattern in the card, would have selected it. If
+//     shards 3 and 4 are absent, *.parquet causes a warning, but train-0000[0-2]-* doesn't.
+//   - An index repeats the warnings for the path that it was built from.
 package discover

@@ -15,7 +15,9 @@
 // __meta__ is left out. So are links and files without an extension, with a warning.
 //
 // The rows end at the archive's end marker. Data after it, or more zeros than a writer's padding, gives a
-// warning that makes shards.Verify fail.
+// warning that makes shards.Verify fail. Up to 21 KiB of padding is always accepted. Longer padding is accepted
+// if it matches a tar --blocking-factor of 112, 126, or a power of two up to 65536. If the rows weren't
+// counted in advance, the warning comes only when reading reaches the end of the file.
 //
 // The files of a sample needn't be adjacent, but the archive is then read again. Large files in a local,
 // uncompressed archive aren't copied: the cache refers to them.
