@@ -3,7 +3,6 @@ package bench
 import (
 	"cmp"
 	"encoding/json"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -25,6 +24,7 @@ type manualResults struct {
 type recipeResult struct {
 	Name     string         `json:"name"`
 	Hardware string         `json:"hardware,omitempty"` // set only if it differs from the file's hardware
+	Commit   string         `json:"commit,omitempty"`   // the version of shardfeed that was measured
 	Rows     []figureResult `json:"rows"`
 	Searches map[string]struct {
 		Version string `json:"version,omitempty"`
@@ -32,6 +32,13 @@ type recipeResult struct {
 		// Costs has what each setting cost in the search.
 		Costs map[string]float64 `json:"costs,omitempty"`
 	} `json:"searches,omitempty"`
+}
+
+// requireCommit stops the test unless a new result can be repeated from a commit.
+func (r *recipeResult) requireCommit(t *testing.T) {
+	if r.Commit == "" || strings.HasSuffix(r.Commit, "-dirty") {
+		t.Fatalf("the result of %s has the commit %q; measure it in a git clone without uncommitted changes", r.Name, r.Commit)
+	}
 }
 
 type figureResult struct {
@@ -101,6 +108,10 @@ func gatherResults(t *testing.T, dir string) []byte {
 			Against: "parquet-go", AgainstValue: speed / ratio, Ratio: ratio,
 		})
 	}
+	for _, r := range m.Recipes { // The Go measures run in the same clone as the recipes.
+		r.Commit = cmp.Or(r.Commit, m.Recipes[0].Commit)
+		r.requireCommit(t)
+	}
 	return m.encode(t)
 }
 
@@ -110,6 +121,7 @@ func mergeResults(t *testing.T, storedJSON, measuredJSON string) []byte {
 	noError(t, json.Unmarshal([]byte(storedJSON), &stored))
 	noError(t, json.Unmarshal([]byte(measuredJSON), &measured))
 	for _, recipe := range measured.Recipes {
+		recipe.requireCommit(t)
 		if measured.Hardware != stored.Hardware {
 			recipe.Hardware = measured.Hardware
 		}
@@ -122,79 +134,65 @@ func mergeResults(t *testing.T, storedJSON, measuredJSON string) []byte {
 	return stored.encode(t)
 }
 
-// hardwareText says which machine the rows of the page are from.
-func (m *manualResults) hardwareText() string {
-	exceptions := map[string][]string{}
-	for _, r := range m.Recipes {
-		if r.Hardware != "" {
-			exceptions[r.Hardware] = append(exceptions[r.Hardware], r.Name)
-		}
+// originTable says on which machines and at which commits each section of the page was measured.
+func (m *manualResults) originTable() string {
+	table := tableHead("Section", "Virtual machine", "Commit")
+	for _, section := range []struct {
+		title   string
+		recipes []string
+	}{
+		{"Data stalls on slow storage", recipesOf(waitRows)},
+		{"Slow samples and short epochs", recipesOf(paceRows)},
+		{"DataLoader", slices.Concat(m.shapes(), recipesOf(imageRows), recipesOf(otherDataRows))},
+		{"Loader, Stream and write", recipesOf(loaderRows)},
+		{"Go", recipesOf(goRows)},
+	} {
+		table += tableRow(section.title, m.hardwareOf(section.recipes), m.commitsOf(section.recipes))
 	}
-	text := "Unless noted, each row is from an idle virtual machine with " + m.Hardware + "."
-	for _, hardware := range slices.Sorted(maps.Keys(exceptions)) {
-		text += " The rows of " + describeRows(exceptions[hardware]) + " are from one with " + hardware + "."
-	}
-	return text + "\n"
+	return table
 }
 
-// describeRows lists recipes by name. If they include all rows about slow storage, it names that section instead.
-func describeRows(recipes []string) string {
-	inSection := func(recipe string) bool {
-		return slices.ContainsFunc(waitRows, func(row waitRow) bool { return row.recipe == recipe })
+func (r waitRow) recipeName() string  { return r.recipe }
+func (r paceRow) recipeName() string  { return r.recipe }
+func (r ratioRow) recipeName() string { return r.recipe }
+
+func recipesOf[Row interface{ recipeName() string }](rows []Row) (recipes []string) {
+	for _, row := range rows {
+		recipes = append(recipes, row.recipeName())
 	}
-	sectionIsIncomplete := slices.ContainsFunc(waitRows, func(row waitRow) bool { return !slices.Contains(recipes, row.recipe) })
-	var names []string
-	if !sectionIsIncomplete {
-		names = append(names, "[Data stalls on slow storage](#data-stalls-on-slow-storage)")
-		recipes = slices.DeleteFunc(slices.Clone(recipes), inSection)
-	}
-	for _, recipe := range recipes {
-		names = append(names, "`"+recipe+"`")
-	}
-	return strings.Join(names, ", ")
+	return recipes
 }
 
-// hardwareOf names the machines on which the given recipes were measured.
 func (m *manualResults) hardwareOf(recipes []string) string {
-	var machines []string
+	return m.distinct(recipes, func(r *recipeResult) string { return cmp.Or(r.Hardware, m.Hardware) })
+}
+
+func (m *manualResults) commitsOf(recipes []string) string {
+	return m.distinct(recipes, func(r *recipeResult) string { return cmp.Or(r.Commit, "v0.7.0 or earlier") })
+}
+
+// distinct lists the values that a field has among the given recipes.
+func (m *manualResults) distinct(recipes []string, field func(*recipeResult) string) string {
+	var values []string
 	for _, r := range m.Recipes {
 		if slices.Contains(recipes, r.Name) {
-			machines = append(machines, cmp.Or(r.Hardware, m.Hardware))
+			values = append(values, field(r))
 		}
 	}
-	slices.Sort(machines)
-	return strings.Join(slices.Compact(machines), ", or ")
+	slices.Sort(values)
+	return strings.Join(slices.Compact(values), ", or ")
 }
 
 func TestMergeResults(t *testing.T) {
-	stored := `{"hardware": "A", "recipes": [{"name": "again"}, {"name": "kept"}]}`
-	measured := `{"hardware": "B", "recipes": [{"name": "new"}, {"name": "again"}]}`
+	stored := `{"hardware": "A", "recipes": [{"name": "again", "commit": "1"}, {"name": "kept", "commit": "1"}]}`
+	measured := `{"hardware": "B", "recipes": [{"name": "new", "commit": "2"}, {"name": "again", "commit": "2"}]}`
 	var m manualResults
 	noError(t, json.Unmarshal(mergeResults(t, stored, measured), &m))
-	want := "Unless noted, each row is from an idle virtual machine with A. The rows of `again`, `new` are from one with B.\n"
-	if got := m.hardwareText(); got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	for recipes, want := range map[string]string{"kept": "A", "again new": "B", "again kept new": "A, or B"} {
-		if got := m.hardwareOf(strings.Fields(recipes)); got != want {
-			t.Errorf("hardware of %s: got %q, want %q", recipes, got, want)
+	for names, want := range map[string]string{"kept": "A at 1", "new": "B at 2", "again": "B at 2", "again kept new": "A, or B at 1, or 2"} {
+		recipes := strings.Fields(names)
+		if got := m.hardwareOf(recipes) + " at " + m.commitsOf(recipes); got != want {
+			t.Errorf("hardware and commits of %s: got %q, want %q", names, got, want)
 		}
-	}
-}
-
-func TestDescribeRows(t *testing.T) {
-	recipes := []string{"other"}
-	for _, row := range waitRows {
-		recipes = append(recipes, row.recipe)
-	}
-	want := "[Data stalls on slow storage](#data-stalls-on-slow-storage), `other`"
-	if got := describeRows(recipes); got != want {
-		t.Errorf("with the whole section: got %q, want %q", got, want)
-	}
-	allButOne := recipes[:len(recipes)-1]
-	want = "`" + strings.Join(allButOne, "`, `") + "`"
-	if got := describeRows(allButOne); got != want {
-		t.Errorf("with a part of the section: got %q, want %q", got, want)
 	}
 }
 

@@ -22,13 +22,13 @@ var (
 
 const referenceDir = "../../../../docs/reference"
 
-// TestPerformancePage checks that the page's tables and charts show the figures of results.json.
+// TestPerformancePage checks that the page's tables and charts, and the README's headlines, show the figures of results.json.
 func TestPerformancePage(t *testing.T) {
 	expect := func(name string, want []byte) {
 		if *update {
 			noError(t, os.WriteFile(filepath.Join(referenceDir, name), want, 0o666))
 		} else if readText(t, referenceDir, name) != string(want) {
-			t.Errorf("docs/reference/%s disagrees with the results: run this test with -update", name)
+			t.Errorf("%s disagrees with the results; run this test with -update", filepath.Join("docs/reference", name))
 		}
 	}
 	if *measured != "" {
@@ -41,26 +41,23 @@ func TestPerformancePage(t *testing.T) {
 	noError(t, json.Unmarshal([]byte(readText(t, referenceDir, "results.json")), &m))
 	m.requireWaitResults(t)
 
-	page := readText(t, referenceDir, "performance.md")
-	for name, text := range map[string]string{
-		"hardware":   m.hardwareText(),
-		"waits":      m.waitTable(m.timeLost),
-		"memory":     m.waitTable(m.memory),
-		"settings":   m.settingsTable(),
-		"pace":       m.paceTable(t),
-		"dataloader": m.ratioTable(t, dataLoaderRows),
-		"loader":     m.ratioTable(t, loaderRows),
-		"go":         m.ratioTable(t, goRows),
+	for name, tables := range map[string]map[string]string{
+		"performance.md": {
+			"waits":      m.waitTable(m.timeLost),
+			"memory":     m.waitTable(m.memory),
+			"pace":       m.paceTable(t),
+			"medians":    m.medianTable(t),
+			"images":     m.ratioTable(t, imageRows),
+			"other data": m.ratioTable(t, otherDataRows),
+			"loader":     m.ratioTable(t, loaderRows),
+			"go":         m.ratioTable(t, goRows),
+			"origins":    m.originTable(),
+		},
+		"../../bench/README.md": {"settings": m.settingsTable()},
 	} {
-		begin, end := "<!-- results: "+name+" -->\n\n", "\n<!-- end of results -->"
-		before, rest, _ := strings.Cut(page, begin)
-		_, after, ok := strings.Cut(rest, end)
-		if !ok {
-			t.Fatalf("performance.md has no section from %q to %q", begin, end)
-		}
-		page = before + begin + text + end + after
+		expect(name, withTables(t, name, tables))
 	}
-	expect("performance.md", []byte(page))
+	m.checkHeadlines(t)
 
 	for name, draw := range map[string]func(*testing.T) ([]byte, []byte, error){"waits": m.waitChart, "recipes": m.speedChart} {
 		png, svg, err := draw(t)
@@ -72,10 +69,25 @@ func TestPerformancePage(t *testing.T) {
 	}
 }
 
+// withTables returns a page in which each marked section is replaced by the table of that name.
+func withTables(t *testing.T, file string, tables map[string]string) []byte {
+	page := readText(t, referenceDir, file)
+	for name, table := range tables {
+		begin, end := "<!-- results: "+name+" -->\n\n", "\n<!-- end of results -->"
+		before, rest, _ := strings.Cut(page, begin)
+		_, after, ok := strings.Cut(rest, end)
+		if !ok {
+			t.Fatalf("%s has no section from %q to %q", file, begin, end)
+		}
+		page = before + begin + table + end + after
+	}
+	return []byte(page)
+}
+
 // ratioRow is a row of a table of ratios. If peer is empty, it compares with the fastest other loader.
 type ratioRow struct{ recipe, figure, peer, work string }
 
-var dataLoaderRows = []ratioRow{
+var imageRows = []ratioRow{
 	{"imagefolder", "", "DataLoader", "JPEG images, random resized crop and flip"},
 	{"shape-timm", "CPU time", "", "timm's augmentation"},
 	{"shape-own", "CPU time", "", "a Dataset that calls `Image.open`"},
@@ -85,11 +97,17 @@ var dataLoaderRows = []ratioRow{
 	{"shape-small-views", "CPU time", "", "small images, blurred as tensors"},
 	{"epoch-start", "CPU time", "", "starting 4 workers that load 2 images each"},
 	{"epoch-start-32", "CPU time", "", "starting 4 workers that load 32 images each"},
+}
+
+var otherDataRows = []ratioRow{
 	{"tensors", "", "DataLoader", "a TensorDataset"},
 	{"tensors", "", "TurboLoader", "a TensorDataset"},
 	{"dl-large", "", "", "samples of 3×224×224 floats"},
 	{"dl-small", "", "", "samples of 784 floats, without workers"},
+	{"dl-stream", "", "", "an IterableDataset of 784 floats"},
 	{"dl-text", "", "", "a tokenizer as the collator"},
+	{"own-text", "CPU time", "", "a Dataset that looks up words"},
+	{"own-audio", "CPU time", "", "a Dataset that decodes FLAC"},
 }
 
 var loaderRows = []ratioRow{
@@ -236,14 +254,18 @@ func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
 	return table
 }
 
+type paceRow struct{ recipe, data, feature, with, without string }
+
+var paceRows = []paceRow{
+	{"wait-go-8", "1 % slow samples in Go, 8 ranks", "automatic prefetch", "shardfeed", "shardfeed with Prefetch 32"},
+	{"wait-slow-samples", "1 % slow samples in Python", "`num_workers=\"auto\"`", `shardfeed DataLoader with "auto"`, "shardfeed DataLoader with 4 workers"},
+	{"wait-opening", "a Dataset that opens tiny files on the simulated mount", "`num_workers=\"auto\"`", "shardfeed", "shardfeed with 4 workers"},
+	{"wait-epochs", "epochs of 24 steps", "`overlap_epochs`", "shardfeed", "shardfeed without overlap_epochs"},
+}
+
 func (m *manualResults) paceTable(t *testing.T) string {
 	table := tableHead("Workload", "Feature", "With the feature", "Without it", "PyTorch, 4 workers")
-	for _, row := range []struct{ recipe, data, feature, with, without string }{
-		{"wait-go-8", "1 % slow samples in Go, 8 ranks", "automatic prefetch", "shardfeed", "shardfeed with Prefetch 32"},
-		{"wait-slow-samples", "1 % slow samples in Python", "`num_workers=\"auto\"`", `shardfeed DataLoader with "auto"`, "shardfeed DataLoader with 4 workers"},
-		{"wait-opening", "a Dataset that opens tiny files on the simulated mount", "`num_workers=\"auto\"`", "shardfeed", "shardfeed with 4 workers"},
-		{"wait-epochs", "epochs of 24 steps", "`overlap_epochs`", "shardfeed", "shardfeed without overlap_epochs"},
-	} {
+	for _, row := range paceRows {
 		wait := m.figure(row.recipe, "wait")
 		if wait.Systems == nil {
 			t.Log("left out:", row.recipe)
@@ -268,7 +290,6 @@ func (f figureResult) bar(system string) chart.Bar {
 
 func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
 	var panels []chart.Panel
-	var shown []string
 	height := 0.0
 	for _, row := range []struct{ recipe, title string }{
 		{"imagefolder", "JPEG images, random crop and flip"},
@@ -291,12 +312,11 @@ func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
 			}
 		}
 		panels = append(panels, panel)
-		shown = append(shown, row.recipe)
 		height = max(height, panel.Height())
 	}
 	if panels == nil {
 		t.Fatal("results.json has no recipe of the chart of speeds")
 	}
 	return chart.Draw(panels, 2, 400, height, "The speed of shardfeed and other loaders in Python",
-		"Longer is better. Measured with "+m.hardwareOf(shown)+".")
+		"Longer is better. The loaders of each panel ran on the same machine, with 2 cores.")
 }

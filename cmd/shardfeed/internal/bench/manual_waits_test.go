@@ -134,6 +134,7 @@ func (m *manualResults) waitChart(*testing.T) (png, svg []byte, err error) {
 	var bars []chart.Bar
 	for _, group := range []struct{ recipe, title, change string }{
 		{"wait-imagefolder-sshfs", "ImageFolder", "only the import changes"},
+		{"wait-own-sshfs", "Custom Dataset", "unmodified"},
 		{"wait-ahead-sshfs", "Custom Dataset", "code change: read_ahead"},
 		{"wait-tokens-sshfs", "Token files", "code change: use Loader"},
 	} {
@@ -155,5 +156,5 @@ func (m *manualResults) waitChart(*testing.T) (png, svg []byte, err error) {
 	}
 	return chart.Draw([]chart.Panel{{Bars: bars}}, 1, 740, 48+22*float64(len(bars)),
 		"Time spent waiting for data on network storage (shorter is better)",
-		"Total over 64 training steps on sshfs, including startup. PyTorch and Grain use their best number of workers or threads.")
+		"Total over 64 steps on sshfs, including startup. PyTorch's workers and Grain's threads are tuned; Grain's processes were not tried.")
 }
