@@ -105,7 +105,7 @@ def test_dataloader_on_other_ranks(launch, tmp_path):
 
 
 def test_manual_resumes_with_a_different_world_size(launch, tmp_path):
-    """Run the recipes in frameworks.md and resuming.md."""
+    """Run the recipes in trainer.md and resuming.md."""
     pytest.importorskip("transformers", "5")
     launch(tmp_path, "on_manual.py", "torch", "accelerate", ranks=3)
 

@@ -210,6 +210,15 @@ def test_from_pytorch(guide, torch):
     assert resumed == "resuming after step 280\n" + whole
 
 
+def test_from_pytorch_with_a_validation_loop(guide, torch):
+    page = guide("../start/pytorch.md")
+    program, last_line = Path("train.py").read_text().rstrip().rsplit("\n", 1)
+    program = program.replace("step % 40 == 0", "step == 200")  # an epoch's last step, so a resume omits a validation
+    Path("train.py").write_text(f"{program}\n    list(DataLoader(dataset, 640))\n{last_line}")
+    whole, resumed = (page.python(line)[0] for line in page.lines)
+    assert resumed == "resuming after step 200\n" + whole
+
+
 def test_containers(guide, torch):
     page = guide("containers.md")
     page.check_output("".join(page.python(line)[0] for line in page.lines))

@@ -15,8 +15,8 @@ from common import fork
 from shardfeed import Loader
 
 
-GUIDE = Path(__file__).parents[4] / "docs/guides/long-runs.md"
-SKIP, CHANGE, VALIDATE = re.findall("```python\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.S)[3:]
+GUIDE = Path(__file__).parents[4] / "docs/guides/trainer.md"
+SKIP, CHANGE, VALIDATE = re.findall("```python\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.S)[-3:]
 
 
 def run(snippet):

@@ -23,9 +23,9 @@ def block(page, phrase):
 
 def check(rank, world):
     start_launcher()
-    sys.argv = re.search(f"={world} -m shardfeed (.*)", block("guides/frameworks.md", "torchrun"))[1].split()
+    sys.argv = re.search(f"={world} -m shardfeed (.*)", block("guides/trainer.md", "torchrun"))[1].split()
     with open(f"printed-{rank}", "a") as output, redirect_stdout(output):
-        exec(block("guides/frameworks.md", "# finetune.py"), {"__name__": "__main__"})
+        exec(block("guides/trainer.md", "# finetune.py"), {"__name__": "__main__"})
 
     with shardfeed.Loader(range(24), 6 // world, num_workers=0) as loader:
         names = {"torch": torch, "shardfeed": shardfeed, "model": torch.nn.Linear(1, 1), "loader": loader}
@@ -41,4 +41,4 @@ def check(rank, world):
 fork(check, 2)
 fork(check, 3)
 printed = re.findall("world size .*", Path("printed-0").read_text())
-assert printed == block("guides/frameworks.md", "step 1:").splitlines(), printed
+assert printed == block("guides/trainer.md", "step 1:").splitlines(), printed

@@ -103,10 +103,8 @@ def in_trl(*arguments):
 
 
 def in_manual(make, place, resumes):
-    """Run the example of frameworks.md."""
-    with open(
-        os.path.join(os.path.dirname(__file__), "../../../../docs/guides/frameworks.md"), encoding="utf-8"
-    ) as page:
+    """Run the example of trainer.md."""
+    with open(os.path.join(os.path.dirname(__file__), "../../../../docs/guides/trainer.md"), encoding="utf-8") as page:
         (code,) = [block.partition("```")[0] for block in page.read().split("```py\n") if "(SFTTrainer)" in block]
     os.makedirs("data/train", exist_ok=True)
     if not resumes:
