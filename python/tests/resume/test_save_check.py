@@ -178,6 +178,46 @@ def test_a_zip_of_equal_loaders_warns_after_it_is_saved_at_the_last_batch():
         list(zip(first, second))
 
 
+@pytest.mark.parametrize("end_epoch", [False, True])
+@pytest.mark.parametrize("saves", ["before a break", "after a break", "without a break"])
+def test_a_state_from_the_last_batch_warns_if_and_only_if_later_shuffles_differ(saves, end_epoch):
+    def make():
+        generator = torch.Generator().manual_seed(1)
+        sampler = data.RandomSampler(range(12), replacement, samples, generator)
+        return DataLoader(range(12), size, sampler=sampler, generator=generator, drop_last=drop_last)
+
+    outcomes = set()
+    for replacement, samples, size, drop_last in itertools.product(
+        [False, True], [10, 12, 34, 64], [2, 5], [False, True]
+    ):
+        loader = make()
+        for step, _ in enumerate(loader, 1):
+            if step == len(loader):
+                state = loader.state_dict(end_epoch=end_epoch)
+                if saves != "without a break":
+                    break
+        if saves == "after a break":
+            state = loader.state_dict(end_epoch=end_epoch)
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always", ResumeWarning)
+            wanted = [batch.tolist() for batch in loader]
+        differs = [batch.tolist() for batch in resumed(make(), state)] != wanted
+        assert bool(caught) == differs, (replacement, samples, size, drop_last)
+        outcomes.add(differs)
+    is_always_exact = saves == "without a break" or (saves == "after a break" and end_epoch)
+    assert outcomes == ({False} if is_always_exact else {False, True})
+
+
+@both_loaders
+def test_one_resumed_step_before_end_epoch_is_no_peek(cls):
+    loader = shuffled(cls)
+    take(loader, 2)
+    other = resumed(shuffled(cls), loader.state_dict())
+    take(other, 1)
+    state = other.state_dict(end_epoch=True)
+    assert lists(other) == lists(resumed(shuffled(cls), state))
+
+
 def test_a_zip_of_equal_loaders_with_set_epoch_is_exact():
     def epoch(number, loaders):
         for loader in loaders:

@@ -13,7 +13,7 @@ from numbers import Integral
 from typing import Any, NamedTuple
 
 import torch
-from torch.utils.data import DataLoader, IterableDataset
+from torch.utils.data import DataLoader, IterableDataset, RandomSampler
 
 from ..._base.devices import is_own_cuda_generator
 from ..._base.hints import RandomGenerator, Sample, UserDataset
@@ -87,6 +87,22 @@ class SamplerStack:
             self.restore(start._replace(epoch=None))  # None leaves the current epoch unchanged
             return len(self.outer if sized is None else sized)
         return None  # len raised an exception
+
+    def draws_again_after(self, batches: int) -> bool:
+        """Report whether PyTorch's RandomSampler uses its own generator again after so many batches of an iteration.
+
+        It draws whole blocks of indices, and then one more block for the remainder. Without replacement, that last
+        block is a permutation of all rows, even if no remainder is needed.
+        """
+        sampler = next((member for member in self.members if type(member) is RandomSampler), None)
+        if sampler is None or sampler.generator is None:
+            return False
+        block = 32 if sampler.replacement else max(1, len(sampler.data_source))
+        remainder = sampler.num_samples % block
+        if sampler.replacement and not remainder:
+            remainder = block  # an empty block takes no random numbers, so the last whole block counts instead
+        rows_taken = batches * (_integer(self.outer, "batch_size") or 1)
+        return rows_taken <= sampler.num_samples - remainder
 
     def rank(self) -> int | None:
         """Return the data-parallel rank for which a member shards, or None."""

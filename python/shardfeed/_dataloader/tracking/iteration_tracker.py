@@ -70,6 +70,10 @@ class IterationTracker:
         """Record that an iteration continues a loaded state in the middle of an epoch."""
         self._resumed = record, record.given
 
+    def note_intended_end(self) -> None:
+        """Record that the program ends the epoch on purpose, so that a single resumed step is not taken for a peek."""
+        self._resumed = None
+
     def clear(self) -> None:
         """Forget the current iteration and its calls."""
         self.current = None

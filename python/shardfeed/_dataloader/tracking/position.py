@@ -164,13 +164,19 @@ class Position:
             return to_state(None)
         record, progress = self.iterations.rewound(back)
         saved = self._record_to_save(record, progress, samplers)
-        expect = Expect.NOTHING
-        if _is_mid_epoch(saved):
-            expect = Expect.STOPS if end_epoch else Expect.CONTINUES
         # If a loop was left after its last batch, the sampler never runs the code after its last yield. A resumed run
         # must not either, because that code may draw random numbers.
-        was_left_at_last_batch = saved.over and not saved.ended and self.iterations.iterator() is None
-        saved.left = end_epoch and (_is_mid_epoch(saved) or was_left_at_last_batch)
+        is_at_last_batch = saved.over and not saved.ended
+        was_left_at_last_batch = is_at_last_batch and self.iterations.iterator() is None
+        is_mid_epoch = _is_mid_epoch(saved)
+        saved.left = end_epoch and (is_mid_epoch or was_left_at_last_batch)
+        expect = Expect.NOTHING
+        if is_mid_epoch:
+            expect = Expect.STOPS if end_epoch else Expect.CONTINUES
+        elif is_at_last_batch and not saved.left:
+            expect = Expect.IS_EXHAUSTED if samplers.draws_again_after(saved.drawn) else Expect.NOTHING
+        if end_epoch:
+            self.iterations.note_intended_end()
         self.save_check.note_save(self.current, expect, samplers.epoch())
         return to_state(saved)
 
