@@ -85,6 +85,7 @@ def run(args: argparse.Namespace) -> None:
     save(args.results, results)  # fail now if it can't be written
     (args.root / "log.txt").write_text("")
     os.environ.update(OFFLINE)
+    measured_commit = commit()
     for module in "torch", "torchvision.transforms.v2":  # once, for all forked processes
         importlib.import_module(module)
     for name in args.names or RECIPES:
@@ -94,7 +95,7 @@ def run(args: argparse.Namespace) -> None:
             results[name] = contest.measure(RECIPES[name], job, args.rounds, results.get(name, {}))
         finally:
             shutil.rmtree(job.scratch)
-        results[name]["commit"] = commit()
+        results[name]["commit"] = measured_commit
         save(args.results, results)
         for system, why in results[name]["missing"].items():
             contest.say(f"  left out: {system}: {why}; see {args.root / 'log.txt'}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -81,6 +81,14 @@ def test_warning_about_fixed_noise(cluster):
         read(loader, 2)
 
 
+def test_new_child_of_persistent_workers_causes_no_seed_warning(cluster, tmp_path):
+    cluster.add(1, named("a"))
+    after_first_epoch = {8: lambda: os.kill(*readers(tmp_path), signal.SIGKILL)}
+    options = dict(shuffle=False, persistent_workers=True, num_workers=1, prefetch_factor=1)
+    as_local(Noisy(log=tmp_path), cluster.address, 2, after_first_epoch, **options)
+    assert len(readers(tmp_path)) == 2
+
+
 def test_the_guide(cluster, capsys):
     page = (Path(__file__).parents[3] / "docs/guides/remote-workers.md").read_text(encoding="utf-8")
     program, output = re.findall("```(?:python|text)\n(.*?)```", page, re.S)

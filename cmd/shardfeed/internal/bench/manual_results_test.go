@@ -37,7 +37,7 @@ type recipeResult struct {
 // requireCommit stops the test unless a new result can be repeated from a commit.
 func (r *recipeResult) requireCommit(t *testing.T) {
 	if r.Commit == "" || strings.HasSuffix(r.Commit, "-dirty") {
-		t.Fatalf("the result of %s has the commit %q; measure it in a git clone without uncommitted changes", r.Name, r.Commit)
+		t.Fatalf("the result of %s has no commit, or is from edited sources; measure it in a clean git clone", r.Name)
 	}
 }
 
@@ -81,7 +81,8 @@ func (m *manualResults) addRound(r bench.Result) {
 	name := r.Measure + ", " + r.Workload + ", " + peer
 	if m.figure(name, "").Systems == nil {
 		row := figureResult{Unit: r.Unit, Systems: []systemResult{{Name: "shardfeed"}, {Name: peer}}}
-		m.Recipes = append(m.Recipes, &recipeResult{Name: name, Rows: []figureResult{row}})
+		commit := m.Recipes[0].Commit // The Go measures run in the same clone as the recipes.
+		m.Recipes = append(m.Recipes, &recipeResult{Name: name, Commit: commit, Rows: []figureResult{row}})
 	}
 	systems := m.figure(name, "").Systems
 	systems[0].Values = append(systems[0].Values, r.Value)
@@ -93,6 +94,9 @@ func (m *manualResults) addRound(r bench.Result) {
 func gatherResults(t *testing.T, dir string) []byte {
 	var m manualResults
 	noError(t, json.Unmarshal([]byte(readText(t, dir, "recipes.json")), &m))
+	for _, recipe := range m.Recipes {
+		recipe.requireCommit(t)
+	}
 	for r, err := range bench.Read(strings.NewReader(readText(t, dir, "go.jsonl"))) {
 		noError(t, err)
 		m.addRound(r)
@@ -107,10 +111,6 @@ func gatherResults(t *testing.T, dir string) []byte {
 			Measure: "structs", Workload: match[1], Value: speed, Unit: "rows/s",
 			Against: "parquet-go", AgainstValue: speed / ratio, Ratio: ratio,
 		})
-	}
-	for _, r := range m.Recipes { // The Go measures run in the same clone as the recipes.
-		r.Commit = cmp.Or(r.Commit, m.Recipes[0].Commit)
-		r.requireCommit(t)
 	}
 	return m.encode(t)
 }

@@ -318,5 +318,5 @@ func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
 		t.Fatal("results.json has no recipe of the chart of speeds")
 	}
 	return chart.Draw(panels, 2, 400, height, "The speed of shardfeed and other loaders in Python",
-		"Longer is better. The loaders of each panel ran on the same machine, with 2 cores.")
+		"Longer is better. The loaders of each panel ran on the same machine.")
 }

@@ -54,7 +54,7 @@ class Builder:
         self._read: Callable[[ReaderTask], Result] | None = None
         self._cleanup = ExitStack()  # stops the reader's threads and its Go process
         self._has_built = False
-        self._seeder: Seeder | None = None  # the reader's Seeder, if the training process wants a Result.first
+        self._seeder: Seeder | None = None  # the reader's Seeder, or None if no seed warnings are needed
 
     def start(self, context: WorkerContext) -> Callable[[_Call], object]:
         self._context = context._replace(next_tasks=list)
@@ -93,7 +93,7 @@ class Builder:
             return reader
 
         self._seeder = None
-        own_spec = replace(spec, reader=new_reader, compares=False)  # only build_first starts the search
+        own_spec = replace(spec, reader=new_reader, compares=False)  # the Seeder must not search until build_first
         try:
             self._read = own_spec.start(self._context._replace(workers=num_workers))
         except Exception as error:
@@ -102,13 +102,14 @@ class Builder:
         self._initial_states = get_states()
 
     def build_first(self, task: bytes) -> Reply:
-        """Build the pool's first batch as a new worker would, so that seed_warnings.py gets its description.
+        """Build the pool's first batch, and start the Seeder's search for a batch that uses random numbers.
 
-        This child may already have built later batches, or the batch that is compared with the training machine.
+        seed_warnings.py needs that search to begin with a new worker's generators, but this child may already have
+        built other batches.
         """
         if self._seeder is not None:
             set_states(self._initial_states)
-            self._seeder.restart_search()
+            self._seeder.start_search()
         return self.build(task)
 
     def build(self, task: bytes) -> Reply:

@@ -19,7 +19,10 @@ _PIECES_PER_CALL = 2  # limits the scheduler's memory while many workers receive
 
 
 class Onboarding:
-    """Builds batches on workers, each of which it prepares first. The pickled first_task is also compared."""
+    """Builds batches on workers, each of which it prepares first.
+
+    first_task is the pool's first task, pickled. Its batch also serves to compare each worker with this machine.
+    """
 
     def __init__(self, settings: RelaySettings, code: PickledSpec, first_task: bytes) -> None:
         self.findings: deque[Finding] = deque()  # emptied by the relay's main thread

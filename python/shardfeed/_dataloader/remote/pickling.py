@@ -8,7 +8,6 @@ import io
 import mmap
 import os
 import pickle
-import random
 import sys
 from contextlib import suppress
 from types import FunctionType
@@ -19,6 +18,7 @@ import numpy
 import torch
 
 from ..._base.hints import Array
+from ..._random import twisters
 from ..._workers import tensor_pickling
 from ..._workers.shared_memory import LARGE
 from ..reading.reader_spec import ReaderSpec
@@ -65,7 +65,7 @@ class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
 
     def reducer_override(self, value: Any) -> Any:
         if id(value) in self._generator_names:
-            return _global_generator, (self._generator_names[id(value)],)
+            return _generator_named, (self._generator_names[id(value)],)
         whole = _named_map_of(value) if type(value) in (numpy.memmap, numpy.ndarray) else None
         if whole is not None and not any(whole.ctypes.data in addresses for addresses in self._deleted_maps):
             whole.flush()  # lets other machines see what the program has written
@@ -85,16 +85,15 @@ def _global_generators() -> dict[str, object]:
 
     Functions such as random.uniform and numpy.random.rand are bound methods, so they refer to these objects.
     """
-    of_numpy: Any = numpy.random.mtrand._rand
     return {
-        "random": vars(random)["_inst"],
-        "numpy": of_numpy,
-        "numpy's bits": of_numpy._bit_generator,
+        "random": twisters.RANDOM,
+        "numpy": twisters.NUMPY,
+        "numpy's bit generator": twisters.NUMPY._bit_generator,
         "torch": torch.default_generator,
     }
 
 
-def _global_generator(name: str) -> object:
+def _generator_named(name: str) -> object:
     return _global_generators()[name]
 
 

@@ -93,13 +93,13 @@ class Seeder:
         self._last_number: int | None = None  # the number of the last batch, or None before the first
         self.finder: FirstBatchFinder | None = None  # set only during the search
 
-    def restart_search(self) -> None:
-        """Search as if the next task were the reader's first."""
+    def start_search(self) -> None:
+        """Enable the search, and treat the next task as the reader's first."""
         self._finds_first_batch = True
         self._last_number = None
 
     def begin_batch(self, task: BatchTask) -> None:
-        """Start or end the search. A reader searches only once, and only if its first task is batch 0."""
+        """Start or end the search. It starts only at the reader's first task, and only if that is batch 0."""
         if self._last_number is None:
             should_search = self._finds_first_batch and task.number == 0
             if should_search and owns_generators():  # only the main thread seeds the generators
