@@ -33,11 +33,11 @@ _ABANDONED = (
     "state_dict() saved the position of an iteration that the program left unfinished, as happens with break, zip() "
     f"or a peek. A resumed run would finish that iteration first, and so lose or repeat rows. {_FIXES}"
 )
-_NOT_EXHAUSTED = (
+_LEFT_AT_LAST_BATCH = (
     "state_dict() was called at an epoch's last batch, and the program then left the iteration, as happens with break "
-    "or zip(). A resumed run would finish that iteration, which advances the sampler's generator, and so shuffle later "
-    "epochs differently. Call state_dict(end_epoch=True) after the loop instead, when its iterator no longer exists, "
-    f"or {_USE_BATCHES}."
+    "or zip(). A resumed run would finish that iteration, which advances the sampler's generator. Later epochs would "
+    "then be shuffled differently. Call state_dict(end_epoch=True) after the loop instead, and first delete any "
+    f"variable that holds the iterator. Alternatively, {_USE_BATCHES}."
 )
 _NOT_ENDED = (
     "Training continued with the same epoch after state_dict(end_epoch=True). Resuming from that state would lose the "
@@ -61,7 +61,7 @@ class Expect(Enum):
     CONTINUES = 1  # the program asks it for another batch
     STOPS = 2  # the program reads none of its remaining batches, as end_epoch=True says
     NOTHING = 3  # either is fine, for example because it has no batches left
-    IS_EXHAUSTED = 4  # it has no batches left, but the program calls next() again, which affects the next shuffle
+    RUNS_TO_END = 4  # the program reaches its StopIteration, because the next shuffle depends on that call
 
 
 class _Started(NamedTuple):
@@ -108,6 +108,10 @@ class SaveCheck:
     def forget_saves(self) -> None:
         """Drop all expectations, because the program has moved the position on purpose."""
         self.unconfirmed = []
+
+    def note_reseeded(self) -> None:
+        """Record that the program has set the sampler's generator, so the next shuffle is independent of the last."""
+        self.unconfirmed = [save for save in self.unconfirmed if save.expect is not Expect.RUNS_TO_END]
 
     def note_numbered_batches(self) -> None:
         """Record that the program reads the loader through batches()."""
@@ -157,8 +161,8 @@ class SaveCheck:
                 self.unconfirmed.append(save)
             elif save.expect is Expect.CONTINUES and not _is_later(epoch, save.epoch):
                 self.warn_of_abandoned_iteration()
-            elif save.expect is Expect.IS_EXHAUSTED:
-                self._warn_once(_NOT_EXHAUSTED)
+            elif save.expect is Expect.RUNS_TO_END:
+                self._warn_once(_LEFT_AT_LAST_BATCH)
 
     def _check_saved_iteration(self, save: _Save, has_batch: bool) -> None:
         """Handle a next() call of the iteration that a state describes."""

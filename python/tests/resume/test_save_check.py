@@ -208,6 +208,45 @@ def test_a_state_from_the_last_batch_warns_if_and_only_if_later_shuffles_differ(
     assert outcomes == ({False} if is_always_exact else {False, True})
 
 
+@pytest.mark.parametrize(
+    "options", [{}, dict(generator=None), dict(num_workers=1)], ids=["reseeded", "global", "worker"]
+)
+def test_leaving_at_the_last_batch_does_not_warn_if_the_resume_is_exact(options):
+    def next_epoch(loader):
+        (torch if options else loader.generator).manual_seed(5)
+        return lists(loader)
+
+    def start():
+        torch.manual_seed(0)
+        return shuffled(DataLoader, **options)
+
+    loader = start()
+    take(loader, 6)
+    state = loader.state_dict()
+    assert next_epoch(loader) == next_epoch(resumed(start(), state))
+
+
+def test_leaving_at_the_last_batch_warns_with_an_iterator_in_a_variable_and_a_subclass():
+    sampler = type("Subclass", (data.RandomSampler,), {})(range(12), generator=torch.Generator())
+    loader = DataLoader(Rows(12), 2, sampler=sampler)
+    kept = iter(loader)
+    take(kept, 6)
+    loader.state_dict(end_epoch=True)
+    kept = iter(loader)
+    with warns_once("last batch", "delete any variable"):
+        list(kept)
+
+
+def test_an_ordinary_save_does_not_hide_a_peek_after_the_load():
+    loader = shuffled(DataLoader)
+    take(loader, 2)
+    other = resumed(shuffled(DataLoader), loader.state_dict())
+    take(other, 1)
+    other.state_dict()
+    with warns_once("restarts from the beginning"):
+        iter(other)
+
+
 @both_loaders
 def test_one_resumed_step_before_end_epoch_is_no_peek(cls):
     loader = shuffled(cls)

@@ -25,6 +25,7 @@ from ..._workers.generators import is_non_global_generator
 TorchLoader = DataLoader[Sample]  # PyTorch's class or ours
 _GeneratorState = Any  # the format depends on the type of generator
 _CUDA_KIND = "cuda.Generator"  # the stored type name of a CUDA generator
+_REPLACEMENT_BLOCK = 32  # how many indices PyTorch's RandomSampler draws at once if it samples with replacement
 
 
 class Snapshot(NamedTuple):
@@ -89,20 +90,21 @@ class SamplerStack:
         return None  # len raised an exception
 
     def draws_again_after(self, batches: int) -> bool:
-        """Report whether PyTorch's RandomSampler uses its own generator again after so many batches of an iteration.
+        """Report whether PyTorch's RandomSampler uses its own generator again after the given number of batches.
 
         It draws whole blocks of indices, and then one more block for the remainder. Without replacement, that last
         block is a permutation of all rows, even if no remainder is needed.
         """
-        sampler = next((member for member in self.members if type(member) is RandomSampler), None)
+        sampler = next(filter(_is_random_sampler, self.members), None)
         if sampler is None or sampler.generator is None:
             return False
-        block = 32 if sampler.replacement else max(1, len(sampler.data_source))
-        remainder = sampler.num_samples % block
-        if sampler.replacement and not remainder:
-            remainder = block  # an empty block takes no random numbers, so the last whole block counts instead
+        samples: int = sampler.num_samples
+        if sampler.replacement:
+            rows_in_last_block = samples % _REPLACEMENT_BLOCK or _REPLACEMENT_BLOCK
+        else:
+            rows_in_last_block = samples % len(sampler.data_source)
         rows_taken = batches * (_integer(self.outer, "batch_size") or 1)
-        return rows_taken <= sampler.num_samples - remainder
+        return rows_taken <= samples - rows_in_last_block
 
     def rank(self) -> int | None:
         """Return the data-parallel rank for which a member shards, or None."""
@@ -165,6 +167,10 @@ class SamplerStack:
                 yield
             finally:
                 self.restore(snapshot)
+
+
+def _is_random_sampler(sampler: object) -> bool:
+    return isinstance(sampler, RandomSampler) and type(sampler).__iter__ is RandomSampler.__iter__
 
 
 def _find_epoch_sampler(members: list[Any]) -> Any:

@@ -58,6 +58,7 @@ class Position:
         self.pending: Record | TorchdataState | None = None
         self.iterations = IterationTracker()
         self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
+        self._at_last_batch: Snapshot | None = None  # the generators of the latest state with Expect.RUNS_TO_END
 
         self.is_in_framework = False  # whether a framework keeps its own count of steps
         self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
@@ -127,6 +128,9 @@ class Position:
             return
         record.now = self._snapshot(samplers)
         sampler_states.note_now(samplers, record)  # any problem is reported only when state_dict is called
+        at_last_batch, self._at_last_batch = self._at_last_batch, None
+        if at_last_batch is not None and at_last_batch.own != record.now.own:
+            self.save_check.note_reseeded()
         resumed_at = self.iterations.resumed_batch_lost_to_peek(iterator)
         if resumed_at is not None:
             warn(
@@ -170,11 +174,13 @@ class Position:
         was_left_at_last_batch = is_at_last_batch and self.iterations.iterator() is None
         is_mid_epoch = _is_mid_epoch(saved)
         saved.left = end_epoch and (is_mid_epoch or was_left_at_last_batch)
+        resume_runs_to_end = is_at_last_batch and not saved.left
         expect = Expect.NOTHING
         if is_mid_epoch:
             expect = Expect.STOPS if end_epoch else Expect.CONTINUES
-        elif is_at_last_batch and not saved.left:
-            expect = Expect.IS_EXHAUSTED if samplers.draws_again_after(saved.drawn) else Expect.NOTHING
+        elif resume_runs_to_end and samplers.draws_again_after(saved.drawn):
+            expect = Expect.RUNS_TO_END
+            self._at_last_batch = saved.now
         if end_epoch:
             self.iterations.note_intended_end()
         self.save_check.note_save(self.current, expect, samplers.epoch())
