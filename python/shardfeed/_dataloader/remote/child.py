@@ -19,7 +19,6 @@ from ..._random.states import get_states, set_states
 from ..._workers.context import WorkerContext
 from ..._workers.errors import Failure
 from ..._workers.pool import Pool
-from ..map_style.map_reader import MapReader
 from ..reading.reader_spec import Reader, ReaderSpec, ReaderTask, Result
 from ..seeding.batch_seeds import Seeder
 from .comparison import environment, profile_of
@@ -88,8 +87,8 @@ class Builder:
             reader = spec.reader(*arguments)
             self._cleanup.callback(reader.runner.close)
             self._cleanup.callback(reader.read_ahead.close)
-            if spec.compares and isinstance(reader, MapReader):
-                self._seeder = reader.seeder
+            if spec.compares:
+                self._seeder = reader.seeder  # type: ignore[attr-defined]  # only a MapReader compares seeds
             return reader
 
         self._seeder = None
