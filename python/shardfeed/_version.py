@@ -3,4 +3,4 @@
 The command embeds this file, and python/version.go reads the last line, so keep its form.
 """
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
