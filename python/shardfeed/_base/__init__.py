@@ -5,6 +5,7 @@ forks.py         resets locks and other state in a forked child
 frames.py        sends messages and file descriptors over a Unix socket
 hints.py         defines shared type aliases
 importing.py     calls a function once the program has imported a module
+indices.py       compares and formats a sampler's indices
 lazy_pixels.py   lets a Pillow image get its pixels on first use
 memory_files.py  creates anonymous files for shared memory
 oldest.py        lists the oldest supported versions of other libraries

@@ -6,6 +6,7 @@ import operator
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple, SupportsIndex
 
+from .._base.indices import format_rows
 from .dropped import DroppedRow
 from .origins import Origins
 
@@ -25,10 +26,14 @@ class Step(NamedTuple):
     origins: Origins | None = None  # Where the rows are stored. Set after reading, with Loader(origins=True).
     dropped: Sequence[DroppedRow] = ()  # The bad rows that drop_bad removed. Set after reading.
 
+    @property
+    def indices(self) -> list[Any]:
+        """The samples as a list, for error messages."""
+        return list(self.samples)
+
     def describe(self) -> str:
         """Describe the step and its rows for an error message."""
-        rows = ", ".join(map(repr, self.samples[:64])) + (", …" if len(self.samples) > 64 else "")
-        return f"batch {self.number} of epoch {self.epoch}, with the rows {rows}"
+        return f"batch {self.number} of epoch {self.epoch}, with the {format_rows(self.indices)}"
 
 
 def slots(rows: int, rank: int, world: int) -> range:

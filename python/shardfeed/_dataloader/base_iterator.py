@@ -39,6 +39,7 @@ from .map_style.map_reader import MapReader
 from .map_style.map_resume import ResumedMapIteration, pad_whole_replay
 from .reading import reader_settings
 from .reading.reader_spec import ReaderSpec
+from .recovery import recovery_of
 from .seeding.seed_warnings import LoaderSetup
 from .state.rank_sharding import has_only_known_samplers, share_of
 from .state.record import Record, SamplerStates
@@ -250,7 +251,8 @@ class BaseIterator(_BaseDataLoaderIter):
 
     def _start_fetcher(self, loader: TorchLoader, record: Record) -> Fetcher:
         """Start workers, or a reader in this process, unless persistent workers are running."""
-        if self._fetcher is not None and self._has_workers():
+        if isinstance(self._fetcher, WorkerFetcher) and self._has_workers():
+            self._fetcher.update_allowed_rows(loader)
             return self._fetcher
         position = self._position
         has_our_seeds = not record.iterable and not self._torch_seeds  # whether shardfeed seeds each batch
@@ -274,13 +276,15 @@ class BaseIterator(_BaseDataLoaderIter):
         pacer = position.times.pacer
         base_seed = reader_settings.base_seed_of_readers(record, self._torch_seeds, position.seeds, samplers)
         resumed_at = reader_settings.resumed_at(record, samplers, skipped_by_patch=self._num_yielded)
+        recovery = recovery_of(loader, position)
         return ReaderSpec(
             reader=IterableReader if record.iterable else MapReader,
             dataset=self._dataset,
             collate_fn=self._collate_fn,
             batched=self._auto_collation,
             drop_last=self._drop_last,
-            reseeding=Reseeding(for_each_batch=pacer.settings.auto, resumed_at=resumed_at),
+            reseeding=Reseeding(for_each_batch=pacer.settings.auto or recovery.restarts_workers, resumed_at=resumed_at),
+            recovery=recovery,
             init=loader.worker_init_fn,
             base_seed=base_seed,
             shared_seed=record.shared_seed,

@@ -26,12 +26,13 @@ from .._workers.init_generators import Reseeding
 from . import pacing
 from .base_iterator import WithoutSampler
 from .fetchers.fetching import Fetcher, new_fetcher
-from .iterator import check_worker_options, name_in_stats, note_result
+from .iterator import check_bad_rows, check_worker_options, name_in_stats, note_result
 from .map_style.compact_orders import compact_orders
 from .map_style.map_iteration import has_many_rows, shard_of
 from .map_style.map_reader import MapReader
 from .reading import reader_settings
 from .reading.reader_spec import ReaderSpec, Result
+from .recovery import recovery_of
 from .seeding.batch_seeds import BatchTask, batch_key
 from .state.fingerprint import fingerprint, rows_in
 from .state.record import Progress
@@ -114,7 +115,7 @@ def _fetch(
                 stats = partial(times.stats, pacing.setup_of(loader, times.pacer.settings))
                 times.show_first(position, name_in_stats(loader.dataset), ranks.rank_and_world_size()[0], stats)
             is_first = False
-            yield fetcher.batch(result)
+            yield fetcher.batch(check_bad_rows(position, result) if result.skipped else result)
             del result  # lets the batch buffer be reused
     finally:
         fetcher.close()
@@ -130,6 +131,7 @@ def _start_fetcher(loader: TorchLoader, position: Position, seed: int) -> Fetche
         batched=loader._auto_collation,
         drop_last=loader.drop_last,
         reseeding=Reseeding(for_each_batch=True),
+        recovery=recovery_of(loader, position),
         init=loader.worker_init_fn,
         base_seed=torch_seed(b"workers %d" % seed, 2**62 - 1),  # a worker's number is added, and must fit in an int64
         shared_seed=None,

@@ -82,7 +82,9 @@ def _executor_of(loader: TorchLoader, position: Position) -> Executor | None:
         return own
     from .remote.executor import Executor, ignored_because
 
-    if reason := _why_not_remote(loader, Executor(address)):
+    wants_restarts = position.recovery_options.restart_workers
+    reason = "restart_workers requires local workers" if wants_restarts else _why_not_remote(loader, Executor(address))
+    if reason:
         position.warn_once(ignored_because(reason))
         return None
     return Executor(address)

@@ -139,6 +139,7 @@ class Feed:
         """Say what the process waits for, after a timeout. Return "" if it doesn't wait."""
         cause = awaited(self.connect(), self.process.pid)
         if self.workers is not None:  # one may hang, so the next pass starts others
+            self.workers.print_stacks()
             self.workers.abort()
         return cause
 

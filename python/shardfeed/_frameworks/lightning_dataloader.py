@@ -59,7 +59,7 @@ def rebuilding(
 
 
 def link(original: object, rebuilt: object, with_state: bool) -> None:
-    """Count the iterations of a rebuilt loader in the stats of the original.
+    """Give a rebuilt loader the options of the original, and count its iterations in the original's stats.
 
     with_state also makes state_dict and load_state_dict of the original act on the rebuilt loader, and hands over a
     loaded state. Lightning runs a copy with a DistributedSampler in place of the user's loader. The two can't share one
@@ -70,7 +70,7 @@ def link(original: object, rebuilt: object, with_state: bool) -> None:
         return
     ours = class_of(original)
     position = original._position()
-    rebuilt._position().share_statistics(position)
+    rebuilt._position().note_copy_of(position)
     if not with_state:
         return
     # A loader may be rebuilt many times.

@@ -19,7 +19,6 @@ import numpy
 from .._base.warning import warn
 from .._batches.batch import Batch
 from .._batches.step import Step
-from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
 from .._feed.calls import Calls
 from .._feed.process import Feed
@@ -34,10 +33,13 @@ from .._transforms.builder import BatchBuilder, Result
 from .._transforms.stateful import Finding
 from .._workers import generators, init_generators
 from .._workers.context import WorkerContext
+from .._workers.diagnostics import Diagnostics
 from .._workers.errors import Failure
+from .._workers.inherited_files import InheritedFiles
 from .._workers.init_generators import Reseeding
 from .._workers.pool import Pool
 from .._workers.reach import code_of
+from .._workers.skipping import count_bad_rows
 from .dealing import Dealer
 from .errors import explained
 from .reader import Reader
@@ -143,7 +145,7 @@ class Runner:
                     is_first = False
                     self._warn_about_user_code(result)
                     if result.skipped:
-                        self._count_bad_rows(result.skipped, spec.source.skip_bad)
+                        count_bad_rows(result.skipped, self._skipped, spec.source.skip_bad)
                     step = _as_built(step, result, reader)
                     if result.has_pending_warnings:
                         feed.calls().call({"Warnings": True})  # this request emits Go's pending warnings
@@ -275,7 +277,8 @@ class Runner:
             return feed.connect() if needs_reader_process else None
 
         reader_pid = feed.process.pid if needs_reader_process else 0
-        new_pool = partial(Pool, self._timeout, pacer, reader_pid)
+        diagnostics = Diagnostics(spec.rank, spec.source.data, InheritedFiles(code_of(spec.source), feed.warned))
+        new_pool = partial(Pool, self._timeout, pacer, reader_pid, diagnostics)
         pool = self._worker_options().start(spec, pacer.workers, connect, new_pool)
         if pool is None:
             return None
@@ -312,15 +315,6 @@ class Runner:
         if template not in self._warned:
             self._warned |= {template}
             warn(template % subject)
-
-    def _count_bad_rows(self, skipped: dict[int | str, Failure], limit: int) -> None:
-        """Report each bad row once, and fail if all workers together have found too many."""
-        for row, failure in skipped.items():
-            if not may_skip(row, self._skipped, limit):
-                raise Failure(failure.error, failure.where + too_many(limit), failure.trace)
-            if row not in self._skipped:
-                self._skipped.add(row)
-                warn(f"Skipping {failure}")
 
 
 def _prepare_native_for_fork(spec: BatchSpec) -> None:

@@ -26,6 +26,7 @@ from .._random.seeds import ThreadWarning, like_a_worker
 from .._transforms.jobs import Transformer
 from .._transforms.stream_worker import TransformSpec
 from .._workers.context import NO_ROW
+from .._workers.diagnostics import Diagnostics
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .starting import Workers
@@ -56,7 +57,7 @@ class InWorkers:
     def start(spec: TransformSpec, workers: Workers, feed: Feed) -> InWorkers | None:
         """Start workers, which replace any that registered earlier. Return None if workers cannot be started."""
         connect = partial(_register_worker, feed)
-        new_pool = partial(Pool, timeout=0)  # 0 means no timeout
+        new_pool = partial(Pool, timeout=0, diagnostics=Diagnostics(spec.rank))  # 0 means no timeout
         worker_count = feed.table["workers"]
         pool = workers.start(spec, worker_count, connect, new_pool)
         return None if pool is None else InWorkers(pool, [transform.name for transform in spec.transforms])
@@ -88,6 +89,13 @@ class InWorkers:
             f"Data loading stopped, because the workers running {self._task.doing} lost their connection to "
             "shardfeed's reader process. Call iter(loader) again to restart them."
         )
+
+    def print_stacks(self) -> None:
+        """Print the stacks of all workers after a timeout, since only Go knows which of them is late."""
+        with suppress(RuntimeError):  # a dead worker's stack has been printed
+            self._pool.wait([])  # receives the workers' first messages, which come with their stack dumps
+        for worker in self._pool.workers:
+            worker.report_hang()
 
     def abort(self) -> None:
         """Stop the workers without blocking the training loop."""

@@ -52,6 +52,8 @@ class Stats(dict[str, Any]):
     download, decode, gather, user_code: The seconds spent in each loading stage, summed over all workers.
     workers, prefetch: The current number of workers and of prefetched batches.
     replacements: The number of workers that num_workers="auto" replaced because they used too much memory.
+    restarts: The number of failed workers that restart_workers replaced.
+    skipped_rows: The number of distinct rows that a DataLoader's skip_bad replaced. It is None for a Loader.
     bottleneck: The slowest stage: "download", "decode", "gather" or "user code". It is "none" if training has recently
         waited for data less than 5% of the time.
     advice: A description of why training waits for data, and what would help.
@@ -74,6 +76,8 @@ class Stats(dict[str, Any]):
         native = f"\n{describe(self['native'])}" if self.get("native") else ""
         workers = f"; workers {self['workers']}, prefetch {self['prefetch']}" if self.get("workers") else ""
         workers += f", replacements {self['replacements']}" if self.get("replacements") else ""
+        workers += f", restarts {self['restarts']}" if self.get("restarts") else ""
+        workers += f"; skipped rows {self['skipped_rows']}" if self.get("skipped_rows") else ""
         read_ahead = _READ_AHEAD_LINE.format(**self["read_ahead"]) if self.get("read_ahead") else ""
         executor = _EXECUTOR_LINE.format(**self["executor"]) if self.get("executor") else ""
         return f"{self['advice']}\n{self['batches']} batches: {stages}{workers}{executor}{read_ahead}{native}".rstrip()
@@ -100,6 +104,8 @@ class Times:
         self.user = 0.0  # time in the user's Dataset and transforms
         self.decode = 0.0  # time that workers spent decoding
         self.collated = 0.0  # time in collate_fn in the main process
+        self.restarts = 0
+        self.skipped_rows: set[int | str] = set()  # the rows that count toward a DataLoader's skip_bad
         self.native = Tally()
         self.read_ahead = ReadAheadTotals()
         self.executor: dict[str, int] | None = None  # the entry of that name in Stats
@@ -192,6 +198,8 @@ class Times:
             prefetch=diagnosis.report.prefetch,
             recent_wait_share=diagnosis.report.wait,
             replacements=self.pacer.memory.replacements,
+            restarts=self.restarts,
+            skipped_rows=len(self.skipped_rows) if go_stats is None else None,
             **diagnosis.stage_seconds,
             bottleneck=bottleneck,
             advice=advice,

@@ -11,14 +11,14 @@ from __future__ import annotations
 
 import numbers
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from .._base.hints import Index, Sample
 from .._batches.step import Step
-from .._data.bad_rows import may_skip, too_many
-from .._data.blame import as_exception, is_bad_row
 from .._workers.context import CURRENT_ROW, Status
 from .._workers.errors import Failure
+from .._workers.skipping import Skipper
 from .calling import transform_row
 from .row_reader import AllowedRowsMissing, RowReader
 
@@ -26,10 +26,11 @@ if TYPE_CHECKING:
     from .batch_spec import BatchSpec
 
 
-class BadRows:
+class BadRows(Skipper):
     """Records the bad rows of a batch. skip, drop and replace raise a Failure if skip_bad doesn't cover the error."""
 
     def __init__(self, spec: BatchSpec, reader: RowReader, status: Status) -> None:
+        super().__init__(spec.source.skip_bad, spec.source.data)
         self._source = spec.source
         self._for_write = spec.for_write
         self._reader = reader
@@ -38,7 +39,7 @@ class BadRows:
 
     def begin_batch(self) -> None:
         """Forget the bad rows of the previous batch."""
-        self.skipped: dict[int | str, Failure] = {}  # all bad rows, by number, or in a Stream by file and row
+        self.skipped = {}
         self.dropped: dict[int, str] = {}  # the error messages of the rows that drop_bad omits, by k
 
     def skip(self, row: Index, error: BaseException) -> Failure:
@@ -61,32 +62,14 @@ class BadRows:
         if self._for_write:  # a replacement would be written twice, so the row becomes None
             self.skip(row, error)
             return int(row), None
-        first_failure = self._failure_or_raise(row, error)
-        # A bad row is recorded once it has a candidate to replace it. A candidate that fails is the next bad row.
-        bad_row, failure = int(row), first_failure
-        for candidate in self._reader.replacements(step, int(row)):
-            self._record_within_limit(bad_row, failure)
-            self._status[CURRENT_ROW] = candidate
-            seed()
-            try:
-                return self._load_replacement(step, candidate)
-            except BaseException as candidate_error:
-                bad_row, failure = candidate, self._failure_or_raise(candidate, candidate_error)
-        raise Failure(
-            first_failure.error,
-            f"row {row} (skip_bad cannot skip this row, because no readable row was found to replace it)",
-        )
+        failure = self._failure_or_raise(row, error)
+        candidates = self._reader.replacements(step, int(row))
+        return self._first_replacement(row, failure, candidates, partial(self._load_replacement, step, seed))
 
-    def _record_within_limit(self, row: int, failure: Failure) -> None:
-        """Record a bad row, or raise a Failure if that would exceed skip_bad. This bounds the search in replace."""
-        stream_origin = self._reader.stream_origin(row)  # "" unless the data is a Stream
-        key = stream_origin or row
-        if not may_skip(key, self.skipped, self._source.skip_bad):
-            raise Failure(failure.error, (stream_origin or f"row {row}") + too_many(self._source.skip_bad))
-        self.skipped[key] = failure
-
-    def _load_replacement(self, step: Step, candidate: int) -> tuple[int, Sample]:
+    def _load_replacement(self, step: Step, seed: Callable[[], None], candidate: int) -> tuple[int, Sample]:
         """Read and transform a candidate. Return the number of the row that was read, and its sample."""
+        self._status[CURRENT_ROW] = candidate
+        seed()
         rows_read = [candidate]  # if its shard is unreadable, read() substitutes another row and updates this list
         samples = self._reader.read(step, rows_read)
         if self._source.transform is not None:
@@ -96,13 +79,13 @@ class BadRows:
         return rows_read[0], samples[0]
 
     def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
-        """Return the Failure of a row, or raise it if skip_bad doesn't cover it."""
-        # Pass on a finished Failure, and AllowedRowsMissing, which asks for a retry of the batch and is no error.
-        if isinstance(raised, (AllowedRowsMissing, Failure)):
+        if isinstance(raised, AllowedRowsMissing):  # this asks for a retry of the batch, and is no error
             raise raised
-        error = as_exception(raised)
-        failure = Failure(error, self._reader.stream_origin(row) or f"row {row!r}")
-        can_skip = self._source.skip_bad and isinstance(row, numbers.Integral) and is_bad_row(error)
-        if not can_skip:
+        failure = super()._failure_or_raise(row, raised)
+        if not isinstance(row, numbers.Integral):
             raise failure
         return failure
+
+    def _key_and_name(self, row: Index) -> tuple[int | str, str]:
+        origin = self._reader.stream_origin(row)  # the file and row, or "" unless the data is a Stream
+        return (origin, origin) if origin else super()._key_and_name(row)

@@ -41,12 +41,13 @@ from .._imaging.report import Report
 from .._imaging.runner import NativeRunner
 from .._random.seeds import seeder, torch_seeder
 from .._random.states import get_states
-from .._workers.context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, row_in_status
+from .._workers.context import CURRENT_OFFSET, CURRENT_ROW, MUST_EXIT, WorkerContext, clear_row, row_in_status
 from .._workers.copying import copy_row
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
 from .._workers.read_ahead.report import ReadAheadReport
 from .._workers.read_ahead.scheduler import Scheduler
+from .._workers.row_names import describe_task
 from .._workers.results import CALL_ROWS, WriteTransforms, call_together
 from . import calling, passing
 from .bad_rows import BadRows
@@ -152,9 +153,9 @@ class BatchBuilder:
             raise
         except BaseException as raised:
             error = as_exception(raised)
-            # A stream's sample numbers would mean nothing to the user.
-            where = f"batch {step.number} of epoch {step.epoch}" if reader.has_streams else step.describe()
-            raise Failure(error, where) from None
+            if reader.has_streams:  # a stream's sample numbers would mean nothing to the user
+                raise Failure(error, f"batch {step.number} of epoch {step.epoch}") from None
+            raise Failure(error, describe_task(step, self._source.data)) from None
         finally:
             read_ahead_report, native_report = self._end_batch()
 
@@ -179,7 +180,7 @@ class BatchBuilder:
     def _end_batch(self) -> tuple[ReadAheadReport | None, Report]:
         """Release what the batch has used. Return the statistics of reading ahead and of native image transforms."""
         read_ahead_report = self._read_ahead.end_batch()
-        self._status[CURRENT_ROW] = NO_ROW
+        clear_row(self._status)
         self._stacker.partial_stacks.clear()
         self._decoder.finish()
         columns_report = None if self._native is None else self._native.finish()
@@ -192,7 +193,7 @@ class BatchBuilder:
         """
         with self._holdout:
             samples = self._transform_batched(step, rows) if self._is_batched else self._load_samples(step, rows)
-        self._status[CURRENT_ROW] = NO_ROW
+        clear_row(self._status)
         if self._bad_rows.dropped:
             rows[:] = self._bad_rows.without_dropped(rows)  # in place, because build() reports these rows
             if not rows:  # few collators accept an empty list
@@ -345,6 +346,7 @@ class BatchBuilder:
 
             # Seed, read and transform the sample.
             status[CURRENT_ROW] = row_in_status(row)
+            status[CURRENT_OFFSET] = k
             if needs_seed:
                 seed(position)
             # For Result.used_random, compare the global generators before and after the epoch's first sample.
@@ -396,7 +398,7 @@ class BatchBuilder:
         seed = seeder("call", self._spec.seed)
 
         def call(k: int, samples: list[Sample]) -> Sample:
-            self._status[CURRENT_ROW] = NO_ROW
+            clear_row(self._status)
             seed(step.positions[k])
             output = self._call(samples)
             self._state_watch.after_call(len(samples))

@@ -36,7 +36,8 @@ worker, which then reuses the memory.
 Errors and shutdown
 
 An exception in user code is sent back as a Failure (errors.py), with its type, traceback and row. Each worker also
-keeps its current row number in shared memory, so that the row can be reported if the worker dies or hangs.
+keeps its current row number in shared memory, so that the row can be reported if the worker dies or hangs
+(stalls.py), along with the worker's stack (stack_dumps.py). skipping.py has the rules for replacing bad rows.
 
 A worker exits when its socket closes. If the training process is killed, a pipe called the lifeline closes, which
 kills the worker and its children (lifeline.py). Workers can therefore ignore a job scheduler's signals, and let the

@@ -4,7 +4,8 @@ Each process is represented by a Worker (worker.py), and is connected to the tra
 for messages, and a lifeline, which is a pipe that kills the process when the training process exits.
 
 With num_workers="auto", the group also has a task queue that all workers share, and a template: an idle process that
-is started together with the first workers, and that starts further workers on request (template.py).
+is started together with the first workers, and that starts further workers on request (template.py). With
+restart_workers, it has a template too.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from .._feed.calls import Calls
 from . import main_module, process, template
 from .channel import Channel
 from .context import Task, WorkerSpec
+from .diagnostics import Diagnostics
 from .queues import SharedQueue
 from .sealed import Sealing
 from .template_child import TemplateChild
@@ -42,11 +44,12 @@ NewConfig = Callable[[Worker], process.WorkerConfig]
 class WorkerGroup:
     """The processes and sockets of one Pool. tasks is the Pool's dict of unfinished tasks, for error messages."""
 
-    def __init__(self, tasks: dict[int, Task], has_shared_queue: bool) -> None:
+    def __init__(self, tasks: dict[int, Task], diagnostics: Diagnostics, has_shared_queue: bool) -> None:
         self.workers: list[Worker] = []
         self.templates: list[Worker] = []  # at most one
         self._leaving: list[Worker] = []  # dismissed workers that haven't exited yet
         self._tasks = tasks
+        self._diagnostics = diagnostics
 
         self.poller = select.poll()  # watches the sockets of self.workers
         self.by_descriptor: weakref.WeakValueDictionary[int, Worker] = weakref.WeakValueDictionary()
@@ -115,7 +118,7 @@ class WorkerGroup:
         """
         parent_socket, child_socket = socket_pair()
         child_lifeline, parent_lifeline = multiprocessing.Pipe(duplex=False)
-        worker = Worker(number, parent_socket, parent_lifeline, method, self._tasks)
+        worker = Worker(number, parent_socket, parent_lifeline, method, self._tasks, self._diagnostics)
         among.append(worker)
         try:
             with child_socket:
@@ -150,6 +153,17 @@ class WorkerGroup:
         if wait_for_exit:
             # The timeout is needed because unread items in a user's multiprocessing.Queue keep a worker alive.
             worker.process.join(_IDLE_SECONDS)
+
+    def remove(self, workers: list[Worker]) -> None:
+        """Stop workers that may be busy. With a shared queue, pass all workers, because the queue is emptied."""
+        for worker in workers:
+            self.poller.unregister(worker.channel.socket)
+            self.workers.remove(worker)
+        self._leaving += workers  # so that close() finds them if this call is interrupted
+        stop(self._leaving, _IDLE_SECONDS)
+        if self._queue is not None and self.queue_sender is not None:
+            self.queue_sender.unsent.clear()
+            self._queue.reset()
 
     def reap_dismissed(self) -> None:
         """Free the resources of the dismissed workers that have exited."""

@@ -1,6 +1,7 @@
 """Decide when to start and dismiss the workers of a Pool.
 
-With a fixed number of workers, they are just started once. The rest of this file implements num_workers="auto":
+With a fixed number of workers, they are started once, and replaced only for restart_workers. The rest of this file
+implements num_workers="auto":
 
   - The Pacer measures how long training waits for data, and decides how many workers there should be.
   - Missing workers are started by the template, an idle process that was created together with the first workers.
@@ -44,17 +45,18 @@ class Scaler:
         self._starts: Counter[int] = Counter()  # how many processes have been started for each worker number
         self._start_has_failed = False
 
-    def start(self, context: Any, spec: WorkerSpec, count: int, connect: Connect) -> None:
-        """Start the first workers. In auto mode, also start the template."""
+    def start(self, context: Any, spec: WorkerSpec, count: int, connect: Connect, needs_template: bool = False) -> None:
+        """Start the first workers. In auto mode or with needs_template, also start the template."""
         self._group.start_workers(context, spec, count, connect, partial(self._next_config, initial_workers=count))
-        if self._is_auto:
+        if self._is_auto or needs_template:
             self._connect = connect
             self._group.start_template(context, spec)
 
     def _next_config(self, worker: Worker, initial_workers: int = 0) -> WorkerConfig:
         """Count the start of a worker, and return its settings. initial_workers is passed only by start."""
         settings = self._pacer.settings
-        generation = self._starts[worker.number]
+        # Without auto mode, a replacement takes over its predecessor's batches, so it must get the same worker seed.
+        generation = self._starts[worker.number] if self._is_auto else 0
         self._starts[worker.number] += 1
         return WorkerConfig(
             number=worker.number,
@@ -106,6 +108,16 @@ class Scaler:
             self._group.start_from_template(number, self._connect, self._next_config)
         except OSError as error:
             self._stop_starting(repr(error))
+
+    def replace(self, workers: list[Worker]) -> None:
+        """Stop workers, and start new ones with the same numbers. Raise OSError if one cannot start."""
+        self._group.remove(workers)
+        for worker in workers:
+            self._group.start_from_template(worker.number, self._connect, self._next_config)
+            replacement = self._group.workers[-1]
+            if not replacement.has_started():
+                raise OSError(replacement.process.start_error)
+        self._group.workers.sort(key=lambda worker: worker.number)  # the Pool finds a worker by its place in the list
 
     def handle_usage(self, worker: Worker, usage: WorkerUsage) -> None:
         """Handle the memory usage that a worker reports with each batch in auto mode."""

@@ -1,6 +1,6 @@
 """The training process's handle to a worker that the template has started.
 
-The template is an idle process that starts additional workers for num_workers="auto" (template.py). Those workers are
+The template is an idle process that starts additional and replacement workers (template.py). Those workers are
 its children, so the training process can't wait for them directly. Instead, the template sends a ChildReport through a
 pipe when the worker starts or fails to start, and another when the worker exits. It then closes the pipe.
 """

@@ -6,13 +6,17 @@ import signal
 import socket
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .._base.hints import Index
 from .channel import Channel
-from .context import CURRENT_ROW, CURRENT_TICKET, MUST_EXIT, NO_ROW, READS_AHEAD, Status, Task
+from .context import CURRENT_OFFSET, CURRENT_ROW, CURRENT_TICKET, MUST_EXIT, NO_ROW, READS_AHEAD, STARTING, Status, Task
+from .diagnostics import Diagnostics
 from .read_ahead.report import RULE
+from .row_names import current_index, describe_row, describe_task
 from .shared_memory import Inbox
-from .template_child import TemplateChild, is_running
+from .stack_dumps import StackDumps
+from .template_child import is_running
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
@@ -26,6 +30,14 @@ REIMPORT_ADVICE = (
 )
 
 
+class Activity(NamedTuple):
+    """What a worker was doing at one moment, according to its status array."""
+
+    ticket: int = STARTING
+    row: int = NO_ROW
+    offset: int = NO_ROW
+
+
 class Worker:
     """A worker's process, socket and shared memory, as seen from the training process.
 
@@ -34,7 +46,13 @@ class Worker:
     """
 
     def __init__(
-        self, number: int, end: socket.socket, lifeline: Connection, method: str, tasks: dict[int, Task]
+        self,
+        number: int,
+        end: socket.socket,
+        lifeline: Connection,
+        method: str,
+        tasks: dict[int, Task],
+        diagnostics: Diagnostics,
     ) -> None:
         self.method = method  # the start method
         self.number = number
@@ -47,22 +65,49 @@ class Worker:
         # A copy of the lifeline's read end, so that the lifeline can kill the children even after the worker has died.
         self.child_lifeline: Connection | None = None
         self.status: Status | None = None  # shared with the worker; None before its first message and after the stop
+        self.stack_dumps: StackDumps | None = None  # set and cleared together with status
         self._tasks = tasks
+        self._diagnostics = diagnostics
 
     def post(self, ticket: int, task: Task | None) -> None:
         """Send a task, or None to cancel the ticket. The message also says which shared memory can be reused."""
         self.channel.post((ticket, task, self.inbox.returned()))
 
-    def activity(self) -> str:
-        """Describe the worker's current activity for an error message."""
-        if self.status is None:  # it has sent no message yet
+    def name(self) -> str:
+        return f"Worker {self.number} (pid {self.process.pid})"
+
+    def activity(self) -> Activity:
+        status = self.status
+        if status is None:  # it has sent no message yet
+            return Activity()
+        return Activity(status[CURRENT_TICKET], status[CURRENT_ROW], status[CURRENT_OFFSET])
+
+    def row_of(self, activity: Activity) -> Index:
+        """Return the index of the row that the worker was loading, or None if no single row is known."""
+        return current_index(activity.row, activity.offset, self._tasks.get(activity.ticket))
+
+    def describe(self, activity: Activity) -> str:
+        """Describe an activity for a message, with a phrase such as "while loading row 7"."""
+        dataset = self._diagnostics.dataset
+        if (row := self.row_of(activity)) is not None:
+            return f"while loading {describe_row(row, dataset)}"
+        if activity.ticket == STARTING:
             return "during startup"
-        if self.status[CURRENT_ROW] != NO_ROW:
-            return f"while loading row {self.status[CURRENT_ROW]}"
-        if self.status[CURRENT_TICKET] < 0:  # no task has begun yet
-            return "during startup"
-        task = self._tasks.get(self.status[CURRENT_TICKET])
-        return "between rows" if task is None else f"while processing {task.describe()}"
+        task = self._tasks.get(activity.ticket)
+        return "between rows" if task is None else f"while processing {describe_task(task, dataset)}"
+
+    def print_stack(self) -> None:
+        """Print the stack that the worker has dumped since the last call, if any."""
+        if self.stack_dumps is not None and (stack := self.stack_dumps.read()):
+            self._diagnostics.report(f"{self.name()} had this stack:\n{stack}")
+
+    def report_hang(self) -> str:
+        """Print the worker's stack after a timeout, and return a sentence that says where it is stuck."""
+        problem = f"{self.name()} appears to be stuck {self.describe(self.activity())}."
+        if self.stack_dumps is not None and not self.has_ended():
+            self.stack_dumps.request(self.process.pid)
+        self.print_stack()
+        return problem
 
     def has_started(self) -> bool:
         """Report whether the process was created. A TemplateChild that failed to start has the pid 0."""
@@ -75,20 +120,21 @@ class Worker:
             return not is_running(self.process.pid)
         return code is not None
 
-    def died(self) -> RuntimeError:
-        """Return the error to raise when this worker has exited unexpectedly."""
+    def report_exit(self) -> str:
+        """Print the worker's stack if it has crashed, and return a sentence that says how and where it has exited."""
         self.process.join(_EXIT_SECONDS)
+        self.print_stack()
         code = self.process.exitcode  # None if it has not exited within that time
-        number, pid, activity = self.number, self.process.pid, self.activity()
+        activity = self.describe(self.activity())
         if code is None:
-            problem = f"Worker {number} (pid {pid}) stopped responding {activity}."
-        elif code < 0:
-            problem = f"Worker {number} (pid {pid}) was killed by signal {_describe_signal(-code)} {activity}."
-        else:
-            problem = f"Worker {number} (pid {pid}) terminated with exit code {code} {activity}."
-        return RuntimeError(f"{problem} {self._advice(code)}")
+            return f"{self.name()} stopped responding {activity}."
+        if code < 0:
+            return f"{self.name()} was killed by signal {_describe_signal(-code)} {activity}."
+        return f"{self.name()} terminated with exit code {code} {activity}."
 
-    def _advice(self, exit_code: int | None) -> str:
+    def advice(self) -> str:
+        """Say what to do about the worker's unexpected exit."""
+        exit_code = self.process.exitcode
         if exit_code == -signal.SIGKILL:
             return "The machine may be out of memory. Try reducing num_workers or prefetch_factor."
         may_have_raised = exit_code is None or exit_code > 0
@@ -139,7 +185,12 @@ def stop(workers: list[Worker], timeout: float) -> None:
         inbox, worker.inbox = worker.inbox, Inbox()
         worker.status = None
         if worker.process is not None:
-            # A TemplateChild's exit is reported by the helper process, so don't wait for it indefinitely.
-            worker.process.join(_EXIT_SECONDS if isinstance(worker.process, TemplateChild) else None)
+            worker.print_stack()  # it may have crashed at the same time as the worker whose death was reported
+        stack_dumps, worker.stack_dumps = worker.stack_dumps, None
+        if stack_dumps is not None:
+            stack_dumps.close()
+        if worker.process is not None:
+            # Limit the wait. A process on frozen storage cannot exit, and the template may fail to report an exit.
+            worker.process.join(_EXIT_SECONDS)
             worker.process = None  # dropping the Process closes its pipes
             inbox.close()

@@ -125,3 +125,7 @@ def test_launcher(launch, tmp_path):
 
 def test_read_ahead_under_the_launcher(launch, tmp_path):
     launch(tmp_path, "on_read_ahead.py", "torch", "accelerate", "lightning")
+
+
+def test_rebuilt_loaders_restart_workers_and_skip_bad_rows(launch, tmp_path):
+    launch(tmp_path, "on_failures.py", "torch", "accelerate", "lightning", "transformers")

@@ -6,6 +6,7 @@ import multiprocessing
 import pytest
 import torch
 
+import faults
 from shardfeed import DataLoader
 
 from .common import KINDS, RUNTIME, FailsAtThree, Gated, Numbers, describe, numbers, pin_threads, wrong_batches
@@ -129,3 +130,11 @@ def test_the_prefetcher_of_timm(schedule, monkeypatch):
     steps = [(x.clone(), y.clone()) for x, y in loader]
     assert [row for _, y in steps for row in y.tolist()] == list(range(64))
     assert all((x.cpu().flatten(1) == y.cpu()[:, None]).all() for x, y in steps)
+
+
+def test_batches_are_pinned_after_a_restart_and_a_replacement():
+    dataset = faults.Rows({3: "raise", 37: "SIGSEGV"}, width=40_000)
+    with pytest.warns(UserWarning, match="Restarted|Skipping"):
+        batches = list(faults.seeded_loader(dataset, pin_memory=True, restart_workers=True, skip_bad=2))
+    assert all(batch.is_pinned() for batch in batches)
+    assert faults.rows_of(batches) == faults.torch_rows({3: 4, 37: 38})

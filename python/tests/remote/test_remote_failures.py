@@ -13,6 +13,7 @@ import pytest
 torch = pytest.importorskip("torch")
 pytest.importorskip("distributed")
 
+import faults
 import remote_helpers
 from dask_cluster import FORK
 from remote_helpers import (
@@ -229,3 +230,13 @@ def test_unsupported_loaders(cluster):
         dataset.value = value
         with pytest.raises(TypeError, match="cannot be sent to other machines"):
             iter(make(dataset, cluster.address, persistent_workers=True))
+
+
+def test_executor_supports_skip_bad_but_not_restart_workers(cluster):
+    cluster.add(1)
+    dataset = faults.Rows({faults.BAD: "raise"})
+    with pytest.warns(UserWarning, match="Skipping row 37"):
+        remote = faults.samples_of(faults.seeded_loader(dataset, executor=cluster.address, skip_bad=1))
+    assert remote == faults.samples_of(faults.seeded_loader(dataset, skip_bad=1))
+    with pytest.raises(ValueError, match="Cannot use restart_workers .* executor"):
+        faults.seeded_loader(dataset, executor=cluster.address, restart_workers=True)

@@ -13,8 +13,10 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Union
+
+from torch.utils.data import IterableDataset
 
 from ..._base.hints import Collated
 from ..._batches.device import pin
@@ -47,6 +49,7 @@ class InLoopFetcher:
         self, spec: ReaderSpec, pin_memory: bool, warning: ThreadWarning | None, lifetime: Lifetime, pacer: Pacer
     ) -> None:
         self._reader = spec.start_in_loop()
+        self._has_indices = not isinstance(spec.dataset, IterableDataset)
         self._pacer = pacer
         self._stopwatch = Stopwatch()
         # Closing the fetcher only leaves the Go process idle. Closing the loader stops it.
@@ -91,7 +94,11 @@ class InLoopFetcher:
         return pin(result.batch) if self._pin_memory else result.batch
 
     def error(self, failure: Failure, worker: int) -> BaseException:
-        """Return the exception that PyTorch would raise."""
+        """Return the exception that PyTorch would raise. A note names the rows, and leaves str(error) unchanged."""
+        notes = getattr(failure.error, "__notes__", [])
+        if self._has_indices and failure.note() not in notes:
+            with suppress(AttributeError):  # notes require Python 3.11, and an exception may be immutable
+                failure.error.add_note(failure.note())
         return failure.error
 
     def abort(self) -> None:
@@ -118,7 +125,7 @@ def new_fetcher(
 
         return remote_fetcher(loader, spec, pin_memory, position)
     fetcher_class = AutoWorkerFetcher if pacer.settings.auto else WorkerFetcher
-    return fetcher_class(loader, spec, pin_memory, pacer)
+    return fetcher_class(loader, spec, pin_memory, position)
 
 
 def _end_idle_when_loader_closes(lifetime: Lifetime) -> None:

@@ -24,4 +24,4 @@ def remote_fetcher(loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, posi
             ) from None
         position.warn_once(ignored_because(str(reason)))
         pacer.begin(pacer.settings._replace(executor=None))
-    return WorkerFetcher(loader, spec, pin_memory, pacer, pool)
+    return WorkerFetcher(loader, spec, pin_memory, position, pool)

@@ -24,18 +24,30 @@ from dataclasses import replace
 from typing import Any
 
 from torch._utils import ExceptionWrapper
+from torch.utils.data import IterableDataset
 
 from ..._base.hints import Collated
 from ..._base.system import is_unix, spawn_by_default
 from ..._batches.device import pin, pin_thread
 from ..._imaging.report import SharedVerdicts
-from ..._pace.pacer import Pacer
+from ..._workers.copying import copy_indices
+from ..._workers.diagnostics import Diagnostics
 from ..._workers.errors import Failure
+from ..._workers.inherited_files import InheritedFiles
 from ..._workers.pool import Pool
 from ..reading.reader_spec import ReaderSpec, ReaderTask, Result
-from ..state.sampler_stack import TorchLoader
+from ..seeding.batch_seeds import BatchTask
+from ..state.allowed_rows import AllowedRows, allowed_rows
+from ..state.sampler_stack import SamplerStack, TorchLoader
+from ..tracking.position import Position
 from .iteration import Iteration
+from .restarting_pool import RESTARTABLE_EXITS, RestartingPool
 from .torch_pool import TorchPool
+
+_RESTART_ADVICE = (
+    " To replace such a worker and continue, pass restart_workers=True to shardfeed.DataLoader, or set "
+    "SHARDFEED_RESTART_WORKERS=1."
+)
 
 
 class WorkerFetcher:
@@ -45,12 +57,15 @@ class WorkerFetcher:
     """
 
     def __init__(
-        self, loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, pacer: Pacer, pool: Pool | None = None
+        self, loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, position: Position, pool: Pool | None = None
     ) -> None:
         self._num_workers = loader.num_workers
         self._in_order = getattr(loader, "in_order", True)
         self._timeout = loader.timeout
-        self._pacer = pacer
+        self._recovery = spec.recovery
+        self._restart_advice = _RESTART_ADVICE if spec.recovery.suggests_restarts else ""
+        self._changed_allowed_rows: AllowedRows | None = None  # see update_allowed_rows
+        self._pacer = pacer = position.times.pacer
         self._settings = pacer.settings
         self._iteration: Iteration  # set by begin
         self._turn = 0  # the worker that gets the next task
@@ -62,7 +77,7 @@ class WorkerFetcher:
         if pool is not None:
             self._pool = pool
         elif is_unix():
-            self._pool = _start_pool(context, spec, Pool(loader.timeout, pacer))
+            self._pool = _start_pool(context, spec, _new_pool(loader, spec, position))
         else:
             self._pool = TorchPool(loader, spec, pacer)
         self._processes = self._pool.processes()
@@ -74,6 +89,12 @@ class WorkerFetcher:
         """The running worker processes or, after shutdown, the last ones that were running."""
         self._processes = self._pool.processes() or self._processes
         return self._processes
+
+    def update_allowed_rows(self, loader: TorchLoader) -> None:
+        """Send the sampler's rows with each task, if they have changed since these persistent workers started."""
+        if self._recovery.skip_bad:
+            allowed = allowed_rows(loader)
+            self._changed_allowed_rows = None if allowed == self._recovery.allowed_rows else allowed
 
     def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
         """Give each worker a task, and wait for all."""
@@ -156,7 +177,7 @@ class WorkerFetcher:
         workers = [(self._turn + k) % self._num_workers for k in range(self._num_workers)]
         # A worker is live until its copy of an IterableDataset is exhausted.
         live = [worker for worker in workers if self._iteration.is_live(worker)]
-        task = self._iteration.task() if live else None
+        task = self._next_task() if live else None
         if task is None:
             self._pool.return_loans()
             return
@@ -164,6 +185,14 @@ class WorkerFetcher:
         ticket = self._pool.submit(task, worker)
         self._in_flight[ticket] = task, worker
         self._turn = worker + 1
+
+    def _next_task(self) -> ReaderTask:
+        """Return the iteration's next task, or None. Its indices are a copy, so that a later error can list them."""
+        task = self._iteration.task()
+        if type(task) is not BatchTask:
+            return task
+        indices = copy_indices(task.indices)
+        return BatchTask(task.number, indices, task.checksum, task.key, allowed_rows=self._changed_allowed_rows)
 
     def _count_in_flight(self, worker: int) -> int:
         return sum(worker == other for _, other in self._in_flight.values())
@@ -198,14 +227,17 @@ class WorkerFetcher:
         try:
             arrived = self._pool.wait(tickets)
         except RuntimeError as error:
-            dead = ", ".join(str(process.pid) for process in self.processes if not process.is_alive())
+            exit_codes = {process.pid: process.exitcode for process in self.processes if not process.is_alive()}
             self._pool.abort()
             self.close()
-            if dead:
-                raise RuntimeError(f"DataLoader worker (pid(s) {dead}) exited unexpectedly. {error}") from None
-            raise
+            if not exit_codes:
+                raise
+            pids = ", ".join(map(str, exit_codes))
+            advice = self._restart_advice if RESTARTABLE_EXITS.issuperset(exit_codes.values()) else ""
+            raise RuntimeError(f"DataLoader worker (pid(s) {pids}) exited unexpectedly. {error}{advice}") from None
         if not arrived:
-            raise RuntimeError(f"DataLoader timed out after {self._timeout} seconds. {self._pool.hanging(oldest)}")
+            problem = self._pool.hanging(oldest)
+            raise RuntimeError(f"DataLoader timed out after {self._timeout} seconds. {problem}{self._restart_advice}")
 
     def _discard_tasks(self) -> None:
         """Discard all outstanding tasks and results."""
@@ -223,9 +255,9 @@ class AutoWorkerFetcher(WorkerFetcher):
     assigned to worker 0. The Dataset is always map-style, so any worker can run any task.
     """
 
-    def __init__(self, loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, pacer: Pacer) -> None:
+    def __init__(self, loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, position: Position) -> None:
         self._queued: deque[ReaderTask] = deque()  # tasks not yet submitted to the pool
-        super().__init__(loader, spec, pin_memory, pacer)
+        super().__init__(loader, spec, pin_memory, position)
 
     def next(self) -> Result | None:
         """Add as many workers and tasks as the pacer now allows, and then return the next result."""
@@ -236,7 +268,7 @@ class AutoWorkerFetcher(WorkerFetcher):
 
     def _submit(self) -> None:
         """Queue the iteration's next task."""
-        task = self._iteration.task()
+        task = self._next_task()
         self._pacer.note_batches(self._iteration.record.drawn, is_all=task is None)
         if task is None:
             self._pool.return_loans()
@@ -255,6 +287,19 @@ class AutoWorkerFetcher(WorkerFetcher):
     def _discard_tasks(self) -> None:
         super()._discard_tasks()
         self._queued.clear()
+
+
+def _new_pool(loader: TorchLoader, spec: ReaderSpec, position: Position) -> Pool:
+    """Return a pool for local workers, which has not been started."""
+    # The workers of an IterableDataset may share a file's position on purpose, to divide its rows among them.
+    is_iterable = isinstance(spec.dataset, IterableDataset)
+    files = None if is_iterable else InheritedFiles([spec.dataset, spec.collate_fn], position.warned)
+    has_process_group = spec.world_size > 1
+    rank = spec.rank if has_process_group else SamplerStack.of(loader).rank() or 0
+    diagnostics = Diagnostics(rank, spec.dataset, files)
+    if spec.recovery.restarts_workers:
+        return RestartingPool(loader.timeout, position.times, diagnostics, spec.recovery)
+    return Pool(loader.timeout, position.times.pacer, diagnostics=diagnostics)
 
 
 def _start_pool(context: Any, spec: ReaderSpec, pool: Pool) -> Pool:

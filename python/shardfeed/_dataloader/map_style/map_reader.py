@@ -16,10 +16,12 @@ from ..._data.holdout import Holdout
 from ..._deferred import Recorder
 from ..._imaging import NativeRunner, Report
 from ..._random.seeds import keeping_sample_seed, keeping_seeds
-from ..._workers.context import CURRENT_ROW, NO_ROW, WorkerContext
+from ..._workers.context import CURRENT_OFFSET, CURRENT_ROW, WorkerContext, clear_row
 from ..._workers.errors import Failure
 from ..._workers.generators import GeneratorWatch
 from ..._workers.read_ahead.scheduler import Scheduler
+from ..._workers.row_names import current_index, describe_row, describe_task
+from ..reading.bad_rows import BadRows
 from ..reading.batch_builders import builder_for, rows_of
 from ..reading.collating import collation_for
 from ..reading.reader_spec import ReaderSpec, Result
@@ -80,6 +82,7 @@ class MapReader:
         if is_new_iteration:
             self._builder.begin_iteration()
         self.seeder.begin_batch(task)
+        skipped = None
         try:
             self.read_ahead.begin_batch(task)
             if generators is not None:
@@ -87,23 +90,35 @@ class MapReader:
             if self._seeds_whole_batch:
                 self.seeder.seed(batch_seed_text(task))
             with self._recorder.batch(self._size_of(task)), self._holdout:
-                batch = self._builder.build(task)
+                if self._spec.recovery.skip_bad:
+                    bad_rows = BadRows(self._spec, task, context.status, self.seeder, self.read_ahead)
+                    batch = self._builder.build_skipping(task, bad_rows)
+                    skipped = bad_rows.skipped
+                else:
+                    batch = self._builder.build(task)
             first_random_batch = self.seeder.end_batch(task, batch)
         except Exception as error:
-            row = context.status[CURRENT_ROW]  # the row that was being read, if the builder has published one
-            where = task.describe() if row == NO_ROW else f"row {row}"
-            return Result(failure=Failure(error, where), native=self._recorder.report())
+            return Result(failure=self._failure_of(error, task), native=self._recorder.report())
         finally:
             read_ahead = self.read_ahead.end_batch()  # goes into the Result below
             augmenters.release()
-            context.status[CURRENT_ROW] = NO_ROW
+            clear_row(context.status)
             context.stacker.partial_stacks.clear()
         if generators is not None:
             generators.look()  # sets generators.unseeded if the batch used a generator that we do not seed
         unseeded = "" if generators is None else generators.unseeded
         seconds = perf_counter() - began
         # The two Nones are the fields `failure` and `mark`. Positional arguments are faster than keywords.
-        return Result(batch, None, seconds, unseeded, None, self._recorder.report(), first_random_batch, read_ahead)
+        result = Result(batch, None, seconds, unseeded, None, self._recorder.report(), first_random_batch, read_ahead)
+        return result._replace(skipped=skipped) if skipped else result
+
+    def _failure_of(self, error: Exception, task: BatchTask) -> Failure:
+        """Attribute an error to the row that was being read, or to the whole batch if no row was published."""
+        if isinstance(error, Failure):
+            return error
+        status, dataset = self._context.status, self._spec.dataset
+        row = current_index(status[CURRENT_ROW], status[CURRENT_OFFSET], task)
+        return Failure(error, describe_task(task, dataset) if row is None else describe_row(row, dataset))
 
     def _size_of(self, task: BatchTask) -> int:
         """Return the number of samples, for the statistics. A batch sampler may yield anything."""

@@ -16,10 +16,13 @@ from torch.utils.data import Subset
 from torch.utils.data._utils import fetch
 
 from ..._base.hints import Collated, Index, Sample, UserDataset
+from ..._data.blame import is_bad_row
 from ..._imaging import NativeRunner
 from ..._random.seeds import torch_seed
-from ..._workers.context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, row_in_status
+from ..._workers.context import CURRENT_OFFSET, CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, clear_row, row_in_status
+from ..._workers.errors import Failure
 from ..seeding.batch_seeds import TORCH_MASK, BatchTask, Seeder, batch_seed_text, sample_seed_text
+from .bad_rows import BadRows
 from .collating import Collation
 from .image_arrays import ImageArrayReader, uses_array_reader
 from .image_folder import FolderSamples, ImageFolderReader, has_image_folder
@@ -41,8 +44,9 @@ def builder_for(
 class BatchBuilder:
     """Builds batches in Python, either with PyTorch's fetcher or with our own loop over the rows.
 
-    Our loop has two uses. For an ImageFolder, it seeds each sample. In a worker, it publishes the current row for error
-    messages, and copies large arrays into the batch as soon as they are read.
+    Our loop has three uses. For an ImageFolder, it seeds each sample. In a worker, it publishes the current row for
+    error messages, and copies large arrays into the batch as soon as they are read. With skip_bad, it replaces bad
+    rows.
     """
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, seeder: Seeder, collation: Collation) -> None:
@@ -54,7 +58,9 @@ class BatchBuilder:
         self._fetcher: Any = fetch._MapDatasetFetcher(spec.dataset, spec.batched, self._collate, spec.drop_last)
         may_loop = spec.batched and _torch_reads_by_row(spec.dataset)  # our loop must call the Dataset as PyTorch does
         self.seeds_samples = may_loop and has_image_folder(spec.dataset)  # if not, the caller seeds the whole batch
-        self._uses_own_loop = self.seeds_samples or (may_loop and context.workers > 0)
+        needs_single_rows = context.workers > 0 or spec.recovery.skip_bad > 0
+        self._uses_own_loop = self.seeds_samples or (may_loop and needs_single_rows)
+        self._bad_rows: BadRows | None = None  # set during build_skipping
 
     def begin_iteration(self) -> None:
         """Prepare for an iteration. Only the subclasses have anything to do."""
@@ -65,6 +71,45 @@ class BatchBuilder:
             return self._build_by_row(task, list(task.indices), from_go=None)
         return self._fetcher.fetch(task.indices)
 
+    def build_skipping(self, task: BatchTask, bad_rows: BadRows) -> Collated:
+        """Read and collate a batch, and replace its bad rows."""
+        if not self._uses_own_loop:
+            return self._collate(self._read_all_skipping(task, bad_rows))
+        self._bad_rows = bad_rows
+        try:
+            if task.fatal_rows:  # a subclass would pass those rows to Go, and then to the user's transforms
+                return self._build_by_row(task, list(task.indices), from_go=None)
+            return self.build(task)
+        except Failure:
+            raise
+        except Exception as error:
+            was_loading_row = self._context.status[CURRENT_OFFSET] != NO_ROW
+            if not was_loading_row or not is_bad_row(error):
+                raise
+            # A Python transform has failed on an image from Go. Start over without Go, so that the row is replaced.
+            self._context.stacker.partial_stacks.clear()
+            self._seeder.seed(batch_seed_text(task))
+            return self._build_by_row(task, list(task.indices), from_go=None)
+        finally:
+            self._bad_rows = None
+
+    def _read_all_skipping(self, task: BatchTask, bad_rows: BadRows) -> Any:
+        """Call __getitems__. If it fails, find and replace the bad rows one at a time, and call it again."""
+        getitems = self._spec.dataset.__getitems__
+        rows = list(task.indices)
+        if not task.fatal_rows:
+            try:
+                return getitems(task.indices)
+            except BaseException as error:
+                if not is_bad_row(error):
+                    raise
+        for offset, row in enumerate(rows):
+            self._begin_sample(task, offset, row)
+            rows[offset], _ = bad_rows.read(offset, row, lambda index: getitems([index]))
+        clear_row(self._context.status)
+        self._seeder.seed(batch_seed_text(task))
+        return getitems(rows)
+
     def _build_by_row(self, task: BatchTask, rows: list[Index], from_go: FolderSamples | None) -> Collated:
         """Build a batch one sample at a time. The Dataset is called for the samples that are not in `from_go`."""
         stacker = self._context.stacker
@@ -74,8 +119,10 @@ class BatchBuilder:
             self._begin_sample(task, offset, row)
             if from_go is not None and from_go.native.has(offset):
                 sample = from_go.sample(offset)
+            elif self._bad_rows is None:  # the common case, in which the call of _read_sample would be noticeable
+                sample = self._call_dataset(row)
             else:
-                sample = self._read_sample(row)
+                sample = self._read_sample(offset, row)
             if stacks_early:  # copy the sample's large arrays into the batch now
                 sample = stacker.stack_early(sample, offset, len(rows))
                 stacks_early = bool(stacker.partial_stacks)  # stop trying if the sample had no large arrays
@@ -89,18 +136,25 @@ class BatchBuilder:
         if status[MUST_EXIT]:
             raise SystemExit
         status[CURRENT_ROW] = row_in_status(row)
+        status[CURRENT_OFFSET] = offset
         if self.seeds_samples:
             self._seeder.seed(sample_seed_text(task, offset, row))
 
-    def _read_sample(self, row: Index) -> Sample:
-        """Read one sample by calling the Dataset."""
+    def _read_sample(self, offset: int, row: Index) -> Sample:
+        """Read one sample in Python. With skip_bad, this may return the sample of a replacement."""
+        if self._bad_rows is None:
+            return self._call_dataset(row)
+        _, sample = self._bad_rows.read(offset, row, self._call_dataset)
+        return sample
+
+    def _call_dataset(self, row: Index) -> Sample:
         dataset = self._spec.dataset
         getitems = getattr(dataset, "__getitems__", None)  # PyTorch prefers this method, which Subset defines
         return getitems([row])[0] if getitems else dataset[row]
 
     def _end_samples(self, task: BatchTask) -> None:
         """Prepare for collate_fn: no row is being read any more, and the batch's seed applies."""
-        self._context.status[CURRENT_ROW] = NO_ROW
+        clear_row(self._context.status)
         if self.seeds_samples:
             self._seeder.seed(batch_seed_text(task))
 
@@ -176,7 +230,7 @@ class _FolderBatchBuilder(BatchBuilder):
                 targets.append(from_go.target(offset, begin))
                 continue
             begin(offset)
-            sample = self._read_sample(row)
+            sample = self._read_sample(offset, row)
             # Copy the image now: the Dataset may use its memory again for the next row.
             fits = type(sample) is tuple and len(sample) == 2 and native.put(offset, sample[0])
             if fits:
@@ -211,7 +265,7 @@ class _ArrayBatchBuilder(BatchBuilder):
             self._begin_sample(task, offset, rows[offset])
 
         def read_in_python(offset: int) -> Sample:
-            return self._read_sample(rows[offset]) if batched else self._spec.dataset[rows[offset]]
+            return self._read_sample(offset, rows[offset]) if batched else self._spec.dataset[rows[offset]]
 
         may_stack = self._collation.may_bypass  # whether Go may stack the images in place of collate_fn
         samples = self._images.read(rows, may_stack, begin_sample, read_in_python)

@@ -21,13 +21,14 @@ from torch.utils.data._utils import collate, worker
 from ..._base.hints import Collated, Collator, UserDataset, WorkerInit
 from ..._data.bad_rows import ALL
 from ..._imaging import NativeRunner, Report, Settings
-from ..._workers.context import WorkerContext, prepare_worker
+from ..._workers.context import CONTROL_BATCH_BUILT, Status, WorkerContext, prepare_worker
 from ..._workers.errors import Failure
 from ..._workers.generators import GeneratorWatch
 from ..._workers.init_generators import InitGenerators, Reseeding
 from ..._workers.read_ahead.report import ReadAheadReport
 from ..._workers.read_ahead.scheduler import Scheduler
 from ..seeding.first_batch import FirstBatch
+from ..state.allowed_rows import AllowedRows
 from ..state.record import Mark
 from .collating import stacking
 from .tensor_dataset import is_tensor_dataset
@@ -47,6 +48,16 @@ class Result(NamedTuple):
     first: FirstBatch | None = None  # describes an iteration's first random batch, to detect repeated augmentation
     read_ahead: ReadAheadReport | None = None
     used_new_seeds: bool = False  # whether the batch used a generator from worker_init_fn that we reseeded
+    skipped: dict[int | str, Failure] | None = None  # the rows that skip_bad has replaced
+
+
+class Recovery(NamedTuple):
+    """How a loader's readers and workers deal with failures. recovery.py derives this from the loader's arguments."""
+
+    restarts_workers: bool = False
+    suggests_restarts: bool = False  # whether restart_workers is off, although the loader could use it
+    skip_bad: int = 0
+    allowed_rows: AllowedRows = AllowedRows()  # the rows that may replace a bad row
 
 
 class Reader(Protocol):
@@ -79,6 +90,7 @@ class ReaderSpec:
     torch_seeds: bool = False  # whether to seed only as PyTorch does
     compares: bool = False  # whether to fill in Result.first, which seed_warnings.py compares between iterations
     reseeding: Reseeding = Reseeding()  # when to reseed the generators that worker_init_fn has seeded
+    recovery: Recovery = Recovery()
 
     def start(self, context: WorkerContext) -> Callable[[ReaderTask], Result]:
         """Prepare a worker as PyTorch does, and return the function that does its tasks."""
@@ -108,7 +120,8 @@ class ReaderSpec:
             to_reseed=to_reseed,
         )
         reader = self._create_reader(context, generator_watch)
-        return reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
+        read = reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
+        return partial(_read_after_control_batch, read, context.status) if self.recovery.restarts_workers else read
 
     def start_in_loop(self) -> Reader:
         """Return a reader that runs in the main process, as part of the training loop."""
@@ -147,6 +160,15 @@ def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: Reader
     result = reader(task)
     used_new_seeds = to_reseed.end_batch()
     return result._replace(used_new_seeds=True) if used_new_seeds else result
+
+
+def _read_after_control_batch(read: Callable[[ReaderTask], Result], status: Status, task: ReaderTask) -> Result:
+    """Run a map-style task. If it has suspect rows, first try it without them, as restarting_pool.py explains."""
+    status[CONTROL_BATCH_BUILT] = False
+    if task.suspect_rows:
+        without_suspects = task._replace(fatal_rows=task.fatal_rows + task.suspect_rows)
+        status[CONTROL_BATCH_BUILT] = read(without_suspects).failure is None
+    return read(task)
 
 
 def _seed_all_devices(seed: int) -> None:

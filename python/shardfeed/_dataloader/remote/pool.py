@@ -128,6 +128,9 @@ class RelayPool(Pool):
         """Return a task's Result, or None. A failure of the executor stays here until its batch is waited for."""
         return super().take(ticket) if isinstance(self._results.get(ticket), Result) else None
 
+    def _check_stalls(self, awaited_ticket: int) -> None:
+        """Do nothing, because the relay loads no rows. wait warns about a silent cluster instead."""
+
     def hanging(self, ticket: int) -> str:
         if not self._threads[0]:
             return f"The Dask cluster at {self._address} has no workers, or cannot be reached. Check that it runs."

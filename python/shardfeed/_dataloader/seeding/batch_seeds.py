@@ -26,6 +26,8 @@ workers, and REPEAT is 0. The other parts are:
   - CHECKSUM is the CRC-32 of the batch's indices as int64. fingerprint.py has the rule for other indices.
   - POSITION counts from 0 in the batch.
   - ROW is the index that the sampler yielded, or -1 if that index is neither an integer nor a tensor.
+
+With skip_bad, the second string also reseeds the generators before a replacement is read. ROW is then the replacement.
 """
 
 from __future__ import annotations
@@ -36,8 +38,10 @@ from typing import NamedTuple
 import torch
 
 from ..._base.hints import Collated, Index
+from ..._base.indices import format_rows, index_list
 from ..._random.seeds import sample_seed, seed_from, set_sample_seed
 from ..._random.threads import owns_generators
+from ..state.allowed_rows import AllowedRows
 from ..state.fingerprint import LOW_BITS
 from . import augmenters
 from .first_batch import FirstBatch, FirstBatchFinder
@@ -53,9 +57,14 @@ class BatchTask(NamedTuple):
     checksum: int  # the checksum of the indices
     key: str  # "ROOT EPOCH REPEAT SHARD BATCH", from which the seeds are derived
 
+    # The remaining fields are used only with skip_bad. restarting_pool.py defines suspect and fatal rows.
+    suspect_rows: tuple[Index, ...] = ()
+    fatal_rows: tuple[Index, ...] = ()
+    allowed_rows: AllowedRows | None = None  # set if the sampler's rows have changed since the workers started
+
     def describe(self) -> str:
-        """Name the batch, for an error."""
-        return f"batch {self.number}"
+        """Name the batch and its rows, for an error."""
+        return f"batch {self.number}, with the {format_rows(index_list(self.indices))}"
 
 
 def batch_key(root: int, epoch: int, repeat: int, shard: str, batch: int) -> str:

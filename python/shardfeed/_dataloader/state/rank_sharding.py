@@ -41,7 +41,7 @@ from .sampler_stack import SamplerStack
 # Known implementations of __iter__, each named by its top-level package and its class.
 BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler", "shardfeed.EagerBatchSampler"}
 # Accelerate's BatchSamplerShard. Its base class is listed too, because iterates_as checks the whole class hierarchy.
-_BATCH_SAMPLER_SHARD = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
+BATCH_SAMPLER_SHARD = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
 # Samplers whose indices are always integers. A wrapper, in contrast, yields whatever the sampler inside it does.
 _YIELDING_INTEGERS = {
     "torch.DistributedSampler",
@@ -74,7 +74,7 @@ def _share_and_row_sampler(samplers: SamplerStack, world_size: int) -> tuple[Sha
                 return _distributed_share(sampler, size, bool(outer.drop_last)), sampler
             if world_size == 1 and samplers.rank() is None:  # no sampler has a rank, so none shards
                 return Share(kind="all", rank=0, ranks=1, global_batch=size, drop_last=bool(outer.drop_last)), sampler
-        elif iterates_as(outer, _BATCH_SAMPLER_SHARD) and iterates_as(outer.batch_sampler, BATCHING):
+        elif iterates_as(outer, BATCH_SAMPLER_SHARD) and iterates_as(outer.batch_sampler, BATCHING):
             return _accelerate_share(outer), outer.batch_sampler.sampler
     return Share("unknown"), None
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..._base.warning import ResumeWarning, warn
 from ..._frameworks import resumes
@@ -46,6 +46,13 @@ _STATE_PROBLEM = "state problem"  # the warn_once key shared by all warnings abo
 _SHUFFLE_ADVICE = " If this is too slow, shuffle the data before you store it, and remove the call to shuffle()."
 
 
+class RecoveryOptions(NamedTuple):
+    """The DataLoader's arguments of the same names."""
+
+    restart_workers: bool | None = None  # None leaves the decision to SHARDFEED_RESTART_WORKERS
+    skip_bad: int = 0
+
+
 class Position:
     """Everything that shardfeed stores for one DataLoader: its records, statistics and issued warnings.
 
@@ -57,9 +64,10 @@ class Position:
         # A pending TorchdataState is converted to a Record when the next iteration starts.
         self.pending: Record | TorchdataState | None = None
         self.iterations = IterationTracker()
-        self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
+        self.warned: set[str] = set()  # the keys of the warnings that warn_once has issued
         self._at_last_batch: Snapshot | None = None  # the generators of the latest state with Expect.RUNS_TO_END
 
+        self.recovery_options = RecoveryOptions()
         self.is_in_framework = False  # whether a framework keeps its own count of steps
         self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
         self.tracking_advice = ""  # while the loader falls back to PyTorch's iterator, advice on avoiding that
@@ -102,16 +110,17 @@ class Position:
         """Record that a framework runs a copy of this loader, which has the state from now on."""
         self.rebuilt = rebuilt
 
-    def share_statistics(self, original: Position) -> None:
-        """Count this loader's iterations in the statistics of the loader that it is a copy of."""
+    def note_copy_of(self, original: Position) -> None:
+        """Give a framework's copy of a loader the original's options, and count its batches in the same statistics."""
+        self.recovery_options = original.recovery_options
         self.times = original.times
 
     def warn_once(self, message: str, category: type[UserWarning] = UserWarning, key: str = "") -> None:
         """Warn, unless this loader has already issued a warning with the same key, which defaults to the message."""
         key = key or message
-        if key not in self._warnings:
+        if key not in self.warned:
             warn(message, category)  # a warning that is raised as an error is raised again next time
-            self._warnings.add(key)
+            self.warned.add(key)
 
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""

@@ -1,0 +1,90 @@
+"""Replace the bad rows of a DataLoader's batch, for skip_bad.
+
+A replacement and its seed depend only on the batch and on the sampler's rows, never on the bad rows of earlier batches.
+A resumed run therefore makes the same replacements without any saved state.
+
+A row is an index from the sampler, and its offset is its place in the batch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from ..._base.hints import Index, Sample
+from ..._base.indices import row_key
+from ..._data.bad_rows import rows_after
+from ..._data.blame import is_bad_row
+from ..._workers.context import CURRENT_OFFSET, CURRENT_ROW, Status, row_in_status
+from ..._workers.read_ahead.scheduler import Scheduler
+from ..._workers.skipping import Skipper
+from ..seeding.batch_seeds import BatchTask, Seeder, sample_seed_text
+from .reader_spec import ReaderSpec
+
+NO_ROW_IN_BATCH = (
+    "a custom sampler's row is only replaced by another row of the same batch, and this batch has no readable one"
+)
+
+
+class BadRows(Skipper):
+    """Reads the rows of one task, and replaces those that fail."""
+
+    def __init__(
+        self, spec: ReaderSpec, task: BatchTask, status: Status, seeder: Seeder, read_ahead: Scheduler
+    ) -> None:
+        super().__init__(spec.recovery.skip_bad, spec.dataset)
+        self._allowed = task.allowed_rows or spec.recovery.allowed_rows
+        self._task = task
+        self._fatal_keys = set(map(row_key, task.fatal_rows))
+        self._status = status
+        self._seeder = seeder
+        self._read_ahead = read_ahead
+
+    def read(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> tuple[Index, Sample]:
+        """Return a row and its sample, or else those of its replacement. Raise a Failure if it cannot be skipped."""
+        try:
+            return row, self._read_original(offset, row, call_dataset)
+        except BaseException as error:
+            failure = self._failure_or_raise(row, error)
+        load = partial(self._read_reseeded, offset, call_dataset)
+        return self._first_replacement(row, failure, self._candidates(offset, row), load)
+
+    def _read_original(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> Sample:
+        """Read the sampler's own row. Try again without read_ahead's threads if they may have caused an error."""
+        self._raise_if_fatal(row)
+        try:
+            return call_dataset(row)
+        except Exception as error:
+            if not self._read_ahead.has_served(row) or not is_bad_row(error):
+                raise
+            with self._read_ahead.retrying_alone(error):
+                _, sample = self._read_reseeded(offset, call_dataset, row)
+            return sample
+
+    def _read_reseeded(self, offset: int, call_dataset: Callable[[Index], Sample], row: Index) -> tuple[Index, Sample]:
+        """Read a row with a new seed, so that the batch doesn't depend on how far the failed call had come."""
+        self._raise_if_fatal(row)
+        self._status[CURRENT_ROW] = row_in_status(row)
+        self._seeder.seed(sample_seed_text(self._task, offset, row_key(row)))
+        return row, call_dataset(row)
+
+    def _raise_if_fatal(self, row: Index) -> None:
+        if self._fatal_keys and row_key(row) in self._fatal_keys:
+            raise RuntimeError("Two workers have crashed or hung while loading this row.")
+
+    def _candidates(self, offset: int, row: Index) -> Iterator[Index]:
+        """Yield the rows that may replace a bad row, the best first."""
+        length, bitmap = self._allowed
+        if bitmap is not None:
+            zero = row * 0  # keeps the index's type, since a Dataset may expect a NumPy integer or a tensor
+            yield from (zero + other for other in rows_after(int(row), length, bitmap))
+            return
+        # A custom sampler may hold out rows or group them by shape, so stay within its batch.
+        rows = list(self._task.indices)
+        for other in [*range(offset + 1, len(rows)), *range(offset)]:
+            if row_key(rows[other]) != row_key(row):
+                self._status[CURRENT_OFFSET] = other  # identifies an index that is not an integer, after a crash
+                yield rows[other]
+
+    def _why_no_replacement(self) -> str:
+        return NO_ROW_IN_BATCH if self._allowed.bitmap is None else super()._why_no_replacement()

@@ -1,0 +1,47 @@
+"""Find the rows that a DataLoader's sampler may yield. Only these rows may replace a bad row."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from ..._running.samplers import known_rows
+from .fingerprint import rows_in
+from .rank_sharding import BATCH_SAMPLER_SHARD, BATCHING, iterates_as
+from .sampler_stack import SamplerStack, TorchLoader
+
+# The samplers that shuffle the indices of their data_source, named as in rank_sharding.py.
+_RANDOM_SAMPLERS = {
+    "torch.RandomSampler",
+    "torchdata.RandomSampler",
+    "accelerate.SeedableRandomSampler",
+    "shardfeed.EagerRandomSampler",
+}
+
+
+class AllowedRows(NamedTuple):
+    length: int = 0  # the length of the Dataset
+    bitmap: bytes | None = None  # as in _data/bad_rows.py, or None for a custom sampler, whose rows are unknown
+
+
+def allowed_rows(loader: TorchLoader) -> AllowedRows:
+    """Return the rows that the loader's sampler may currently yield on any rank."""
+    batch_sampler = SamplerStack.of(loader).outer
+    is_sharded_by_accelerate = iterates_as(batch_sampler, BATCH_SAMPLER_SHARD) and not iterates_as(
+        batch_sampler, BATCHING
+    )
+    if is_sharded_by_accelerate:
+        batch_sampler = batch_sampler.batch_sampler
+    length = rows_in(loader.dataset)
+    if not length or not iterates_as(batch_sampler, BATCHING):
+        return AllowedRows()
+    return AllowedRows(length, _bitmap_of(batch_sampler.sampler, length))
+
+
+def _bitmap_of(sampler: Any, length: int) -> bytes | None:
+    if iterates_as(sampler, _RANDOM_SAMPLERS):
+        return known_rows(range(len(sampler.data_source)), length)
+    if iterates_as(sampler, {"torch.DistributedSampler", "torchdata.StatefulDistributedSampler"}):
+        return known_rows(range(len(sampler.dataset)), length)
+    if hasattr(sampler, "set_epoch"):  # a subclass of PyTorch's samplers may choose other rows for each epoch
+        return None
+    return known_rows(sampler, length)

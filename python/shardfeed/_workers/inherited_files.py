@@ -1,0 +1,92 @@
+"""Warn if forked workers read a file that the user's code had opened before the fork.
+
+All forks share one position in such a file, so one worker's seek can redirect another worker's read. We cannot simply
+reopen the file in each worker, because a Dataset that reads it sequentially would then repeat its rows.
+
+Watching the position would not show which process has moved it, and would miss a read that ends where the last one
+did. Instead, a worker intercepts its own first read or seek on the raw file object, through which buffered files, text
+files and archives read. os.pread and mmap ignore the position, and do not go through that object.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import stat
+import weakref
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, NamedTuple
+
+from .._base.warning import warn
+from .context import MOVED_FILE, Status, WorkerContext, WorkerSpec
+from .reach import reachable
+
+_WARNING = (
+    "The loader may return wrong rows, because its workers read from the file %r, which was opened before they were "
+    "forked. All processes share one position in that file. Open the file in each worker instead: either in "
+    "worker_init_fn, or in __getitem__ whenever os.getpid() has changed. Reading with os.pread is safe too."
+)
+_READ_METHODS = "read", "readall", "readinto"
+
+
+class InheritedFiles:
+    """The readable files that are reachable from `code`, such as a Dataset and a collator.
+
+    `warned` is the loader's set of issued warnings, which limits this warning to one for all of the loader's Pools.
+    """
+
+    def __init__(self, code: Iterable[object], warned: set[str]) -> None:
+        self._warned = warned
+        files = [] if _WARNING in warned else list(filter(_is_open_for_reading, reachable(code)))
+        self._files = [weakref.ref(file) for file in files]  # a file must still close when the program drops it
+        self._names = [str(file.name) for file in files]
+
+    def __bool__(self) -> bool:
+        """Report whether a warning may still be needed."""
+        return bool(self._files) and _WARNING not in self._warned
+
+    def watched_by(self, spec: WorkerSpec) -> WorkerSpec:
+        """Return a spec for forked workers, which record in their status if they use one of the files."""
+        return _WatchingSpec(spec, self._files)
+
+    def warn_if_moved(self, status: Status) -> None:
+        """Warn if the worker with this status has moved a file's position."""
+        if status[MOVED_FILE] and _WARNING not in self._warned:
+            warn(_WARNING % self._names[status[MOVED_FILE] - 1])
+            self._warned.add(_WARNING)
+
+
+def _is_open_for_reading(value: Any) -> bool:
+    if type(value) is not io.FileIO:
+        return False
+    try:
+        return value.readable() and stat.S_ISREG(os.fstat(value.fileno()).st_mode)
+    except (ValueError, OSError):  # the file or its descriptor is closed
+        return False
+
+
+class _WatchingSpec(NamedTuple):
+    spec: WorkerSpec
+    files: list[weakref.ref[io.FileIO]]
+
+    def start(self, context: WorkerContext) -> Callable[[Any], object]:
+        for number, reference in enumerate(self.files, start=1):
+            _intercept_first_use(reference, context.status, number)
+        return self.spec.start(context)
+
+
+def _intercept_first_use(reference: weakref.ref[io.FileIO], status: Status, number: int) -> None:
+    """Shadow each method that moves a file's position with one that sets MOVED_FILE, and then removes itself."""
+
+    def first_call(method: str, *arguments: object) -> object:
+        status[MOVED_FILE] = number
+        vars(reference()).pop(method, None)
+        return getattr(reference(), method)(*arguments)
+
+    file = reference()
+    if file is None or file.closed:
+        return
+    # Writing to a buffered file also seeks, so only reads count for a file that may be a log.
+    for method in _READ_METHODS if file.writable() else (*_READ_METHODS, "seek"):
+        vars(file).setdefault(method, partial(first_call, method))

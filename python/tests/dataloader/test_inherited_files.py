@@ -1,0 +1,93 @@
+"""Both loaders warn if forked workers read through a file position that they share."""
+
+import contextlib
+import os
+import zipfile
+
+import numpy
+import pytest
+
+pytest.importorskip("torch")
+from torch.utils import data
+
+from faults import faulty_decoder
+from shardfeed import DataLoader, Loader
+from warned import does_not_warn, warns_once
+
+pytestmark = pytest.mark.parametrize("kind", [DataLoader, Loader])
+
+
+class Records(data.Dataset):
+    def __init__(self, file, read):
+        self.file, self.read = file, read
+
+    def __len__(self):
+        return 8
+
+    def __getitem__(self, index):
+        return self.read(self.file, index)
+
+
+def seek_and_read(file, index):
+    file.seek(index)
+    return file.read(1)
+
+
+@pytest.fixture
+def path(tmp_path):
+    (tmp_path / "records").write_bytes(b"abcdefgh")
+    return tmp_path / "records"
+
+
+@pytest.mark.parametrize(
+    "mode, buffering, read",
+    [
+        ("rb", -1, seek_and_read),
+        ("r", -1, seek_and_read),
+        ("r+b", -1, seek_and_read),
+        ("rb", 0, lambda file, _: file.read(1)),
+        ("rb", -1, lambda file, _: len(numpy.fromfile(file, "uint8", 1))),
+    ],
+)
+def test_reading_warns_once_in_all_epochs(kind, path, mode, buffering, read):
+    with open(path, mode, buffering) as file, warns_once(str(path), "worker_init_fn"):
+        loader = kind(Records(file, read), 4, num_workers=1, persistent_workers=False)
+        assert len(list(loader) + list(loader)) == 4
+
+
+def test_sequential_reader_still_gets_each_row_once(kind, path):
+    with open(path, "rb", 0) as file, pytest.warns(UserWarning, match="share one position"):
+        batches = list(kind(Records(file, lambda file, _: file.read(1)[0]), 2, num_workers=2))
+    assert sorted(numpy.concatenate(batches)) == list(b"abcdefgh")
+
+
+@pytest.mark.parametrize("fault", ["raise", "SIGKILL"])
+def test_zip_file_warns_even_if_the_first_batch_fails(kind, path, fault):
+    with zipfile.ZipFile(path, "w") as archive:
+        archive.writestr("member", bytes(100_000))
+    with zipfile.ZipFile(path) as archive, warns_once(str(path)), pytest.raises((ValueError, RuntimeError)):
+        dataset = Records(archive, lambda archive, _: archive.read("member") and faulty_decoder(fault))
+        list(kind(data.Subset(dataset, range(8)), 4, num_workers=1))
+
+
+def test_pread_is_quiet_although_the_training_process_moves_the_position(kind, path):
+    with open(path, "rb", 0) as file, does_not_warn():
+        for _ in kind(Records(file, lambda file, index: os.pread(file.fileno(), 1, index)), 1, num_workers=1):
+            assert file.read(1)
+
+
+def test_following_the_advice_ends_the_warning(kind, path):
+    def reopen(worker):
+        dataset.file.close()
+        dataset.file = open(path, "rb")
+
+    dataset = Records(open(path, "rb"), seek_and_read)
+    with contextlib.closing(dataset.file), does_not_warn():
+        (batch,) = kind(dataset, 8, shuffle=False, num_workers=1, worker_init_fn=reopen)
+    assert b"".join(batch) == b"abcdefgh"
+
+
+def test_log_file_is_quiet(kind, path):
+    with open(path, "w+", buffering=1) as log, does_not_warn():
+        list(kind(Records(log, lambda log, index: log.write(f"{index}\n")), 4, num_workers=1))
+    assert len(path.read_text().split()) == 8
