@@ -1,10 +1,13 @@
-"""Compare and format a sampler's indices. An index is usually an integer, but a sampler may yield any value."""
+"""Compare, copy and format a sampler's indices. An index is usually an integer, but a sampler may yield any value."""
 
 from __future__ import annotations
 
 import operator
+import sys
 from collections import deque
 from contextlib import suppress
+
+import numpy
 
 from .hints import Index
 
@@ -16,7 +19,28 @@ def row_key(index: Index) -> int | str:
     """Return a value that identifies a row: an int for an integer of Python, NumPy or torch, or else a repr."""
     with suppress(TypeError):
         return operator.index(index)
-    return repr(index)
+    text = repr(index)
+    if text == object.__repr__(index) and hasattr(index, "__dict__"):  # this text has an address, which varies
+        return f"{type(index).__name__}({vars(index)})"
+    return text
+
+
+def copy_indices(indices: Index) -> Index:
+    """Copy a batch's indices if they are in a container that the sampler may refill for the next batch."""
+    if type(indices) in (list, deque, numpy.ndarray):
+        return indices.copy()
+    return indices.clone() if _is_tensor(indices) else indices
+
+
+def indices_like(indices: Index, rows: list[Index]) -> Index:
+    """Return rows as an array or tensor if the batch's indices are one, and otherwise as a list."""
+    if isinstance(indices, numpy.ndarray):
+        return numpy.array(rows, indices.dtype)
+    return sys.modules["torch"].stack(rows) if _is_tensor(indices) else rows
+
+
+def _is_tensor(value: object) -> bool:
+    return type(value) is getattr(sys.modules.get("torch"), "Tensor", None)
 
 
 def index_list(indices: Index) -> list[Index]:

@@ -283,7 +283,7 @@ class BaseIterator(_BaseDataLoaderIter):
             collate_fn=self._collate_fn,
             batched=self._auto_collation,
             drop_last=self._drop_last,
-            reseeding=Reseeding(for_each_batch=pacer.settings.auto or recovery.restarts_workers, resumed_at=resumed_at),
+            reseeding=Reseeding(for_each_batch=pacer.settings.auto or recovery.restart_workers, resumed_at=resumed_at),
             recovery=recovery,
             init=loader.worker_init_fn,
             base_seed=base_seed,

@@ -44,7 +44,7 @@ def recovery_of(loader: TorchLoader, position: Position) -> Recovery:
         position.warn_once(f"SHARDFEED_RESTART_WORKERS is ignored for this DataLoader because {obstacle}.")
     if obstacle:
         return recovery
-    return recovery._replace(restarts_workers=wants_restarts, suggests_restarts=not wants_restarts)
+    return recovery._replace(restart_workers=wants_restarts, suggests_restarts=not wants_restarts)
 
 
 def _is_variable_set() -> bool:

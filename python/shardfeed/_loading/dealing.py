@@ -119,7 +119,7 @@ class Dealer:
                     f"The Loader timed out after {pool.timeout:g} s while waiting for {awaited}. "
                     "If that is slow rather than stuck, increase the timeout argument."
                 )
-            raise RuntimeError(f"The Loader timed out after {pool.timeout:g} s. {pool.hanging(ticket)}")
+            raise RuntimeError(f"The Loader timed out after {pool.timeout:g} s. {pool.report_hang(ticket)}")
         result = pool.take(ticket)
         pool.deliver(ticket)  # records the batch's timing, and lets the workers prefetch further
         if isinstance(result, Failure):

@@ -47,8 +47,8 @@ from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
 from .._workers.read_ahead.report import ReadAheadReport
 from .._workers.read_ahead.scheduler import Scheduler
-from .._workers.row_names import describe_task
 from .._workers.results import CALL_ROWS, WriteTransforms, call_together
+from .._workers.row_names import describe_task
 from . import calling, passing
 from .bad_rows import BadRows
 from .copies import Tracking

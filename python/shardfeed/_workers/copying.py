@@ -18,7 +18,7 @@ from typing import Any
 
 import numpy
 
-from .._base.hints import Index, Sample
+from .._base.hints import Sample
 from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
 from .._feed import lazy_images, originals
 
@@ -43,11 +43,6 @@ def copy_row(value: Sample) -> Sample:
     if kind is tuple:
         return value if _IMMUTABLE.issuperset(map(type, value)) else tuple([copy_row(item) for item in value])
     return _copy_other(value)
-
-
-def copy_indices(indices: Index) -> Index:
-    """Copy a batch's indices, because the sampler may reuse its list or array for the next batch."""
-    return indices.copy() if type(indices) is list else copy_row(indices)
 
 
 def _copy_other(value: Sample) -> Sample:

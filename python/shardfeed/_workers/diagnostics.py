@@ -16,6 +16,7 @@ class Diagnostics:
     def __init__(
         self, rank: int | None = None, dataset: UserDataset = None, files: InheritedFiles | None = None
     ) -> None:
+        self.rank = rank
         self.files = files
         self._prefix = "shardfeed" if rank is None else f"shardfeed, rank {rank}"
         # A Dataset may refer to its loader, so a strong reference from the Pool's finalizer would keep both alive.

@@ -3,9 +3,12 @@
 All forks share one position in such a file, so one worker's seek can redirect another worker's read. We cannot simply
 reopen the file in each worker, because a Dataset that reads it sequentially would then repeat its rows.
 
-Watching the position would not show which process has moved it, and would miss a read that ends where the last one
-did. Instead, a worker intercepts its own first read or seek on the raw file object, through which buffered files, text
-files and archives read. os.pread and mmap ignore the position, and do not go through that object.
+A worker intercepts its own first read or seek on the raw file object, through which buffered files, text files and
+archives read. os.pread and mmap ignore the position, and do not go through that object.
+
+Code that uses the file's descriptor directly bypasses that object too. To notice it, the training process compares the
+positions before and after it waits for the workers. That alone would miss reads at other times, and reads that end
+where the last one did.
 """
 
 from __future__ import annotations
@@ -15,11 +18,13 @@ import os
 import stat
 import weakref
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
 from .._base.warning import warn
-from .context import MOVED_FILE, Status, WorkerContext, WorkerSpec
+from .._data.wrappers import nested_datasets
+from .context import USED_FILE, Status, WorkerContext, WorkerSpec
 from .reach import reachable
 
 _WARNING = (
@@ -28,6 +33,7 @@ _WARNING = (
     "worker_init_fn, or in __getitem__ whenever os.getpid() has changed. Reading with os.pread is safe too."
 )
 _READ_METHODS = "read", "readall", "readinto"
+_MAX_POSITIONS = 8  # each position costs two system calls per wait
 
 
 class InheritedFiles:
@@ -38,7 +44,8 @@ class InheritedFiles:
 
     def __init__(self, code: Iterable[object], warned: set[str]) -> None:
         self._warned = warned
-        files = [] if _WARNING in warned else list(filter(_is_open_for_reading, reachable(code)))
+        roots = [part for each in code for part in nested_datasets(each)]  # the search samples long lists of parts
+        files = [] if _WARNING in warned else list(filter(_is_open_for_reading, reachable(roots)))
         self._files = [weakref.ref(file) for file in files]  # a file must still close when the program drops it
         self._names = [str(file.name) for file in files]
 
@@ -50,10 +57,21 @@ class InheritedFiles:
         """Return a spec for forked workers, which record in their status if they use one of the files."""
         return _WatchingSpec(spec, self._files)
 
-    def warn_if_moved(self, status: Status) -> None:
-        """Warn if the worker with this status has moved a file's position."""
-        if status[MOVED_FILE] and _WARNING not in self._warned:
-            warn(_WARNING % self._names[status[MOVED_FILE] - 1])
+    def positions(self) -> dict[int, int]:
+        """Return the positions of the first read-only files, by the files' numbers, which count from 1."""
+        positions = {}
+        for number, reference in enumerate(self._files[:_MAX_POSITIONS], start=1):
+            with suppress(ValueError, OSError):  # the program has closed the file
+                if (file := reference()) is not None and not file.writable():
+                    positions[number] = file.tell()
+        return positions
+
+    def warn_if_used(self, statuses: Iterable[Status | None], positions_before_wait: dict[int, int]) -> None:
+        """Warn if the workers with these statuses have moved a file's position."""
+        used = [status[USED_FILE] for status in statuses if status is not None and status[USED_FILE]]
+        used += [number for number, now in self.positions().items() if positions_before_wait.get(number, now) != now]
+        if used:
+            warn(_WARNING % self._names[used[0] - 1])
             self._warned.add(_WARNING)
 
 
@@ -77,10 +95,10 @@ class _WatchingSpec(NamedTuple):
 
 
 def _intercept_first_use(reference: weakref.ref[io.FileIO], status: Status, number: int) -> None:
-    """Shadow each method that moves a file's position with one that sets MOVED_FILE, and then removes itself."""
+    """Shadow each method that moves a file's position with one that sets USED_FILE, and then removes itself."""
 
     def first_call(method: str, *arguments: object) -> object:
-        status[MOVED_FILE] = number
+        status[USED_FILE] = number
         vars(reference()).pop(method, None)
         return getattr(reference(), method)(*arguments)
 

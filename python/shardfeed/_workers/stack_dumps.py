@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import faulthandler
 import os
+import re
 import signal
 import time
 from contextlib import suppress
@@ -17,6 +18,8 @@ from .._base.memory_files import memory_file
 
 _DUMP_SECONDS = 1.0  # how long to wait for a requested dump; a worker on frozen storage may never write it
 _QUIET_SECONDS = 0.05  # a dump is complete once the file has not grown for this long
+# The worker's main function, and the frames below it, most of which a fork has inherited from the training process.
+_OUTER_FRAMES = re.compile(r'  File ".*_workers/process\.py", line \d+ in main\n(  .*\n)*')
 
 
 def _request_signal() -> int:
@@ -59,7 +62,7 @@ class StackDumps:
         data = os.pread(self._descriptor, self._unread_bytes(), self._bytes_read)
         self._bytes_read += len(data)
         stacks, _, _ = data.decode(errors="replace").partition("\nExtension modules: ")  # a very long last line
-        return stacks.strip()
+        return _OUTER_FRAMES.sub("", stacks).strip()
 
     def close(self) -> None:
         os.close(self._descriptor)

@@ -49,6 +49,6 @@ class StallWatch:
                 self._report_seconds = 2 * threshold
                 self._diagnostics.report(
                     f"{worker.name()} has made no progress for {stall.seconds:.0f} seconds "
-                    f"{worker.describe(stall.activity)}. The loader keeps waiting. To get an error with the worker's "
-                    "stack instead, set the loader's timeout."
+                    f"{worker.describe(stall.activity)}. The loader keeps waiting. The worker's stack is printed if "
+                    "the wait exceeds the loader's timeout argument."
                 )

@@ -94,7 +94,7 @@ class Worker:
         if activity.ticket == STARTING:
             return "during startup"
         task = self._tasks.get(activity.ticket)
-        return "between rows" if task is None else f"while processing {describe_task(task, dataset)}"
+        return "between batches" if task is None else f"while processing {describe_task(task, dataset)}"
 
     def print_stack(self) -> None:
         """Print the stack that the worker has dumped since the last call, if any."""

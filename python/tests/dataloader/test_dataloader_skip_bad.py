@@ -4,6 +4,7 @@ import random
 import re
 import threading
 
+import numpy
 import pytest
 
 torch = pytest.importorskip("torch")
@@ -81,6 +82,47 @@ def test_replacement_is_one_of_the_samplers_rows(sampler, replacement, fault):
     assert sorted(rows_of(loader)) == sorted(replacement if row == 39 else row for row in ODD)
 
 
+@pytest.mark.parametrize(
+    "sampler",
+    [
+        data.RandomSampler(range(40)),
+        data.DistributedSampler(range(40), 1, 0),
+        data.DistributedSampler(range(41), 2, 1, shuffle=False, drop_last=True),
+    ],
+)
+def test_replacement_wraps_around_before_the_rows_that_the_sampler_omits(sampler):
+    loader = seeded_loader(Rows({39: "raise"}), 4, 0, sampler=sampler, skip_bad=1)
+    assert sorted(rows_of(loader)) == sorted(0 if row == 39 else row for row in sampler)
+
+
+class Clip:
+    def __init__(self, row):
+        self.row = row
+
+    def __getitem__(self, _):
+        return self.row
+
+
+@pytest.mark.parametrize("index_of", [lambda row: (row, 2), Clip])
+def test_composite_indices_are_replaced_and_counted_once(index_of):
+    class Clips(Rows):
+        def __getitem__(self, index):
+            return super().__getitem__(index[0])
+
+    loader = seeded_loader(Clips({3: "raise"}), 4, 0, sampler=[index_of(row % 4) for row in range(8)], skip_bad=1)
+    assert rows_of(loader) == [0, 1, 2, 0] * 2
+
+
+@pytest.mark.parametrize("library", [numpy, torch])
+def test_getitems_gets_the_batch_samplers_type_for_replacements_too(library):
+    class NeedsArrays(BatchedRows):
+        def __getitems__(self, indices):
+            return super().__getitems__(indices.tolist())
+
+    loader = seeded_loader(NeedsArrays({1: "raise"}), 1, batch_sampler=[library.arange(3)], skip_bad=1)
+    assert rows_of(loader) == [0, 2, 2]
+
+
 def test_replacement_stays_in_its_bucket():
     buckets = [list(range(start, ROWS, 16)) for start in range(16)]
     loader = seeded_loader(Rows({BAD: "raise"}), 1, batch_sampler=buckets, skip_bad=1)
@@ -153,7 +195,7 @@ def test_storage_that_is_frozen_for_two_timeouts_makes_no_row_bad(tmp_path):
         (Rows({BAD: "SIGSEGV"}), {"batch_size": 1, "batch_sampler": [[BAD]]}, "custom sampler"),
         (Rows({BAD: "raise"}), {"batch_size": 1, "batch_sampler": [[BAD]]}, "custom sampler"),
         (Rows({BAD: "SIGSEGV", 39: "outage"}), {}, "storage may be unavailable"),
-        (Rows(dict.fromkeys(range(ROWS), "SIGSEGV")), {}, "without that row either"),
+        (Rows(dict.fromkeys(range(ROWS), "SIGSEGV")), {}, "rest of the batch"),
     ],
 )
 def test_error_says_why_a_row_cannot_be_replaced(dataset, options, reason):

@@ -91,3 +91,17 @@ def test_log_file_is_quiet(kind, path):
     with open(path, "w+", buffering=1) as log, does_not_warn():
         list(kind(Records(log, lambda log, index: log.write(f"{index}\n")), 4, num_workers=1))
     assert len(path.read_text().split()) == 8
+
+
+def test_file_in_the_last_of_many_parts_warns(kind, path):
+    with open(path, "rb") as file, warns_once(str(path)):
+        parts = [[b"x"] for _ in range(300)] + [Records(file, seek_and_read)]
+        list(kind(data.ConcatDataset(parts), 100, num_workers=1))
+
+
+def test_seeking_through_the_descriptor_warns(kind, path):
+    def seek_repeatedly(file, index):
+        return sum(os.lseek(file.fileno(), 1, os.SEEK_CUR) for _ in range(50_000))
+
+    with open(path, "rb") as file, warns_once(str(path)):
+        list(kind(Records(file, seek_repeatedly), 1, num_workers=1))

@@ -84,6 +84,17 @@ def test_replacement_has_the_same_worker_info_and_the_original_dataset(tmp_path)
     assert samples_of(iterator) == samples_of(seeded_loader(Informed()))
 
 
+def test_restart_is_exact_if_the_sampler_reuses_its_index_objects(tmp_path):
+    def batch_sampler():
+        index = numpy.array(0)
+        for row in range(ROWS):
+            index[...] = row
+            yield [index]
+
+    loader = seeded_loader(Rows({BAD: "SIGKILL"}, tmp_path), 1, batch_sampler=batch_sampler(), restart_workers=True)
+    assert rows_of(loader) == list(range(ROWS))
+
+
 def test_spawned_worker_is_replaced(tmp_path):
     dataset = Rows({BAD: "SIGSEGV"}, tmp_path)
     loader = seeded_loader(dataset, num_workers=1, multiprocessing_context="spawn", restart_workers=True)

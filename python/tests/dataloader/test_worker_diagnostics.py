@@ -117,6 +117,7 @@ def test_simultaneous_crashes_print_separate_stacks(capsys):
     _, *stacks = capsys.readouterr().err.split("had this stack:\n")
     assert len(stacks) == 2
     for stack in stacks:
+        assert "test_simultaneous" not in stack, "the training process's frames are omitted"
         assert len(re.findall(r'  File ".*", line \d+ in faulty_decoder\n  File ".*", line \d+ in crash_', stack)) == 1
 
 

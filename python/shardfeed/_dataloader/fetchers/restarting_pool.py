@@ -32,7 +32,7 @@ from ..reading.bad_rows import NO_ROW_IN_BATCH
 from ..reading.reader_spec import Recovery
 from ..seeding.batch_seeds import BatchTask
 
-_MAX_FAILURES = 3  # the number of workers that may fail on one batch, or in a row without building any batch
+_MAX_FAILURES = 3  # the number of workers that may fail on one batch, or consecutively without building any batch
 _MAX_SUSPECTS = 8  # a batch in which more rows crash probably has a problem other than its rows
 
 
@@ -73,7 +73,7 @@ class RestartingPool(Pool):
         exit_code = worker.process.exitcode
         if exit_code not in RESTARTABLE_EXITS:
             raise RuntimeError(error_message)
-        self._count_failure(worker, worker.activity(), exit_code, error_message)
+        self._count_failure(worker, worker.activity(), error_message)
         self._restart(worker, problem)
 
     def _check_stalls(self, awaited_ticket: int) -> None:
@@ -82,7 +82,7 @@ class RestartingPool(Pool):
             has_timed_out = 0 < self._row_timeout <= stall.seconds
             if has_timed_out:
                 problem = f"DataLoader timed out after {self._row_timeout} seconds. {worker.report_hang()}"
-                self._count_failure(worker, stall.activity, None, problem)
+                self._count_failure(worker, stall.activity, problem)
                 self._restart(worker, problem)
                 return  # the restart took time, so the other workers need a new sample
 
@@ -106,10 +106,10 @@ class RestartingPool(Pool):
             self.abort()
             raise
         self._times.restarts += 1
-        warn(f"Restarted a DataLoader worker. {problem}")
+        warn(f"Restarted a DataLoader worker on rank {self._diagnostics.rank}. {problem}")
 
-    def _count_failure(self, worker: Worker, activity: Activity, exit_code: int | None, problem: str) -> None:
-        """Record a death or, if exit_code is None, a timeout. Raise RuntimeError if there have been too many."""
+    def _count_failure(self, worker: Worker, activity: Activity, problem: str) -> None:
+        """Record a worker's death or timeout. Raise RuntimeError if there have been too many."""
         ticket = activity.ticket
         if ticket not in self._tasks:  # the worker was starting, idle, or building a batch that is no longer wanted
             self._other_failures[worker.number] += 1
@@ -117,20 +117,22 @@ class RestartingPool(Pool):
                 raise RuntimeError(f"{problem} This worker has failed {_MAX_FAILURES} times without building a batch.")
             return
 
-        self._batch_failures[ticket] += 1
-        obstacle = _why_no_row_is_blamed(worker, activity, exit_code)
+        obstacle = _why_no_row_is_blamed(worker, activity)
         if self._recovery.skip_bad and not obstacle:
-            self._blame_row(worker, activity, is_crash=exit_code in _CRASHES)
+            self._blame_row(worker, activity)
+        else:
+            self._batch_failures[ticket] += 1
         if self._batch_failures[ticket] < _MAX_FAILURES:
             return
         if self._recovery.skip_bad:
-            advice = f" skip_bad cannot skip the row, because {obstacle or self._why_control_batch_failed(ticket)}."
+            advice = f" skip_bad cannot skip the row, because {obstacle or self._why_no_control_batch(ticket)}."
         else:
             advice = "" if obstacle else " To replace rows that crash or hang workers, set skip_bad."
-        raise RuntimeError(f"{problem} The batch has failed in at least {_MAX_FAILURES} workers.{advice}")
+        batch = self._tasks[ticket].describe()
+        raise RuntimeError(f"{problem} At least {_MAX_FAILURES} workers have failed on {batch}.{advice}")
 
-    def _blame_row(self, worker: Worker, activity: Activity, is_crash: bool) -> None:
-        """Make the row that a worker was loading a suspect, or make a suspect fatal."""
+    def _blame_row(self, worker: Worker, activity: Activity) -> None:
+        """Make the row that a worker was loading a suspect, or make a suspect fatal. Count the failure."""
         assert worker.status is not None
         ticket = activity.ticket
         task = cast(BatchTask, self._tasks[ticket])
@@ -141,27 +143,30 @@ class RestartingPool(Pool):
             self._tasks[ticket] = task._replace(suspect_rows=(*other_suspects, row))
             # Corrupt files often come in groups, so a crash on a further row does not count against the batch. A
             # timeout always counts, so that frozen storage ends the run soon.
-            if is_crash and 0 < len(other_suspects) < _MAX_SUSPECTS:
-                self._batch_failures[ticket] -= 1
+            is_further_row = 0 < len(other_suspects) < _MAX_SUSPECTS
+            if is_further_row and worker.process.exitcode in _CRASHES:
+                return
         elif worker.status[CONTROL_BATCH_BUILT]:
             self._tasks[ticket] = task._replace(suspect_rows=other_suspects, fatal_rows=(*task.fatal_rows, row))
             del self._batch_failures[ticket]
+            return
+        self._batch_failures[ticket] += 1
 
-    def _why_control_batch_failed(self, ticket: int) -> str:
+    def _why_no_control_batch(self, ticket: int) -> str:
         task = cast(BatchTask, self._tasks[ticket])
         blamed = set(map(row_key, task.suspect_rows + task.fatal_rows))
         has_custom_sampler = self._recovery.allowed_rows.bitmap is None
         if has_custom_sampler and blamed.issuperset(map(row_key, task.indices)):
             return NO_ROW_IN_BATCH
         return (
-            "the batch could not be built without that row either. The storage may be unavailable, or the number of "
-            f"bad rows may exceed skip_bad={self._recovery.skip_bad}"
+            "no worker has built the rest of the batch. The storage may be unavailable, other rows may be at "
+            f"fault, or the number of bad rows may exceed skip_bad={self._recovery.skip_bad}"
         )
 
 
-def _why_no_row_is_blamed(worker: Worker, activity: Activity, exit_code: int | None) -> str:
+def _why_no_row_is_blamed(worker: Worker, activity: Activity) -> str:
     """Return why a worker's failure cannot be attributed to one row, or return ""."""
-    if exit_code in _MACHINE_FAILURES:
+    if worker.process.exitcode in _MACHINE_FAILURES:
         return "SIGKILL and SIGBUS indicate a problem with memory or storage"
     if worker.status is not None and worker.status[READS_AHEAD]:
         return "the threads of read_ahead were reading other rows at the same time"

@@ -75,7 +75,7 @@ class TorchPool:
             self._receive()
         return True  # Pool returns False on a timeout, but here PyTorch raises an error
 
-    def hanging(self, ticket: int) -> str:
+    def report_hang(self, ticket: int) -> str:
         """Describe an overdue task, for a timeout message."""
         return f"Worker {ticket % self._num_workers} is not responding."
 

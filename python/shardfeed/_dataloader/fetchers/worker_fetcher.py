@@ -27,10 +27,10 @@ from torch._utils import ExceptionWrapper
 from torch.utils.data import IterableDataset
 
 from ..._base.hints import Collated
+from ..._base.indices import copy_indices
 from ..._base.system import is_unix, spawn_by_default
 from ..._batches.device import pin, pin_thread
 from ..._imaging.report import SharedVerdicts
-from ..._workers.copying import copy_indices
 from ..._workers.diagnostics import Diagnostics
 from ..._workers.errors import Failure
 from ..._workers.inherited_files import InheritedFiles
@@ -236,7 +236,7 @@ class WorkerFetcher:
             advice = self._restart_advice if RESTARTABLE_EXITS.issuperset(exit_codes.values()) else ""
             raise RuntimeError(f"DataLoader worker (pid(s) {pids}) exited unexpectedly. {error}{advice}") from None
         if not arrived:
-            problem = self._pool.hanging(oldest)
+            problem = self._pool.report_hang(oldest)
             raise RuntimeError(f"DataLoader timed out after {self._timeout} seconds. {problem}{self._restart_advice}")
 
     def _discard_tasks(self) -> None:
@@ -297,7 +297,7 @@ def _new_pool(loader: TorchLoader, spec: ReaderSpec, position: Position) -> Pool
     has_process_group = spec.world_size > 1
     rank = spec.rank if has_process_group else SamplerStack.of(loader).rank() or 0
     diagnostics = Diagnostics(rank, spec.dataset, files)
-    if spec.recovery.restarts_workers:
+    if spec.recovery.restart_workers:
         return RestartingPool(loader.timeout, position.times, diagnostics, spec.recovery)
     return Pool(loader.timeout, position.times.pacer, diagnostics=diagnostics)
 

@@ -21,7 +21,7 @@ from time import perf_counter
 from torch.utils.data import DataLoader, Sampler, Subset
 
 from ..._base.hints import Index
-from ..._workers.copying import copy_indices
+from ..._workers.copying import copy_row
 from ..fetchers.fetching import Fetcher
 from ..reading.reader_spec import Result
 from ..seeding.batch_seeds import BatchTask, batch_key
@@ -200,8 +200,8 @@ class MapIteration:
             record.first_checksum = task.checksum
         has_stateful_sampler = record.sampler_states is not None
         if has_stateful_sampler and task.number >= record.given:
-            # Keep the indices of an undelivered batch for state_dict.
-            record.recent[task.number] = copy_indices(indices)
+            # Keep the indices of an undelivered batch for state_dict. Copy them, since the sampler may reuse its list.
+            record.recent[task.number] = list(indices) if type(indices) is list else copy_row(indices)
         record.drawn += 1
         record.checksum = extend(record.checksum, task.checksum)
         return task

@@ -75,7 +75,7 @@ class BadRows(Skipper):
     def _candidates(self, offset: int, row: Index) -> Iterator[Index]:
         """Yield the rows that may replace a bad row, the best first."""
         length, bitmap = self._allowed
-        if bitmap is not None:
+        if bitmap is not None and isinstance(row_key(row), int):
             zero = row * 0  # keeps the index's type, since a Dataset may expect a NumPy integer or a tensor
             yield from (zero + other for other in rows_after(int(row), length, bitmap))
             return

@@ -16,6 +16,7 @@ from torch.utils.data import Subset
 from torch.utils.data._utils import fetch
 
 from ..._base.hints import Collated, Index, Sample, UserDataset
+from ..._base.indices import indices_like
 from ..._data.blame import is_bad_row
 from ..._imaging import NativeRunner
 from ..._random.seeds import torch_seed
@@ -105,10 +106,10 @@ class BatchBuilder:
                     raise
         for offset, row in enumerate(rows):
             self._begin_sample(task, offset, row)
-            rows[offset], _ = bad_rows.read(offset, row, lambda index: getitems([index]))
+            rows[offset], _ = bad_rows.read(offset, row, lambda index: getitems(indices_like(task.indices, [index])))
         clear_row(self._context.status)
         self._seeder.seed(batch_seed_text(task))
-        return getitems(rows)
+        return getitems(indices_like(task.indices, rows))
 
     def _build_by_row(self, task: BatchTask, rows: list[Index], from_go: FolderSamples | None) -> Collated:
         """Build a batch one sample at a time. The Dataset is called for the samples that are not in `from_go`."""

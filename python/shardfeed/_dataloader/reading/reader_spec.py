@@ -54,7 +54,7 @@ class Result(NamedTuple):
 class Recovery(NamedTuple):
     """How a loader's readers and workers deal with failures. recovery.py derives this from the loader's arguments."""
 
-    restarts_workers: bool = False
+    restart_workers: bool = False
     suggests_restarts: bool = False  # whether restart_workers is off, although the loader could use it
     skip_bad: int = 0
     allowed_rows: AllowedRows = AllowedRows()  # the rows that may replace a bad row
@@ -121,7 +121,7 @@ class ReaderSpec:
         )
         reader = self._create_reader(context, generator_watch)
         read = reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
-        return partial(_read_after_control_batch, read, context.status) if self.recovery.restarts_workers else read
+        return partial(_read_after_control_batch, read, context.status) if self.recovery.restart_workers else read
 
     def start_in_loop(self) -> Reader:
         """Return a reader that runs in the main process, as part of the training loop."""

@@ -111,7 +111,9 @@ class RelayPool(Pool):
             threads = self._totals["threads"] = self._threads[0]
             patience = _SILENT_SECONDS if threads else EMPTY_SECONDS
             if waited > patience:
-                self._position.warn_once(f"DataLoader has waited {patience:g} seconds for a batch. {self.hanging(0)}")
+                self._position.warn_once(
+                    f"DataLoader has waited {patience:g} seconds for a batch. {self.report_hang(0)}"
+                )
             if waited > self._loader_timeout:
                 return False
         while self._findings:
@@ -131,7 +133,7 @@ class RelayPool(Pool):
     def _check_stalls(self, awaited_ticket: int) -> None:
         """Do nothing, because the relay loads no rows. wait warns about a silent cluster instead."""
 
-    def hanging(self, ticket: int) -> str:
+    def report_hang(self, ticket: int) -> str:
         if not self._threads[0]:
             return f"The Dask cluster at {self._address} has no workers, or cannot be reached. Check that it runs."
         return f"Check whether the workers of the Dask cluster at {self._address} are busy, or stuck in the Dataset."

@@ -38,10 +38,13 @@ def allowed_rows(loader: TorchLoader) -> AllowedRows:
 
 
 def _bitmap_of(sampler: Any, length: int) -> bytes | None:
+    """Extend known_rows to the samplers of other libraries. Changing it would change a Loader's replacements."""
+    has_own_set_epoch = any("set_epoch" in vars(cls) and "__iter__" not in vars(cls) for cls in type(sampler).__mro__)
+    if has_own_set_epoch:  # this subclass may choose other rows for each epoch
+        return None
     if iterates_as(sampler, _RANDOM_SAMPLERS):
         return known_rows(range(len(sampler.data_source)), length)
     if iterates_as(sampler, {"torch.DistributedSampler", "torchdata.StatefulDistributedSampler"}):
-        return known_rows(range(len(sampler.dataset)), length)
-    if hasattr(sampler, "set_epoch"):  # a subclass of PyTorch's samplers may choose other rows for each epoch
-        return None
+        rows = range(len(sampler.dataset))
+        return known_rows(rows if sampler.shuffle else rows[: sampler.total_size], length)  # drop_last omits the tail
     return known_rows(sampler, length)
