@@ -32,11 +32,12 @@ var (
 	sixth   = release{"71d2427d", "testdata/71d2427d"}
 	seventh = release{"4b2b8afc", "testdata/4b2b8afc"}
 	eighth  = release{"6d25c446", "testdata/6d25c446"}
+	ninth   = release{"58873604", "testdata/58873604"}
 
-	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth}
+	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth}
 
 	// partialBaselines lists the releases whose fixtures contain only their API and what no earlier release stored.
-	partialBaselines = []release{eighth}
+	partialBaselines = []release{eighth, ninth}
 )
 
 // since runs a test for the oldest release that has a feature and for each later one that is not partial.

@@ -19,10 +19,10 @@ from compat_data import DATA
 import shardfeed
 
 FIXTURES = pathlib.Path(__file__).parents[3] / "internal/compat/testdata"
-LATER_RELEASES = ("462510b", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc", "6d25c446")
+LATER_RELEASES = ("462510b", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc", "6d25c446", "58873604")
 RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in LATER_RELEASES}}
 # The releases whose fixtures contain only their API and what no earlier release stored.
-PARTIAL = ["6d25c446"]
+PARTIAL = ["6d25c446", "58873604"]
 # The releases that have recorded the states of each order, and the shard boundaries.
 WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc"]
 ORDERS = {
@@ -196,12 +196,14 @@ def record_boundaries():
 def record_signatures(release):
     names = ["Loader.__iter__", "Loader.__len__"]
     for owner in shardfeed.__all__:
-        if owner not in ("Batch", "Stats"):  # a dict has no signature
+        if owner not in ("Batch", "Stats", "ResumeWarning"):  # their built-in base classes have no signature
             names.append(owner)
         methods = inspect.getmembers(getattr(shardfeed, owner), inspect.isfunction)
         names += [f"{owner}.{name}" for name, _ in methods if not name.startswith("_") or name == "__getitems__"]
     if release in all_since("332288a"):  # the constructor is PyTorch's
         names += [f"DataLoader.{name}" for name in ("state_dict", "load_state_dict", "stats", "close")]
+    if release in all_since("58873604"):
+        names.append("DataLoader.batches")
     return [{"name": name, "parameters": parameters(operator.attrgetter(name)(shardfeed))} for name in names]
 
 

@@ -25,6 +25,7 @@ import shardfeed
 from shardfeed import Dataset, Images, Loader
 
 MEDIA = RELEASES["462510b"] / "data/images"
+PLACEHOLDER_ADDRESS = "tcp://127.0.0.1:0"
 # By the first release that has pickled them.
 NAMES = {
     "462510b": (
@@ -263,6 +264,9 @@ if __name__ == "__main__":
                 pickled.replace(as_pickled(os.getcwd()), as_pickled("FOLDER")),
                 [summary(item) for item in pickle.loads(pickled)],
             )
+    if release in since("58873604"):  # remote/test_compat_executor.py loads this pickle, because it needs a cluster
+        make_loader = functools.partial(shardfeed.DataLoader, range(9), 2, sampler=[7, 3, 8, 0, 2, 5], num_workers=2)
+        cases["executor"] = pickle.dumps(make_loader(executor=PLACEHOLDER_ADDRESS), 2), [*map(summary, make_loader())]
     if release in since("462510b"):
         saved = io.BytesIO()
         torch.save({"images": Images(size=2)}, saved)

@@ -24,7 +24,7 @@ from typing import Any
 
 import pytest
 from stores import KEY, SECRET, S3Bucket, s3, versitygw  # noqa: F401
-from test_compat import RELEASES, all_since, distinct, record, released_case, since
+from test_compat import PARTIAL, RELEASES, all_since, distinct, record, released_case, since
 from test_compat_datasets import digest
 
 import shardfeed
@@ -176,6 +176,8 @@ JOBS.update(TYPED_JOBS)
 def jobs_of(release: str) -> list[str]:
     if release == "6d25c446":  # the first release whose shards record the format of their source
         return ["frame-convert"]
+    if release in PARTIAL:
+        return []
     if release in since("0c057455"):
         return list(JOBS)
     return [name for name in JOBS if name not in TYPED_JOBS] if release in since("39bebf54") else ["whole"]

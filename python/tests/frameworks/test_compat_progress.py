@@ -1,7 +1,7 @@
 """The `progress` in a checkpoint of Accelerate or Fabric still distinguishes an exact resume from a wrong one.
 
 The framework doesn't know the loader here, so the training loop sets the epoch and skips batches itself.
-Trainer stores its progress in the same file as Accelerate.
+test_compat_trainer.py covers the Hugging Face Trainer.
 
 The releases wrote the fixtures: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.

@@ -1,6 +1,7 @@
 """Programs whose default device, generators, indices or batches are on the GPU."""
 
 import json
+from contextlib import contextmanager
 from itertools import chain, islice, repeat
 from pathlib import Path
 
@@ -18,6 +19,12 @@ ROWS = torch.arange(12)
 
 @pytest.fixture(autouse=True, scope="module")
 def kernels():
+    with random_kernels():
+        yield
+
+
+@contextmanager
+def random_kernels():
     """Supply two random kernels. Like real ones, they depend on the generator's seed and offset, and advance it."""
 
     def numbers(generator):

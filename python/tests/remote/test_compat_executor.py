@@ -1,0 +1,33 @@
+"""A DataLoader that a release pickled with an executor still builds its batches on the cluster.
+
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
+"""
+
+from __future__ import annotations
+
+import pickle
+import sys
+from pathlib import Path
+
+import pytest
+
+pytest.importorskip("torch")
+pytest.importorskip("distributed")
+
+sys.path.append(str(Path(__file__).parents[1] / "compat"))
+import remote_helpers
+from dask_cluster import Cluster
+from test_compat import RELEASES, since
+from test_compat_pickles import PLACEHOLDER_ADDRESS, as_pickled
+
+cluster = remote_helpers.cluster
+
+
+@pytest.mark.parametrize("release", since("58873604"))
+def test_pickle_keeps_its_executor(cluster: Cluster, release: str) -> None:
+    pickled, want = pickle.loads((RELEASES[release] / "python.pickle").read_bytes())["executor"]
+    cluster.add()
+    with pickle.loads(pickled.replace(as_pickled(PLACEHOLDER_ADDRESS), as_pickled(cluster.address))) as loader:
+        assert [batch.tolist() for batch in loader] == want
+        assert loader.stats()["executor"]["bytes_received"] > 0
