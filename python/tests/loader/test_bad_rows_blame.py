@@ -20,6 +20,7 @@ import pytest
 
 from shardfeed import DataLoader, Dataset, Loader, Stream, write
 from shardfeed._data.blame import is_bad_row
+from shardfeed._workers.diagnostics import Diagnostics
 from shardfeed._workers.worker import Worker
 from test_workers import Samples, torch
 
@@ -237,9 +238,9 @@ def test_a_worker_that_is_slow_to_exit_has_no_status():
     process.start()
     try:
         with ours, theirs:
-            worker = Worker(0, ours, None, "spawn", {})
+            worker = Worker(0, ours, None, "spawn", {}, Diagnostics())
             worker.process = process
-            message = str(worker.died())
+            message = worker.report_exit() + worker.advice()
     finally:
         os.kill(process.pid, signal.SIGKILL)
         process.join()

@@ -106,7 +106,7 @@ if __name__ == "__main__":
     input()
     for loader in loaders:
         dealer, _, _ = loader._runner._running
-        dealer.pool._check_liveness()  # the remaining batches may arrive before the next periodic check
+        assert not dealer.pool._exited_workers()  # the remaining batches may arrive before the next periodic check
     counts = [sum(1 for _ in batches) for batches in passes]
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     print(*counts, flush=True)
