@@ -31,6 +31,7 @@ var testFoldersOf = map[string][]string{
 	"_pace":       {"dataloader"},
 	"_random":     {"dataloader", "loader"},
 	"_running":    {"dataloader", "loader", "resume"},
+	"_sharing":    {"sharing"},
 	"_transforms": {"loader", "stream"},
 	"_workers":    {"dataloader", "loader"},
 	"_writing":    {"write"},

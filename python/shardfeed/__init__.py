@@ -12,12 +12,13 @@ from ._data.stream import Stream
 from ._loading.loader import Loader
 from ._running.stats import Stats
 from ._options.images import Images
+from ._sharing.containers import shared
 from ._version import __version__ as __version__
 from ._workers.read_ahead.decorator import read_ahead
 from ._random.seeds import sample_seed
 from ._writing.write import write
 
-__all__ = ["AllRanks", "Batch", "Dataset", "Images", "Loader", "ResumeWarning", "Stats", "Stream", "concat", "consumed", "mix", "read_ahead", "sample_seed", "write"]
+__all__ = ["AllRanks", "Batch", "Dataset", "Images", "Loader", "ResumeWarning", "Stats", "Stream", "concat", "consumed", "mix", "read_ahead", "sample_seed", "shared", "write"]
 
 _pickles.keep_names()
 _frameworks.hook_checkpoints()

@@ -10,6 +10,7 @@ lazy_pixels.py   lets a Pillow image get its pixels on first use
 memory_files.py  creates anonymous files for shared memory
 oldest.py        lists the oldest supported versions of other libraries
 peeks.py         distinguishes a peek from a training loop
+stand_ins.py     treats the results of shardfeed.shared as lists and dicts
 system.py        detects the operating system and its features
 warning.py       issues warnings that point at the user's line of code
 """

@@ -20,7 +20,7 @@ def memory_file(label: str) -> int:
     """Create an anonymous file, and return its descriptor."""
     # Conda's Python has no os.memfd_create, so call the C library, which has had it since glibc 2.27.
     create = getattr(ctypes.CDLL(None), "memfd_create", None) if is_linux() else None
-    if create is not None and (descriptor := int(create(label.encode(), 1))) >= 0:  # MFD_CLOEXEC
+    if create is not None and (descriptor := int(create(label.encode(), 3))) >= 0:  # MFD_CLOEXEC | MFD_ALLOW_SEALING
         return descriptor
     with tempfile.TemporaryFile() as file:
         return os.dup(file.fileno())

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any
 
 from .._base.hints import Collator
+from .._base.stand_ins import plain_type
 from .._batches import buckets, collate
 from .._options import images as image_options
 from .._options.checks import one_split
@@ -297,7 +298,7 @@ def _single(collate_fn: Collator | None, tensors: bool, samples: Sequence[object
 
 def _is_list_of_paths(data: Any) -> bool:
     """Report whether the data may be a list of files. Other sequences aren't indexed, as that runs the user's code."""
-    is_list = type(data) in (list, tuple) or type(data).__name__ == "ListConfig"
+    is_list = plain_type(data) in (list, tuple) or type(data).__name__ == "ListConfig"
     return is_list and len(data) > 0 and isinstance(data[0], (str, os.PathLike))
 
 
@@ -317,7 +318,7 @@ def _is_map_style(data: Any) -> bool:
             "shuffled and resumed exactly. Use shardfeed.Stream(path, transform) or a Dataset with __len__ and "
             "__getitem__, or save the rows with shardfeed.write first."
         )
-    is_dict_of_columns = kind is dict and 0 not in data
+    is_dict_of_columns = plain_type(data) is dict and 0 not in data
     is_data_frame = kind.__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(data, "columns")
     if is_dict_of_columns or is_data_frame:
         raise TypeError(

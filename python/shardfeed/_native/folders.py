@@ -9,6 +9,7 @@ from typing import Any
 import numpy
 
 from .._base.hints import Index, UserDataset
+from .._base.stand_ins import plain_type
 from .._data.wrappers import row_of_concatenation
 from .._imaging import causes, originals
 from .loaders import tensor_loader
@@ -76,7 +77,7 @@ def _index(row: Index) -> int:
 
 def is_sequence(values: object) -> bool:
     """Report whether indexing runs none of the program's code."""
-    return type(values) in _SEQUENCES or type(values) is getattr(sys.modules.get("torch"), "Tensor", None)
+    return plain_type(values) in _SEQUENCES or type(values) is getattr(sys.modules.get("torch"), "Tensor", None)
 
 
 def reader_of(dataset: UserDataset) -> str:
@@ -130,6 +131,6 @@ def _refusal_of_folder(folder: UserDataset) -> str:
         and tensor_loader(folder.loader) is None
     ):
         return "the ImageFolder uses a custom loader"
-    if type(folder.samples) not in _SEQUENCES:
+    if plain_type(folder.samples) not in _SEQUENCES:
         return f"ImageFolder.samples has unsupported type {type(folder.samples).__name__}"
     return ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import re
 import sys
@@ -11,6 +12,8 @@ from . import procfs
 
 _SPACING = 200  # the interval between measurements, as a multiple of the time that one measurement takes
 _MIN_BYTES = 8 << 20  # the memory that any worker copies at startup
+SMALL_WORKER_BYTES = 24 << 20  # up to this size, a worker's memory is only estimated, and causes no advice
+_REPORTED_GROWTH = 9 / 8  # without a limit, a worker is measured again once it may have grown by this factor
 _EXACT_SHARE = 1 / 32  # a worker that uses more than this fraction of its limit is measured exactly, which is slower
 # Shared memory that counts as the worker's own, because it is freed when the worker exits. The names are those in
 # /proc/self/smaps for the worker's batches, for mmap(-1), and for torch's shared tensors.
@@ -35,6 +38,15 @@ class MemoryWatch:
         self._bytes = self._faults = 0  # the values at the last measurement
         self._bytes_per_fault = 0.0  # the growth between the last two measurements
         self._next_measurement = 0.0  # the time at which a new measurement is due
+
+    def approximate_bytes(self) -> int:
+        """Return the private memory of a worker that has no limit. A small or steady worker is rarely measured."""
+        if not self._bytes:  # nothing has been measured yet
+            peak, faults = _peak_and_faults()
+            upper_bound = max(faults * mmap.PAGESIZE, peak - self._inherited)  # copying a page takes a fault
+            if upper_bound <= SMALL_WORKER_BYTES:
+                return upper_bound
+        return self.own_bytes(limit=int(max(SMALL_WORKER_BYTES, _REPORTED_GROWTH * self._bytes)))
 
     def own_bytes(self, limit: int) -> int:
         """Return the private memory in bytes. limit is the worker's memory limit in bytes, or 0 for none.
@@ -72,7 +84,7 @@ def _private_bytes_without_files() -> int:
     """
     total_kb = dirty_kb = 0
     is_own_memory = False
-    for line in procfs.text("/proc/self/smaps").split("\n"):
+    for line in procfs.lines("/proc/self/smaps"):
         if line.startswith("Private_Dirty:"):
             dirty_kb = int(line.split()[1])
         elif line.startswith("Anonymous:"):  # within each mapping, this line comes after Private_Dirty

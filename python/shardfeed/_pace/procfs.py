@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
-from io import FileIO
+from contextlib import suppress
+from io import BufferedReader, FileIO, TextIOWrapper
 from pathlib import Path
 
 from .._base.system import is_linux
@@ -20,6 +21,13 @@ def text(path: str) -> str:
             return os.fsdecode(file.readall())
     except OSError:
         return ""
+
+
+def lines(path: str) -> Iterator[str]:
+    """Yield the lines of a long file, without the megabytes that reading it at once would add to each worker."""
+    if is_linux():
+        with suppress(OSError), TextIOWrapper(BufferedReader(FileIO(path)), "utf-8", "replace") as file:
+            yield from file
 
 
 def field(path: str, name: str) -> int:

@@ -26,6 +26,7 @@ from typing import Any, TypeVar
 
 import numpy
 
+from .._base.stand_ins import plain_type
 from .._data.bad_rows import ALL, as_set, set_of
 from .._data.wrappers import torch_class
 
@@ -109,7 +110,7 @@ def known_rows(sampler: Any, row_count: int) -> bytes | None:
         return known_rows(sampler.sampler, row_count)
     if _iterates_as(sampler, "SubsetRandomSampler"):
         return known_rows(sampler.indices, row_count)
-    if type(sampler) in (list, tuple, range) or hasattr(sampler, "__array__"):
+    if plain_type(sampler) in (list, tuple, range) or hasattr(sampler, "__array__"):
         return _listed(sampler, row_count)
     if _iterates_as(sampler, "WeightedRandomSampler"):
         weights = sampler.weights.detach().cpu() if hasattr(sampler.weights, "cpu") else sampler.weights
@@ -129,7 +130,7 @@ def known_rows(sampler: Any, row_count: int) -> bytes | None:
 def _listed(indices: Any, row_count: int) -> bytes | None:
     """Return the set of rows in a flat or nested list of indices, or None if they are not plain integers."""
     with suppress(TypeError, ValueError, IndexError, RuntimeError):
-        if type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):  # a list of batches
+        if plain_type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):  # a list of batches
             indices = [index for batch in indices for index in batch]
         return set_of(indices, row_count)
     return None

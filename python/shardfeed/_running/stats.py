@@ -51,12 +51,14 @@ class Stats(dict[str, Any]):
         It excludes the start of each epoch.
     download, decode, gather, user_code: The seconds spent in each loading stage, summed over all workers.
     workers, prefetch: The current number of workers and of prefetched batches.
+    worker_bytes: The approximate private memory of all local workers that build batches, as of their latest batches.
     replacements: The number of workers that num_workers="auto" replaced because they used too much memory.
     restarts: The number of failed workers that restart_workers replaced.
     skipped_rows: The number of distinct rows that a DataLoader's skip_bad replaced. It is None for a Loader.
     bottleneck: The slowest stage: "download", "decode", "gather" or "user code". It is "none" if training has recently
         waited for data less than 5% of the time.
-    advice: A description of why training waits for data, and what would help.
+    advice: A description of why training waits for data, and what would help. It also reports workers that may be
+        copying a large list or dict.
     native: None, unless the program has transforms that could run natively (in Go). It is then a dict with these keys:
         samples, python_samples: The number of samples processed at least partly in Go, and entirely in Python.
         transforms: The names of the transforms that run in Go.
@@ -198,11 +200,12 @@ class Times:
             prefetch=diagnosis.report.prefetch,
             recent_wait_share=diagnosis.report.wait,
             replacements=self.pacer.memory.replacements,
+            worker_bytes=self.pacer.footprint.total_bytes(),
             restarts=self.restarts,
             skipped_rows=len(self.skipped_rows) if go_stats is None else None,
             **diagnosis.stage_seconds,
             bottleneck=bottleneck,
-            advice=advice,
+            advice=advice + self.pacer.footprint.advice(),
             native=self.native.summary(),
             read_ahead=self.read_ahead.summary(),
             executor=None if self.executor is None else dict(self.executor),

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import sys
 import weakref
+from collections.abc import Callable
 from contextlib import suppress
 
 from .._base.hints import UserDataset
 from .inherited_files import InheritedFiles
+from .large_containers import describe_largest_containers
 
 
 class Diagnostics:
@@ -20,13 +22,17 @@ class Diagnostics:
         self.files = files
         self._prefix = "shardfeed" if rank is None else f"shardfeed, rank {rank}"
         # A Dataset may refer to its loader, so a strong reference from the Pool's finalizer would keep both alive.
-        self._dataset = None
-        with suppress(TypeError):  # a list, for example, has no weak references
+        plain_rows = dataset if type(dataset) in (list, tuple, dict) else None  # these have no weak references
+        self._dataset: Callable[[], UserDataset] = lambda: plain_rows
+        with suppress(TypeError):
             self._dataset = weakref.ref(dataset)
 
     @property
     def dataset(self) -> UserDataset:
-        return None if self._dataset is None else self._dataset()
+        return self._dataset()
+
+    def describe_containers(self) -> str:
+        return describe_largest_containers(self.dataset)
 
     def report(self, text: str) -> None:
         """Print text to standard error in one piece. Unlike a warning, it cannot be filtered out or raised."""

@@ -167,6 +167,7 @@ class Scaler:
         recent = self._pacer.meter.recent()
         loading_seconds, training_seconds = recent.need, recent.work
         mostly_waits_for_data = loading_seconds > 2 * training_seconds
+        self._pacer.footprint.note(worker.number, private_bytes=0)
         self._group.dismiss(worker, wait_for_exit=mostly_waits_for_data)
 
     def handle_failed_start(self, worker: Worker) -> None:

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from .._base.stand_ins import plain_type
 from .._workers.reach import origin, origin_of
 from .fingerprint import spread
 
@@ -88,7 +89,7 @@ class DataDigest:
 
     def _visit(self, value: Any) -> Iterable[object]:
         """Hash a value without its children, and return the children for _walk to visit."""
-        kind = type(value)
+        kind = plain_type(value)
         if isinstance(value, (str, bytes, bytearray)):
             self._add(kind.__name__, len(value))
             self._add_bytes(
@@ -96,9 +97,9 @@ class DataDigest:
             )
         elif kind in _PLAIN or kind is range or isinstance(value, os.PathLike):
             self._add(os.fspath(value) if isinstance(value, os.PathLike) else value)
-        elif isinstance(value, (list, tuple, deque)):
+        elif kind is list or isinstance(value, (list, tuple, deque)):
             return self._sequence(value)
-        elif isinstance(value, dict):
+        elif kind is dict or isinstance(value, dict):
             return self._dict(value)
         elif isinstance(value, (set, frozenset)):
             return [sorted(value, key=lambda item: ascii(item) if type(item) in _PLAIN or type(item) is tuple else "")]

@@ -13,6 +13,8 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Any
 
+from .._base.stand_ins import plain_type
+
 _SAMPLE = 4096  # about this many items of a long list or array are hashed
 _BUDGET = 200_000  # the most values to visit in all
 
@@ -47,16 +49,16 @@ class _Walk:
     def _visit(self, value: Any) -> Iterable[object]:
         """Hash a value without its children, and return the children to visit."""
         # See copy_row.
-        kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else type(value)
+        kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else plain_type(value)
         self._add(kind.__qualname__)
         if isinstance(value, (str, bytes)):
             self._add(len(value), value[:_SAMPLE])
         elif value is None or isinstance(value, (int, float)):
             self._add(value)
-        elif isinstance(value, (list, tuple, range)):
+        elif kind is list or isinstance(value, (list, tuple, range)):
             self._add(len(value))
             return (value[k] for k in spread(len(value)))
-        elif isinstance(value, dict):
+        elif kind is dict or isinstance(value, dict):
             return (part for item in islice(value.items(), _SAMPLE) for part in item)
         elif isinstance(value, (set, frozenset)):
             return [sorted(value)]

@@ -1,5 +1,6 @@
 """The machinery of `shardfeed bench --recipes`, without the peers."""
 
+import mmap
 import os
 import re
 import shutil
@@ -180,3 +181,13 @@ def test_bench_py_needs_only_the_installed_package_and_datasets(tmp_path):
         "1,024 tokens",
     ]
     assert all(re.search(r"\d times as (fast|long as from Arrow)$", line) for line in lines)
+
+
+def test_memory_counts_a_shared_memory_file_once_whether_or_not_it_is_mapped():
+    before = meter.memory().value
+    with open(os.memfd_create("batch"), "r+b") as file:
+        os.posix_fallocate(file.fileno(), 0, 100_000_000)
+        assert meter.memory().value - before == pytest.approx(100, abs=20)
+        with mmap.mmap(file.fileno(), 0) as mapping:
+            assert mapping.find(b"x") == -1  # maps every page
+            assert meter.memory().value - before == pytest.approx(100, abs=20)

@@ -162,6 +162,10 @@ def check_allranks():
         assert all_ranks(loader).state_dict() == loader.state_dict()
 
 
+def check_shared():
+    assert shardfeed.shared({"a": [1]})["a"] == [1]
+
+
 def check_sample_seed():
     seed = shardfeed.sample_seed
     loaders = [shardfeed.Loader(ROWS, transform=lambda _: seed(), num_workers=n, **NUMPY) for n in (0, 1)]

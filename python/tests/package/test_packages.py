@@ -25,6 +25,7 @@ LAYERS = [
     "_imaging",
     "_data",
     "_workers",
+    "_sharing",
     "_deferred",
     "_native",
     "_transforms",

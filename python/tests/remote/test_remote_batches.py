@@ -301,3 +301,13 @@ def test_lightning(cluster, tmp_path):
     fabric.strategy.distributed_sampler_kwargs = {}
     got = run(cluster.client())
     assert got == run(None) and len(got) == 4 and readers(tmp_path)
+
+
+def test_shared_items_of_a_class_that_the_cluster_cannot_import(cluster):
+    class Caption(str):
+        pass
+
+    cluster.add(1)
+    captions = [Caption(f"{row:01000}") for row in range(1500)]
+    options = {"num_workers": 1, "executor": cluster.address, "collate_fn": lambda rows: list(map(int, rows))}
+    assert list(shardfeed.DataLoader(shardfeed.shared(captions), 1500, **options)) == [list(range(1500))]

@@ -69,12 +69,12 @@ class RestartingPool(Pool):
 
     def _handle_death(self, worker: Worker) -> None:
         problem = worker.report_exit()
-        error_message = f"{problem} {worker.advice()}"
+        error_message = f"{problem} {self._advice_after_exit(worker)}"
         exit_code = worker.process.exitcode
         if exit_code not in RESTARTABLE_EXITS:
             raise RuntimeError(error_message)
         self._count_failure(worker, worker.activity(), error_message)
-        self._restart(worker, problem)
+        self._restart(worker, error_message if exit_code == -signal.SIGKILL else problem)
 
     def _check_stalls(self, awaited_ticket: int) -> None:
         super()._check_stalls(awaited_ticket)

@@ -7,6 +7,7 @@ import torch
 from torch.utils.data import Subset, TensorDataset
 
 from ..._base.hints import Array, Index, UserDataset
+from ..._base.stand_ins import plain_type
 from ..._batches.memory import is_dense
 from ..._imaging import originals
 from ..._workers.context import WorkerContext
@@ -77,7 +78,7 @@ def map_subset_rows(subset_indices: Index, rows: Array) -> Array | None:
     try:
         if type(subset_indices) in (numpy.ndarray, torch.Tensor):
             return as_rows(subset_indices[rows])
-        if type(subset_indices) in (list, tuple, range):
+        if plain_type(subset_indices) in (list, tuple, range):
             return as_rows([subset_indices[row] for row in rows.tolist()])
     except IndexError:
         pass

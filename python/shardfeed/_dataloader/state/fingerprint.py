@@ -14,6 +14,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import PurePath
 from types import ModuleType
+from typing import Any
 from zlib import crc32
 
 import numpy
@@ -21,6 +22,7 @@ import torch
 from torch.utils.data import ConcatDataset, Subset
 
 from ..._base.hints import Array, UserDataset
+from ..._base.stand_ins import plain_type
 from ..._batches.memory import is_dense
 
 _MAX_NUMBERS = 128  # array elements or mapping values to sample
@@ -33,7 +35,7 @@ LOW_BITS = 0xFFFFFFFF
 _OnGpu = Callable[[torch.Tensor], int]
 
 
-def fingerprint(value: object, depth: int = _MAX_DEPTH, on_gpu: _OnGpu = torch.Tensor.dim) -> int:
+def fingerprint(value: Any, depth: int = _MAX_DEPTH, on_gpu: _OnGpu = torch.Tensor.dim) -> int:
     """Return a checksum that is the same in each process. It reads only a sample of a large value.
 
     `depth` is the number of levels of nested containers that may still be visited. `on_gpu` returns the checksum of a
@@ -51,6 +53,8 @@ def fingerprint(value: object, depth: int = _MAX_DEPTH, on_gpu: _OnGpu = torch.T
         return crc32(value[:4096].encode("utf-8", "replace"), len(value))
     if isinstance(value, (int, float, range, slice, numpy.generic, PurePath)):
         return crc32(str(value).encode())
+    if plain_type(value) is list:  # a result of shardfeed.shared
+        return _of_list(value, depth, on_gpu)
     if depth == 0:
         return 0
     if isinstance(value, Mapping):

@@ -17,6 +17,8 @@ from typing import Any
 import numpy
 import torch
 
+from ..._base.stand_ins import plain_type
+
 _CUDA_TENSOR = "cuda.Tensor"
 _SCALARS = frozenset({type(None), bool, int, float, str})
 _COLLECTIONS = {kind.__name__: kind for kind in (tuple, set, frozenset)}
@@ -53,12 +55,12 @@ def loads(text: str, classes: Sequence[type] = ()) -> Any:
 
 def _encode(value: Any, classes: Sequence[type]) -> Any:
     """Return a scalar as it is, a list as a list of encoded items, and anything else as {type name: content}."""
-    kind = type(value)
+    kind = plain_type(value)
     if kind in _SCALARS:
         return value
     if kind is list:
         has_only_scalars = _SCALARS.issuperset(map(type, value))  # a fast path
-        return value if has_only_scalars else [_encode(item, classes) for item in value]
+        return list(value) if has_only_scalars else [_encode(item, classes) for item in value]
     # Reduce the value to simpler content, which the last line encodes in turn.
     name = kind.__name__
     content: Any

@@ -15,6 +15,7 @@ import numpy
 
 from ..._base.devices import default_device_type
 from ..._base.hints import RandomGenerator, UserDataset
+from ..._base.stand_ins import StandIn, plain_type
 from ..._data.dataset import Dataset
 from ..._data.wrappers import nested_datasets, torch_class
 from ..samplers import nested_samplers, wrapped_samplers
@@ -36,7 +37,7 @@ def samplers_in(outer: object) -> list[Any]:
 
 def is_standard(sampler: object) -> bool:
     """Report whether a sampler is a fixed sequence of indices, or runs only the code of PyTorch or torchdata."""
-    if type(sampler) in (list, tuple, range, numpy.ndarray, torch_class("Tensor", "torch")):
+    if plain_type(sampler) in (list, tuple, range, numpy.ndarray, torch_class("Tensor", "torch")):
         return True
     custom_classes = [cls for cls in type(sampler).__mro__ if cls.__module__ not in _STANDARD_MODULES]
     return all(_SAMPLER_METHODS.isdisjoint(vars(cls)) for cls in custom_classes)
@@ -99,6 +100,7 @@ class _Pickler(pickle.Pickler):
             FunctionType,
             ModuleType,
             numpy.memmap,
+            StandIn,
             Dataset,
             torch_class("Dataset"),
             torch_class("ProcessGroup", "torch.distributed"),

@@ -1,0 +1,17 @@
+"""Let all layers treat the results of shardfeed.shared as the list or dict that they replace."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+
+class StandIn:
+    """The base class of read-only containers that stand in for a built-in one."""
+
+    _replaced_type: ClassVar[type]
+
+
+def plain_type(value: object) -> type:
+    """Return list or dict for a result of shardfeed.shared, and type(value) for anything else."""
+    kind = type(value)
+    return kind._replaced_type if issubclass(kind, StandIn) else kind

@@ -1,0 +1,40 @@
+"""Track the private memory of a loader's workers, and suggest shardfeed.shared if it has grown large."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache
+
+from .memory import SMALL_WORKER_BYTES
+
+
+class Footprint:
+    """The latest memory reports of the workers, which remain available after the workers have exited."""
+
+    def __init__(self) -> None:
+        self._bytes_by_worker: dict[int, int] = {}
+        self._peak_bytes = 0  # of a single worker, in all iterations
+        self._describe_containers: Callable[[], str] = lambda: ""
+
+    def begin(self, describe_containers: Callable[[], str]) -> None:
+        """Prepare for new workers. describe_containers searches their Dataset, and is called at most once."""
+        self._bytes_by_worker = {}
+        self._describe_containers = cache(describe_containers)
+
+    def note(self, worker: int, private_bytes: int) -> None:
+        self._bytes_by_worker[worker] = private_bytes
+        self._peak_bytes = max(self._peak_bytes, private_bytes)
+
+    def total_bytes(self) -> int:
+        return sum(self._bytes_by_worker.values())
+
+    def advice(self) -> str:
+        """Return sentences to append to a message, or "" unless both a worker and a container are large."""
+        containers = self._describe_containers() if self._peak_bytes > SMALL_WORKER_BYTES else ""
+        if not containers:
+            return ""
+        return (
+            f" A worker has used {self._peak_bytes >> 20} MiB of private memory. Each worker copies the Python lists "
+            f"and dicts that it reads. Largest in the Dataset: {containers}. To keep only one copy, wrap such a "
+            "container in shardfeed.shared()."
+        )

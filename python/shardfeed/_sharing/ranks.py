@@ -1,0 +1,67 @@
+"""Let the processes of one user on a Linux machine keep a single copy of identical data.
+
+The first process binds an abstract socket whose name has the data's size and checksum. It never accepts a connection.
+A later process connects only to learn that owner's pid, and then opens the owner's file through /proc. So no process
+waits for another, no thread is needed, and the name disappears with its owner.
+
+The kernel lets only the same user, or root, open a file through /proc. Anyone can bind the name, so the later process
+trusts a file only if it belongs to the same user, is sealed against changes, and contains the same bytes.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import socket
+import struct
+import weakref
+from contextlib import suppress
+
+from .blocks import FILE_LABEL, Block
+
+_ADD_SEALS, _GET_SEALS, _ALL_SEALS = 1033, 1034, 15  # Conda's Python may lack these constants of fcntl
+_CREDENTIALS = struct.Struct("iII")  # a struct ucred: the pid, uid and gid
+
+
+def one_per_machine(block: Block, checksum: int) -> Block:
+    """Return an identical block of another process. If there is none, offer this block to others, and return it."""
+    assert block.descriptor is not None
+    name = f"\0{FILE_LABEL}-{os.geteuid()}-{len(block.data)}-{checksum}"
+    with suppress(OSError), socket.socket(socket.AF_UNIX) as sock:  # any failure just leaves a separate copy
+        fcntl.fcntl(block.descriptor, _ADD_SEALS, _ALL_SEALS)
+        sock.setblocking(False)
+        try:
+            sock.bind(name)
+        except OSError:  # another process has the name
+            sock.connect(name)
+            pid, uid, _ = _CREDENTIALS.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+            return _identical_block_in(pid, block) if uid == os.geteuid() else block
+        sock.listen(socket.SOMAXCONN)
+        weakref.finalize(block, os.close, sock.detach())
+    return block
+
+
+def _identical_block_in(pid: int, own: Block) -> Block:
+    """Return a block for the file of process `pid` that has the same bytes as `own`, or else `own` itself."""
+    for entry in os.listdir(f"/proc/{pid}/fd"):
+        path = f"/proc/{pid}/fd/{entry}"
+        with suppress(OSError):  # the owner may close its files at any time
+            if not os.readlink(path).startswith(f"/memfd:{FILE_LABEL}"):
+                continue
+            with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", 0) as file:
+                if not _may_replace(file.fileno(), own):
+                    continue
+                other = Block.of_file(file.fileno())
+            if other.data.cast("q") == own.data.cast("q"):  # comparing words is faster than comparing bytes
+                return other
+    return own
+
+
+def _may_replace(descriptor: int, own: Block) -> bool:
+    """Report whether a file is immutable, belongs to this user, and is a different file of the same size as `own`."""
+    assert own.descriptor is not None
+    is_sealed = fcntl.fcntl(descriptor, _GET_SEALS) & _ALL_SEALS == _ALL_SEALS
+    status = os.fstat(descriptor)
+    if not is_sealed or status.st_uid != os.geteuid():
+        return False
+    return status.st_size == len(own.data) and not os.path.samestat(status, os.fstat(own.descriptor))

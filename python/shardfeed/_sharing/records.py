@@ -1,0 +1,118 @@
+"""Pickle items into one block, and read them back by number.
+
+The block contains the pickles, padding to a multiple of 8 bytes, and then int64 values: the pickles' offsets, followed
+by a dict's lookup table, if any.
+
+Classes and functions are kept outside the pickles, in a list of "definitions". They then reach a worker in the same way
+as the Dataset's own class, so a class that cannot be imported by name works after a fork.
+"""
+
+from __future__ import annotations
+
+import io
+import pickle
+from array import array
+from collections.abc import Callable, Iterable
+from contextlib import closing
+from types import FunctionType
+from typing import Any
+
+import numpy
+
+from .._base.system import is_linux
+from .._workers import tensor_pickling
+from .blocks import Block, BlockWriter
+
+
+class Records:
+    """`count` pickles in a block. They end at the byte `table_start`, where their offsets begin."""
+
+    def __init__(self, block: Block, table_start: int, count: int, definitions: list[object]) -> None:
+        self.count = count
+        self.data = block.data
+        numbers = block.data[table_start:].cast("q")
+        self.lookup_table = numbers[count + 1 :]
+        self._offsets = numbers[: count + 1]
+        self._block = block
+        self._table_start = table_start
+        self._definitions = definitions
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Records, (self._block, self._table_start, self.count, self._definitions)
+
+    def size_of(self, number: int) -> int:
+        return self._offsets[number + 1] - self._offsets[number]
+
+    def load(self, number: int) -> Any:
+        """Return a new copy of an item."""
+        pickled = self.data[self._offsets[number] : self._offsets[number + 1]]
+        if not self._definitions:
+            return pickle.loads(pickled)
+        unpickler = _ItemUnpickler(io.BytesIO(pickled))
+        unpickler.definitions = self._definitions
+        return unpickler.load()
+
+
+def store(items: Iterable[object], name_of: Callable[[int], object], lookup_table: bytes = b"") -> Records:
+    """Pickle items. name_of returns the index or key of the item with a given number, for an error."""
+    pickler = ItemPickler()
+    offsets = array("q", [0])
+    with closing(BlockWriter()) as writer:
+        for number, item in enumerate(items):
+            try:
+                pickled = pickler.dumps(item)
+            except MemoryError:
+                raise
+            except Exception as error:
+                raise TypeError(
+                    f"shared() cannot pickle item {name_of(number)!r}: {error}. Keep values such as open files and "
+                    "locks outside the items."
+                ) from error
+            writer.write(pickled)
+            offsets.append(writer.size)
+        writer.write(bytes(-writer.size % 8))
+        table_start = writer.size
+        writer.write(memoryview(offsets))
+        writer.write(lookup_table)
+        block = writer.finish()
+    if block.descriptor is not None and is_linux():
+        from .ranks import one_per_machine
+
+        block = one_per_machine(block, writer.checksum)
+    return Records(block, table_start, len(offsets) - 1, list(pickler.definitions))
+
+
+class _Definition(int):
+    """A placeholder in a pickle for the class or function with this index."""
+
+
+class ItemPickler(tensor_pickling._Pickler):
+    """Pickles items independently of each other. Unlike plain pickle, it stores only the visible part of a tensor."""
+
+    def __init__(self) -> None:
+        self._file = io.BytesIO()
+        super().__init__(self._file, 5)
+        self.definitions: dict[object, int] = {}  # the index of each class and function
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, (type, FunctionType)) and value is not _Definition:
+            return _Definition, (self.definitions.setdefault(value, len(self.definitions)),)
+        if type(value) is numpy.ndarray and not value.flags.writeable:  # pickle would make the copies read-only too
+            return value.copy("K").__reduce_ex__(5)
+        return super().reducer_override(value)
+
+    def dumps(self, value: object) -> bytes:
+        self._file.seek(0)
+        self._file.truncate()
+        self.memo = {}  # clear_memo() would stay slow after one large item
+        self.dump(value)
+        return self._file.getvalue()
+
+
+class _ItemUnpickler(pickle.Unpickler):
+    definitions: list[object]
+
+    def find_class(self, module: str, name: str) -> Any:
+        if name == "_Definition" and module == __name__:
+            return self.definitions.__getitem__  # turns the call _Definition(index) into definitions[index]
+        return super().find_class(module, name)

@@ -1,0 +1,130 @@
+"""The loaders and write treat a shared list as the plain one, and recommend it to programs that need it."""
+
+import multiprocessing
+import signal
+from types import SimpleNamespace
+
+import pytest
+
+torch = pytest.importorskip("torch")
+from shared_rows import chats, private_bytes
+from torch.utils import data
+
+from shardfeed import DataLoader, Dataset, Loader, shared, write
+from shardfeed._workers.large_containers import describe_largest_containers
+
+
+class Chats(data.Dataset):
+    fatal_row = None
+
+    def __init__(self, rows):
+        self.rows = rows
+
+    def __len__(self):
+        return len(self.rows)
+
+    def __getitem__(self, index):
+        if index == self.fatal_row:
+            signal.raise_signal(signal.SIGKILL)
+        return len(repr(self.rows[index]))
+
+
+@pytest.fixture(scope="module")
+def many_rows():
+    return list(chats(25_000))
+
+
+def values(batches):
+    return [batch.tolist() for batch in batches]
+
+
+def test_run_can_switch_at_a_resume_but_changed_indices_are_detected():
+    def loader(rows, indices):
+        return DataLoader(data.Subset(rows, indices), 4, True, generator=torch.Generator().manual_seed(1))
+
+    rows, indices = list(range(100)), list(range(0, 100, 2))
+    plain = loader(rows, indices)
+    iterator = iter(plain)
+    next(iterator)
+    state = plain.state_dict()
+    resumed, changed = loader(shared(rows), shared(indices)), loader(rows, shared([*indices[:-1], 1]))
+    resumed.load_state_dict(state)
+    assert values(resumed) == values(iterator)
+    with pytest.raises(ValueError):
+        changed.load_state_dict(state)
+        list(changed)
+
+
+def test_shared_list_is_a_standard_sampler():
+    assert values(DataLoader(range(9), 2, sampler=shared([5, 3, 1])).batches(1, 3, seed=0)) == [[1], [5, 3]]
+
+
+def test_spawned_automatic_workers_read_shared_rows():
+    rows = [{"text": f"{row:01000}"} for row in range(1500)]
+    options = {"shuffle": False, "num_workers": "auto", "multiprocessing_context": "spawn", "as_": "numpy"}
+    assert [{"text": text} for batch in Loader(shared(rows), 500, **options) for text in batch["text"]] == rows
+
+
+def test_image_folder_stays_native(tmp_path):
+    datasets = pytest.importorskip("torchvision.datasets")
+    from image_folders import ROWS, same_as_python, training, write_folder
+
+    folder = datasets.ImageFolder(write_folder(tmp_path), training())
+    folder.samples = shared(folder.samples)
+    assert same_as_python(data.Subset(folder, shared(range(ROWS))))["samples"] == ROWS
+
+
+@pytest.mark.parametrize("as_columns", [False, True])
+def test_write_job_can_switch_but_changed_rows_are_detected(as_columns, tmp_path):
+    def source(numbers, container):
+        return {"n": container(numbers)} if as_columns else container([{"n": number} for number in numbers])
+
+    numbers = list(range(10_000))
+    write(tmp_path / "out", source(numbers, list), part=(0, 2))
+    with pytest.raises(ValueError):
+        write(tmp_path / "out", source([*numbers[:101], -1, *numbers[102:]], shared), part=(1, 2))
+    write(tmp_path / "out", source(numbers, shared), part=(1, 2))
+    assert Dataset(tmp_path / "out")[9999]["n"] == 9999
+
+
+@pytest.mark.parametrize("kind", [DataLoader, Loader])
+def test_stats_report_growth_until_the_advice_is_followed(kind, many_rows):
+    def run(rows):
+        others = set(multiprocessing.active_children())
+        with kind(Chats(rows), 100, num_workers=1, persistent_workers=True) as loader:
+            list(loader)
+            (worker,) = set(multiprocessing.active_children()) - others
+            return loader.stats(), private_bytes(worker.pid)
+
+    stats, plain_bytes = run(many_rows)
+    assert stats["worker_bytes"] == pytest.approx(plain_bytes, rel=0.25)
+    assert "Chats.rows (about" in str(stats) and "shardfeed.shared()" in stats["advice"]
+    stats, shared_bytes = run(shared(many_rows))
+    assert shared_bytes < plain_bytes / 2 and 0 < stats["worker_bytes"] < plain_bytes / 2
+    assert "shared()" not in str(stats)
+
+
+def test_dataset_is_not_searched_without_growth(many_rows, monkeypatch):
+    monkeypatch.setattr("shardfeed._workers.diagnostics.describe_largest_containers", pytest.fail)
+    loader = DataLoader(Chats(many_rows), sampler=range(9), num_workers=1)
+    list(loader)
+    assert "shared()" not in str(loader.stats())
+
+
+def test_killed_worker_and_memory_limit_name_the_container(many_rows, monkeypatch):
+    dataset = Chats(many_rows)
+    dataset.fatal_row = len(many_rows) - 1
+    with pytest.raises(RuntimeError, match=r"SIGKILL.* Chats\.rows .* shardfeed\.shared"):
+        list(DataLoader(dataset, 100, num_workers=1))
+    monkeypatch.setenv("SHARDFEED_WORKER_BYTES", "30MB")
+    with pytest.warns(UserWarning, match=r"memory limit.* Chats\.rows"):
+        list(DataLoader(Chats(many_rows), len(many_rows), num_workers="auto"))
+
+
+def test_search_finds_nested_containers_and_counts_common_objects_once(many_rows):
+    parts = [Chats(many_rows[start::100]) for start in range(100)]
+    assert describe_largest_containers(data.ConcatDataset(parts)).startswith("Chats.rows (about")
+    nested = Chats(SimpleNamespace(splits={"train": many_rows, "test": many_rows[:100]}))
+    assert describe_largest_containers(nested).startswith("SimpleNamespace.splits['train'] (about")
+    vocabulary = many_rows[:100]
+    assert describe_largest_containers(Chats([(row, vocabulary) for row in range(10_000)])) == ""
