@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from . import (
+    annotated,
     contest,
     drop_in,
     images,
@@ -41,7 +42,7 @@ from .recipe import Job
 
 MODULES = (
     *(shapes, starts, unchanged, images, remote, tokens, streams, remote_streams, packed_images),
-    *(tables, parquet, user_code, drop_in, stored, preparing, waits, pace),
+    *(tables, parquet, user_code, annotated, drop_in, stored, preparing, waits, pace),
 )
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 GROUPS = {

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import glob
 import itertools
+import os
 import platform
 import re
 import subprocess
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -19,6 +21,10 @@ try:
     import psutil
 except ImportError:  # python/bench.py and bench/peers run without it: they print no CPU times
     psutil = None
+
+FileId = tuple[int, int]  # a device and an inode
+# The device's major and minor number, the inode and the PSS of a mapping in /proc/PID/smaps.
+MAPPING = re.compile(r"^\w+-\w+ \S+ \w+ (\w+):(\w+) (\d+).*?^Pss: +(\d+)", re.M | re.S)
 
 
 def hardware() -> str:
@@ -51,13 +57,40 @@ def cpu_seconds() -> float:
 
 
 def memory(processes: list[Any] | None = None) -> Figure:
-    """Return the anonymous and shared memory, with each page counted once. Mapped files don't count."""
-    kib = 0
-    for process in processes or family():
+    """Return the anonymous and shared memory, with each page counted once. Mapped data files don't count.
+
+    An open shared-memory file counts in full, because PSS misses unmapped pages, such as PyTorch's queued batches.
+    """
+    pids = [process.pid for process in processes or family()]
+    files = {file: size for pid in pids for file, size in open_shared_memory(pid).items()}
+    total = sum(files.values())
+    for pid in pids:
         with suppress(FileNotFoundError, ProcessLookupError):
-            lines = Path(f"/proc/{process.pid}/smaps_rollup").read_text().splitlines()
-            kib += sum(int(line.split()[1]) for line in lines if line.startswith(("Pss_Anon:", "Pss_Shmem:")))
-    return Figure(kib * 1024 / 1e6, "MB")
+            rollup = Path(f"/proc/{pid}/smaps_rollup").read_text()
+            sizes = {kind: 1024 * int(kib) for kind, kib in re.findall(r"Pss_(Anon|Shmem): +(\d+)", rollup)}
+            total += sizes.get("Anon", 0) + max(0, sizes.get("Shmem", 0) - mapped_bytes(pid, files))
+    return Figure(total / 1e6, "MB")
+
+
+def open_shared_memory(pid: int) -> dict[FileId, int]:
+    """Return the allocated bytes of each anonymous shared-memory file that a process has open."""
+    sizes = {}
+    for link in glob.glob(f"/proc/{pid}/fd/*"):
+        with suppress(OSError):  # the file or the process may be gone
+            status = os.stat(link)
+            if os.readlink(link).startswith(("/memfd:", "/dev/shm/")) and status.st_nlink == 0:
+                sizes[status.st_dev, status.st_ino] = 512 * status.st_blocks
+    return sizes
+
+
+def mapped_bytes(pid: int, files: Collection[FileId]) -> int:
+    """Return the part of a process's PSS that belongs to these files."""
+    mappings = MAPPING.findall(Path(f"/proc/{pid}/smaps").read_text()) if files else []
+    return sum(
+        1024 * int(kib)
+        for major, minor, inode, kib in mappings
+        if (os.makedev(int(major, 16), int(minor, 16)), int(inode)) in files
+    )
 
 
 class Meter:

@@ -1,0 +1,54 @@
+"""Compare reading from shardfeed.shared with pickle.loads of the same items. Run it as: python bench/shared_reads.py
+
+Each figure is the best of several alternating rounds over all items, in a shuffled order.
+"""
+
+from __future__ import annotations
+
+import pickle
+import random
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from shardfeed import shared
+
+ITEMS = 20_000
+ROUNDS = 7
+
+
+@dataclass
+class Box:
+    label: str
+    corners: list[int]
+
+
+KINDS: dict[str, Callable[[int], object]] = {
+    "paths": lambda row: (f"train/n{row // 1000:08}/{row}.jpg", row // 1000),
+    "conversations": lambda row: {"id": row, "turns": [{"from": who, "value": f"{row:0200}"} for who in "abab"]},
+    "dataclasses": lambda row: Box(str(row), [row, 0, 640, 480]),
+}
+
+
+def microseconds(read: Callable[[Any], object], arguments: Sequence[object]) -> float:
+    began = time.perf_counter()
+    for argument in arguments:
+        read(argument)
+    return (time.perf_counter() - began) / len(arguments) * 1e6
+
+
+def compare(name: str, plain: Any, keys: Sequence[object]) -> None:
+    keys = random.Random(0).sample(keys, len(keys))
+    container = shared(plain)
+    pickles = [pickle.dumps(plain[key], 5) for key in keys]
+    rounds = [(microseconds(pickle.loads, pickles), microseconds(container.__getitem__, keys)) for _ in range(ROUNDS)]
+    loading, reading = map(min, zip(*rounds))
+    print(f"{name}: {reading - loading:.1f} µs more than the {loading:.1f} µs of pickle.loads")
+
+
+if __name__ == "__main__":
+    for kind, make in KINDS.items():
+        by_name = {f"{row}.jpg": make(row) for row in range(ITEMS)}
+        compare(f"list of {kind}", list(by_name.values()), range(ITEMS))
+        compare(f"dict of {kind}", by_name, list(by_name))
