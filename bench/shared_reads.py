@@ -15,7 +15,7 @@ from typing import Any
 from shardfeed import shared
 
 ITEMS = 20_000
-ROUNDS = 7
+ROUNDS = 15
 
 
 @dataclass
@@ -39,9 +39,10 @@ def microseconds(read: Callable[[Any], object], arguments: Sequence[object]) -> 
 
 
 def compare(name: str, plain: Any, keys: Sequence[object]) -> None:
+    by_key = {key: pickle.dumps(plain[key], 5) for key in keys}  # in the items' order in memory, as in the container
     keys = random.Random(0).sample(keys, len(keys))
     container = shared(plain)
-    pickles = [pickle.dumps(plain[key], 5) for key in keys]
+    pickles = [by_key[key] for key in keys]
     rounds = [(microseconds(pickle.loads, pickles), microseconds(container.__getitem__, keys)) for _ in range(ROUNDS)]
     loading, reading = map(min, zip(*rounds))
     print(f"{name}: {reading - loading:.1f} µs more than the {loading:.1f} µs of pickle.loads")

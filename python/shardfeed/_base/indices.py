@@ -10,6 +10,7 @@ from contextlib import suppress
 import numpy
 
 from .hints import Index
+from .stand_ins import is_instance
 
 _MAX_LISTED = 1024
 _MAX_CHARACTERS = 200  # for each index in a message
@@ -46,7 +47,7 @@ def _is_tensor(value: object) -> bool:
 def index_list(indices: Index) -> list[Index]:
     """Return a batch's indices as a list. A value that is not a collection counts as a single index."""
     is_array = getattr(indices, "ndim", 0) > 0
-    return list(indices) if is_array or isinstance(indices, (list, tuple, range, deque)) else [indices]
+    return list(indices) if is_array or is_instance(indices, (list, tuple, range, deque)) else [indices]
 
 
 def format_rows(indices: list[Index]) -> str:

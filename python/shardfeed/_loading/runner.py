@@ -33,7 +33,7 @@ from .._transforms.builder import BatchBuilder, Result
 from .._transforms.stateful import Finding
 from .._workers import generators, init_generators
 from .._workers.context import WorkerContext
-from .._workers.diagnostics import Diagnostics
+from .._workers.diagnostics import Diagnostics, weak_attribute
 from .._workers.errors import Failure
 from .._workers.inherited_files import InheritedFiles
 from .._workers.init_generators import Reseeding
@@ -245,7 +245,7 @@ class Runner:
         spec.reseeding = Reseeding(
             for_each_batch=pacer.settings.auto or self._reseeds_each_batch, resumed_at=self._resumed_at
         )
-        return self._new_dealer(spec, feed, pacer)
+        return self._new_dealer(spec, feed, reader, pacer)
 
     def _register_workers(self, dealer: Dealer, feed: Feed, source: Source, reader: Reader) -> None:
         """Let Loader.close stop the new workers. If they are persistent, remember them for later iterations."""
@@ -269,7 +269,7 @@ class Runner:
         )
         return settings._replace(prefetch_bytes=request.get("PrefetchBytes"), has_sampler=request["OwnSampler"])
 
-    def _new_dealer(self, spec: BatchSpec, feed: Feed, pacer: Pacer) -> Dealer | None:
+    def _new_dealer(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dealer | None:
         """Start the workers. Return None if they cannot start and the user did not explicitly request them."""
         needs_reader_process = spec.source.asks_feed
 
@@ -277,7 +277,8 @@ class Runner:
             return feed.connect() if needs_reader_process else None
 
         reader_pid = feed.process.pid if needs_reader_process else 0
-        diagnostics = Diagnostics(spec.rank, spec.source.data, InheritedFiles(code_of(spec.source), feed.warned))
+        files = InheritedFiles(code_of(spec.source), feed.warned)
+        diagnostics = Diagnostics(spec.rank, weak_attribute(reader, "source.data"), files)
         new_pool = partial(Pool, self._timeout, pacer, reader_pid, diagnostics)
         pool = self._worker_options().start(spec, pacer.workers, connect, new_pool)
         if pool is None:

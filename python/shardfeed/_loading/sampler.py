@@ -17,7 +17,7 @@ from hashlib import blake2b
 from typing import Any
 
 from .._base.hints import UserDataset
-from .._base.stand_ins import plain_type
+from .._base.stand_ins import is_instance
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
 from .._running.numbered.epochs import Epochs
@@ -159,7 +159,7 @@ class OwnSampler:
             return 0, 1
         if self._size is not None:  # a sampler of single indices
             return len(self._sampler), self._size
-        if issubclass(plain_type(self._sampler), (list, tuple)):  # a list of batches
+        if is_instance(self._sampler, (list, tuple)):  # a list of batches
             sizes = [len(batch) if isinstance(batch, Sized) else 1 for batch in self._sampler]
             return sum(sizes), max(sizes)
         # Any other batch sampler may have the attributes of PyTorch's BatchSampler.

@@ -13,7 +13,7 @@ class Footprint:
 
     def __init__(self) -> None:
         self._bytes_by_worker: dict[int, int] = {}
-        self._peak_bytes = 0  # of a single worker, in all iterations
+        self._peak_bytes = 0  # of a single worker in any iteration, or 0 if all have stayed small
         self._describe_containers: Callable[[], str] = lambda: ""
 
     def begin(self, describe_containers: Callable[[], str]) -> None:
@@ -21,20 +21,22 @@ class Footprint:
         self._bytes_by_worker = {}
         self._describe_containers = cache(describe_containers)
 
-    def note(self, worker: int, private_bytes: int) -> None:
+    def note(self, worker: int, private_bytes: int, batch_bytes: int = 0) -> None:
+        """Record a worker's memory. Up to batch_bytes of it may hold batches, which is no sign of copied objects."""
         self._bytes_by_worker[worker] = private_bytes
-        self._peak_bytes = max(self._peak_bytes, private_bytes)
+        if private_bytes - batch_bytes > SMALL_WORKER_BYTES:
+            self._peak_bytes = max(self._peak_bytes, private_bytes)
 
     def total_bytes(self) -> int:
         return sum(self._bytes_by_worker.values())
 
     def advice(self) -> str:
-        """Return sentences to append to a message, or "" unless both a worker and a container are large."""
-        containers = self._describe_containers() if self._peak_bytes > SMALL_WORKER_BYTES else ""
+        """Return sentences to append, with a leading space, or "" unless both a worker and a container are large."""
+        containers = self._describe_containers() if self._peak_bytes else ""
         if not containers:
             return ""
         return (
-            f" A worker has used {self._peak_bytes >> 20} MiB of private memory. Each worker copies the Python lists "
-            f"and dicts that it reads. Largest in the Dataset: {containers}. To keep only one copy, wrap such a "
-            "container in shardfeed.shared()."
+            f" A worker has used {self._peak_bytes >> 20} MiB of private memory. One possible cause is that workers "
+            f"copy the Python lists and dicts that they read. Largest in the Dataset: {containers}. To keep only one "
+            "copy, wrap such a container in shardfeed.shared()."
         )

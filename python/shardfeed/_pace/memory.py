@@ -13,7 +13,7 @@ from . import procfs
 _SPACING = 200  # the interval between measurements, as a multiple of the time that one measurement takes
 _MIN_BYTES = 8 << 20  # the memory that any worker copies at startup
 SMALL_WORKER_BYTES = 24 << 20  # up to this size, a worker's memory is only estimated, and causes no advice
-_REPORTED_GROWTH = 9 / 8  # without a limit, a worker is measured again once it may have grown by this factor
+_REMEASURE_FACTOR = 9 / 8  # without a limit, a worker is measured again once it may have grown by this factor
 _EXACT_SHARE = 1 / 32  # a worker that uses more than this fraction of its limit is measured exactly, which is slower
 # Shared memory that counts as the worker's own, because it is freed when the worker exits. The names are those in
 # /proc/self/smaps for the worker's batches, for mmap(-1), and for torch's shared tensors.
@@ -46,7 +46,8 @@ class MemoryWatch:
             upper_bound = max(faults * mmap.PAGESIZE, peak - self._inherited)  # copying a page takes a fault
             if upper_bound <= SMALL_WORKER_BYTES:
                 return upper_bound
-        return self.own_bytes(limit=int(max(SMALL_WORKER_BYTES, _REPORTED_GROWTH * self._bytes)))
+        remeasure_above = max(SMALL_WORKER_BYTES, int(_REMEASURE_FACTOR * self._bytes))
+        return self.own_bytes(remeasure_above)
 
     def own_bytes(self, limit: int) -> int:
         """Return the private memory in bytes. limit is the worker's memory limit in bytes, or 0 for none.

@@ -51,7 +51,7 @@ def shared(items: Any) -> Any:
     if isinstance(items, (str, bytes, bytearray)) or not isinstance(items, (Sequence, Iterator, MappingView)):
         raise TypeError(f"shared() takes a list, dict or generator, but got {kind}.")
     iterable: Any = items
-    records = store(iterable, name_of=int)
+    records = store(iterable, name_of=lambda index: index)
     return SharedList(WatchingReader(records), range(records.count))
 
 
@@ -102,7 +102,7 @@ class SharedList(_SharedContainer, Sequence[_Item]):
         return SharedList(self._reader, selected) if type(selected) is range else self._reader.read(selected)
 
     def __iter__(self) -> Iterator[_Item]:
-        return map(self._reader.read, self._numbers)
+        return self._reader.watching_loop(map(self._reader.read, self._numbers))
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, (list, SharedList)):
@@ -136,7 +136,7 @@ class SharedDict(_SharedContainer, Mapping[_Key, _Item]):
         return self._length
 
     def __iter__(self) -> Iterator[_Key]:
-        return map(self._records.load, range(self._length, 2 * self._length))
+        return self._reader.watching_loop(map(self._records.load, range(self._length, 2 * self._length)))
 
     def __reversed__(self) -> Iterator[_Key]:
         return map(self._records.load, reversed(range(self._length, 2 * self._length)))

@@ -9,20 +9,23 @@ Edits while a batch is being loaded are meant to be temporary, so those items ar
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from types import CodeType, FrameType
-from typing import Any
+from typing import Any, TypeVar
 
 from .._base.warning import warn
 from .records import ItemPickler, Records
+
+_Item = TypeVar("_Item")
 
 _WARNING = (
     "An item from shardfeed.shared() was modified, but the change is lost, because each read returns a new copy. Make "
     "permanent changes before you call shared(). If the change is meant to be temporary, make it on a copy of the item."
 )
 
-# A burst samples consecutive reads. One begins at the first read, and whenever item 0 is read, as a new loop does.
+# A burst samples consecutive reads. One begins with each loop over the container, and whenever item 0 is read.
 _BURST_READS = 16
 _MAX_BURSTS = 16
 # Between bursts, the number of reads per sample grows with the item's size, which keeps the average cost low.
@@ -77,14 +80,26 @@ class WatchingReader:
         """Return a new copy of an item."""
         item = self.records.load(number)
         self._reads += 1
-        if number == 0 and self._bursts_left:
-            self._bursts_left -= 1
-            self._next_sample, self._burst_end = self._reads, self._reads + _BURST_READS
+        if number == 0:
+            self._begin_burst()
         if self._samples:
             self._check_samples()
         if self._reads >= self._next_sample:
             self._take_sample(number, item)
         return item
+
+    def watching_loop(self, items: Iterator[_Item]) -> Iterator[_Item]:
+        """Yield a container's items or keys. Sample the loop's first reads, and check the samples at its end."""
+        self._begin_burst()
+        yield from items
+        if self._samples:
+            self._check_samples()
+
+    def _begin_burst(self) -> None:
+        is_in_burst = self._reads < self._burst_end - _MAX_READS_HELD
+        if self._bursts_left and not is_in_burst:
+            self._bursts_left -= 1
+            self._next_sample, self._burst_end = self._reads, self._reads + _BURST_READS
 
     def _take_sample(self, number: int, item: object) -> None:
         if self._reads >= self._burst_end:
@@ -101,10 +116,15 @@ class WatchingReader:
             if sample.caller is not caller or sample.is_held_by_program():
                 if sample.later_reads < _MAX_READS_HELD:
                     self._samples.append(sample)
-            elif _has_lost_edit(sample.item, self.records.load(sample.number), visited=set()):
+            elif self._was_edited(sample):
                 self._samples, self._bursts_left, self._next_sample = [], 0, sys.maxsize
                 warn(_WARNING)
                 return
+
+    def _was_edited(self, sample: _Sample) -> bool:
+        load = partial(self.records.load, sample.number)
+        # Some values, such as tensors with gradients, have different pickles even in two untouched copies.
+        return _has_lost_edit(sample.item, load(), set()) and not _has_lost_edit(load(), load(), set())
 
 
 def _calling_frame() -> FrameType:
@@ -136,6 +156,8 @@ def _has_lost_edit(value: Any, original: Any, visited: set[int]) -> bool:
         return len(value) != len(original)
     if _have_same_pickle(value, original):
         return False
+    if isinstance(value, dict) and _has_kept_copy(value, original):
+        return False
     if id(value) in visited:  # the item has a cycle
         return False
     visited.add(id(value))
@@ -148,6 +170,14 @@ def _has_lost_edit(value: Any, original: Any, visited: set[int]) -> bool:
         if not is_kept and _has_lost_edit(parts[key], original_parts[key], visited):
             return True
     return False
+
+
+def _has_kept_copy(value: dict[Any, Any], original: dict[Any, Any]) -> bool:
+    """Report whether the program refers to all keys of a dict from elsewhere, as it does after dict(value)."""
+    references, original_references = ({repr(key): sys.getrefcount(key) for key in each} for each in (value, original))
+    interned = set(map(id, value)) & set(map(id, original))  # such keys are the same objects in all copies
+    names = [repr(key) for key in value if key in original and id(key) not in interned]
+    return bool(names) and all(references[name] > original_references.get(name, 0) for name in names)
 
 
 def _have_same_pickle(value: object, original: object) -> bool:

@@ -3,8 +3,8 @@
 The block contains the pickles, padding to a multiple of 8 bytes, and then int64 values: the pickles' offsets, followed
 by a dict's lookup table, if any.
 
-Classes and functions are kept outside the pickles, in a list of "definitions". They then reach a worker in the same way
-as the Dataset's own class, so a class that cannot be imported by name works after a fork.
+Classes, functions and other shared containers are kept outside the pickles, in a list of "definitions". They reach a
+worker in the same way as the Dataset's own class, so a class that cannot be imported by name works after a fork.
 """
 
 from __future__ import annotations
@@ -19,15 +19,21 @@ from typing import Any
 
 import numpy
 
+from .._base.stand_ins import StandIn
 from .._base.system import is_linux
 from .._workers import tensor_pickling
 from .blocks import Block, BlockWriter
 
 
 class Records:
-    """`count` pickles in a block. They end at the byte `table_start`, where their offsets begin."""
+    """`count` pickles in a block. They end at the byte `table_start`, where their offsets begin.
 
-    def __init__(self, block: Block, table_start: int, count: int, definitions: list[object]) -> None:
+    Only the first `defining_count` may use definitions. The others, such as a dict's keys, can be loaded faster.
+    """
+
+    def __init__(
+        self, block: Block, table_start: int, count: int, definitions: list[object], defining_count: int
+    ) -> None:
         self.count = count
         self.data = block.data
         numbers = block.data[table_start:].cast("q")
@@ -36,9 +42,10 @@ class Records:
         self._block = block
         self._table_start = table_start
         self._definitions = definitions
+        self._defining_count = defining_count
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Records, (self._block, self._table_start, self.count, self._definitions)
+        return Records, (self._block, self._table_start, self.count, self._definitions, self._defining_count)
 
     def size_of(self, number: int) -> int:
         return self._offsets[number + 1] - self._offsets[number]
@@ -46,7 +53,7 @@ class Records:
     def load(self, number: int) -> Any:
         """Return a new copy of an item."""
         pickled = self.data[self._offsets[number] : self._offsets[number + 1]]
-        if not self._definitions:
+        if number >= self._defining_count:
             return pickle.loads(pickled)
         unpickler = _ItemUnpickler(io.BytesIO(pickled))
         unpickler.definitions = self._definitions
@@ -79,11 +86,11 @@ def store(items: Iterable[object], name_of: Callable[[int], object], lookup_tabl
         from .ranks import one_per_machine
 
         block = one_per_machine(block, writer.checksum)
-    return Records(block, table_start, len(offsets) - 1, list(pickler.definitions))
+    return Records(block, table_start, len(offsets) - 1, pickler.definitions, pickler.defining_count)
 
 
 class _Definition(int):
-    """A placeholder in a pickle for the class or function with this index."""
+    """A placeholder in a pickle for the definition with this index."""
 
 
 class ItemPickler(tensor_pickling._Pickler):
@@ -92,16 +99,24 @@ class ItemPickler(tensor_pickling._Pickler):
     def __init__(self) -> None:
         self._file = io.BytesIO()
         super().__init__(self._file, 5)
-        self.definitions: dict[object, int] = {}  # the index of each class and function
+        self.definitions: list[object] = []
+        self.defining_count = 0  # the number of items up to the last one that has used a definition
+        self._count = 0
+        self._index_by_id: dict[int, int] = {}
 
     def reducer_override(self, value: Any) -> Any:
-        if isinstance(value, (type, FunctionType)) and value is not _Definition:
-            return _Definition, (self.definitions.setdefault(value, len(self.definitions)),)
+        if isinstance(value, (type, FunctionType, StandIn)) and value is not _Definition:
+            index = self._index_by_id.setdefault(id(value), len(self.definitions))
+            if index == len(self.definitions):
+                self.definitions.append(value)
+            self.defining_count = self._count
+            return _Definition, (index,)
         if type(value) is numpy.ndarray and not value.flags.writeable:  # pickle would make the copies read-only too
             return value.copy("K").__reduce_ex__(5)
         return super().reducer_override(value)
 
     def dumps(self, value: object) -> bytes:
+        self._count += 1
         self._file.seek(0)
         self._file.truncate()
         self.memo = {}  # clear_memo() would stay slow after one large item

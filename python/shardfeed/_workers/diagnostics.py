@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 import sys
 import weakref
 from collections.abc import Callable
@@ -12,20 +13,31 @@ from .inherited_files import InheritedFiles
 from .large_containers import describe_largest_containers
 
 
+def weak_attribute(owner: object, name: str) -> Callable[[], UserDataset]:
+    """Return a function that returns an attribute's value, or None once that is gone. It keeps nothing alive.
+
+    A Dataset may refer to its loader, so a strong reference from the Pool's finalizer would keep both alive.
+    """
+    get = operator.attrgetter(name)
+    with suppress(TypeError):  # a list, for example, has no weak references
+        return weakref.ref(get(owner))
+    reference = weakref.ref(owner)
+    return lambda: None if (alive := reference()) is None else get(alive)
+
+
 class Diagnostics:
-    """The loader's rank, Dataset and open files. Each is None if it is unknown or does not apply."""
+    """The loader's rank, Dataset (a weak_attribute) and open files. Each is None if it is unknown or does not apply."""
 
     def __init__(
-        self, rank: int | None = None, dataset: UserDataset = None, files: InheritedFiles | None = None
+        self,
+        rank: int | None = None,
+        dataset: Callable[[], UserDataset] = lambda: None,
+        files: InheritedFiles | None = None,
     ) -> None:
         self.rank = rank
         self.files = files
+        self._dataset = dataset
         self._prefix = "shardfeed" if rank is None else f"shardfeed, rank {rank}"
-        # A Dataset may refer to its loader, so a strong reference from the Pool's finalizer would keep both alive.
-        plain_rows = dataset if type(dataset) in (list, tuple, dict) else None  # these have no weak references
-        self._dataset: Callable[[], UserDataset] = lambda: plain_rows
-        with suppress(TypeError):
-            self._dataset = weakref.ref(dataset)
 
     @property
     def dataset(self) -> UserDataset:

@@ -1,6 +1,6 @@
 """Find the largest Python lists and dicts in a Dataset, which forked workers copy as they read them.
 
-The search runs none of the user's code, and estimates a container's size from a sample of its items.
+The search reads no row of the Dataset, and estimates a container's size from a sample of its items.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _SKIPPED = type, ModuleType, FunctionType, StandIn
 def describe_largest_containers(dataset: UserDataset) -> str:
     """Return a text such as "COCO.anns (about 120 MiB)" for up to three containers, or "" if none is large."""
     sizes: Counter[str] = Counter()  # the parts of a ConcatDataset add up under the same name
-    with suppress(RuntimeError):  # another thread may be changing a container
+    with suppress(Exception):  # another thread may be changing a container, or a custom __sizeof__ may fail
         for name, container in _long_containers(dataset):
             sizes[name] += _estimate_bytes(container)
     threshold = max(_MIN_BYTES, max(sizes.values(), default=0) // 2)
@@ -81,7 +81,8 @@ def _estimate_bytes(container: Any) -> int:
     if isinstance(container, list):  # iterating would touch every item, and so copy the list's pages after a fork
         first, *others = list.__getitem__(container, slice(None, None, length // _SAMPLED_ITEMS))
     else:
-        first, *others = islice(_items_of(container), _SAMPLED_ITEMS)
+        entries = dict.items(container) if isinstance(container, dict) else _items_of(container)
+        first, *others = islice(entries, _SAMPLED_ITEMS)
     seen = {id(container)}
     _unseen_bytes(first, seen)  # marks the objects that all items have in common
     return sys.getsizeof(container) + length * sum(_unseen_bytes(item, seen) for item in others) // len(others)

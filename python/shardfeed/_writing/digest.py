@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
-from .._base.stand_ins import plain_type
+from .._base.stand_ins import is_instance, plain_type
 from .._workers.reach import origin, origin_of
 from .fingerprint import spread
 
@@ -97,9 +97,9 @@ class DataDigest:
             )
         elif kind in _PLAIN or kind is range or isinstance(value, os.PathLike):
             self._add(os.fspath(value) if isinstance(value, os.PathLike) else value)
-        elif kind is list or isinstance(value, (list, tuple, deque)):
+        elif is_instance(value, (list, tuple, deque)):
             return self._sequence(value)
-        elif kind is dict or isinstance(value, dict):
+        elif is_instance(value, dict):
             return self._dict(value)
         elif isinstance(value, (set, frozenset)):
             return [sorted(value, key=lambda item: ascii(item) if type(item) in _PLAIN or type(item) is tuple else "")]

@@ -13,7 +13,7 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Any
 
-from .._base.stand_ins import plain_type
+from .._base.stand_ins import is_instance, plain_type
 
 _SAMPLE = 4096  # about this many items of a long list or array are hashed
 _BUDGET = 200_000  # the most values to visit in all
@@ -55,10 +55,10 @@ class _Walk:
             self._add(len(value), value[:_SAMPLE])
         elif value is None or isinstance(value, (int, float)):
             self._add(value)
-        elif kind is list or isinstance(value, (list, tuple, range)):
+        elif is_instance(value, (list, tuple, range)):
             self._add(len(value))
             return (value[k] for k in spread(len(value)))
-        elif kind is dict or isinstance(value, dict):
+        elif is_instance(value, dict):
             return (part for item in islice(value.items(), _SAMPLE) for part in item)
         elif isinstance(value, (set, frozenset)):
             return [sorted(value)]

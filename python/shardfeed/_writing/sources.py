@@ -14,7 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from .._base.stand_ins import plain_type
+from .._base.stand_ins import is_instance, plain_type
 from .._batches.step import Step
 from .._data.dataset import Dataset, concat, is_plain
 from .._data.stream import Stream
@@ -68,7 +68,7 @@ def urls_of(data: Any, transform: object, names: Sequence[str] | None) -> list[s
 
 def _is_stored_sequence(data: object) -> TypeGuard[Sequence[object]]:
     """Report whether the data is a sequence whose items can be looked at without running a Dataset of the user's."""
-    return issubclass(plain_type(data), (list, tuple)) or (
+    return is_instance(data, (list, tuple)) or (
         is_sequence(data) and type(data).__module__ in ("collections", "omegaconf.listconfig")
     )
 
@@ -117,7 +117,7 @@ def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
     if is_arrow(data) or _is_of_datasets(data):
         _refuse_names(options)
         return HuggingFace(data, options) if _is_of_datasets(data) else ArrowTable(data, options)
-    if issubclass(plain_type(data), (list, tuple, range)):
+    if is_instance(data, (list, tuple, range)):
         return Listed(data)
     length = len(data) if isinstance(data, Sized) and not isinstance(data, Iterator) else None
     iterables = (

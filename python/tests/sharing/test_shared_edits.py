@@ -29,6 +29,7 @@ def test_assigning_to_a_container_raises():
     "iterate",
     [
         shared,
+        lambda rows: shared({"train": next(rows), "test": next(rows)}).values(),
         lambda rows: shared(rows)[50:],
         lambda rows: shared(dict(enumerate(rows))).values(),
         lambda rows: pytest.importorskip("tqdm").tqdm(shared(rows)),
@@ -72,6 +73,7 @@ def test_edits_that_the_program_keeps_are_quiet():
     with does_not_warn():
         assert [edited(row) for row in rows] == expected
         assert shared(edited(row) for row in rows) == expected
+        assert [row.update(id=0) or dict(row) for row in rows] == [{**row, "id": 0} for row in chats(100)]
         assert [edited(row)["turns"] for row in rows] == [row["turns"] for row in expected]
 
 
@@ -107,3 +109,9 @@ def test_edits_in_a_collator_are_quiet_without_workers():
         with does_not_warn():
             batches = kind(shared(chats(9)), 1, shuffle=False, num_workers=0, collate_fn=collate)
             assert list(batches) == [[row] for row in range(9)]
+
+
+def test_reading_items_whose_pickles_vary_is_quiet():
+    weight = pytest.importorskip("torch").ones(1, requires_grad=True)
+    with does_not_warn():
+        assert sum(row["weight"].item() for row in shared([{"weight": weight}] * 9)) == 9

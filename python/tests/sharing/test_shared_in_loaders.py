@@ -12,6 +12,8 @@ from torch.utils import data
 
 from shardfeed import DataLoader, Dataset, Loader, shared, write
 from shardfeed._workers.large_containers import describe_largest_containers
+from shardfeed._writing.digest import DataDigest
+from shardfeed._writing.fingerprint import of_data
 
 
 class Chats(data.Dataset):
@@ -128,3 +130,22 @@ def test_search_finds_nested_containers_and_counts_common_objects_once(many_rows
     assert describe_largest_containers(nested).startswith("SimpleNamespace.splits['train'] (about")
     vocabulary = many_rows[:100]
     assert describe_largest_containers(Chats([(row, vocabulary) for row in range(10_000)])) == ""
+
+
+@pytest.mark.parametrize("hash_of", [lambda value: DataDigest(value).hash, of_data])
+def test_write_hashes_a_shared_dict_like_the_plain_one(hash_of):
+    assert hash_of(shared({"a": 1})) == hash_of({"a": 1}) != hash_of(shared({"a": 2}))
+
+
+def test_large_batches_count_for_all_workers_but_cause_no_advice(many_rows):
+    options = {"sampler": range(8), "num_workers": 2, "collate_fn": lambda _: torch.ones(8 << 20)}
+    loader = DataLoader(Chats(many_rows), **options)
+    list(loader)
+    assert loader.stats()["worker_bytes"] > 2 * (32 << 20)
+    assert "shared()" not in str(loader.stats())
+
+
+def test_plain_list_as_the_dataset_is_named(many_rows):
+    loader = DataLoader(many_rows, 100, num_workers=1, collate_fn=lambda rows: len(repr(rows)))
+    list(loader)
+    assert "dataset (about" in loader.stats()["advice"]

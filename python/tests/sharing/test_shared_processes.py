@@ -106,3 +106,11 @@ def test_file_of_another_user_is_not_used(start_rank, rows, monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: other_user)  # the kernel still reports the owner's real user
     (owner, _), (second, _) = start_rank(rows), start_rank(rows)
     assert mapped_inodes(second.pid) != mapped_inodes(owner.pid)
+
+
+def test_container_from_a_pipe_outlives_its_sender(rows):
+    ours, theirs = FORK.Pipe()
+    sender = FORK.Process(target=lambda: theirs.send(shared(rows)[:2]))
+    sender.start()
+    sender.join()
+    assert ours.recv() == rows[:2]

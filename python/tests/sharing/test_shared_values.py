@@ -125,3 +125,13 @@ def test_running_out_of_memory_raises(monkeypatch):
     monkeypatch.setattr("shardfeed._sharing.blocks.free_bytes", lambda: 0)
     with pytest.raises(MemoryError, match="same large object"):
         shared([bytes(1 << 20)] * 100)
+
+
+def test_view_of_a_tensor_is_stored_without_the_rest():
+    table = pytest.importorskip("torch").ones(1000, 4)
+    assert shared([table[0]])[0].untyped_storage().nbytes() == 16
+
+
+def test_nested_container_is_kept_by_reference():
+    train = shared([1, 2])
+    assert shared({"train": train})["train"] is train

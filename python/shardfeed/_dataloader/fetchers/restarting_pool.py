@@ -74,7 +74,8 @@ class RestartingPool(Pool):
         if exit_code not in RESTARTABLE_EXITS:
             raise RuntimeError(error_message)
         self._count_failure(worker, worker.activity(), error_message)
-        self._restart(worker, error_message if exit_code == -signal.SIGKILL else problem)
+        has_memory_advice = exit_code == -signal.SIGKILL
+        self._restart(worker, error_message if has_memory_advice else problem)
 
     def _check_stalls(self, awaited_ticket: int) -> None:
         super()._check_stalls(awaited_ticket)

@@ -31,7 +31,7 @@ from ..._base.indices import copy_indices
 from ..._base.system import is_unix, spawn_by_default
 from ..._batches.device import pin, pin_thread
 from ..._imaging.report import SharedVerdicts
-from ..._workers.diagnostics import Diagnostics
+from ..._workers.diagnostics import Diagnostics, weak_attribute
 from ..._workers.errors import Failure
 from ..._workers.inherited_files import InheritedFiles
 from ..._workers.pool import Pool
@@ -296,7 +296,7 @@ def _new_pool(loader: TorchLoader, spec: ReaderSpec, position: Position) -> Pool
     files = None if is_iterable else InheritedFiles([spec.dataset, spec.collate_fn], position.warned)
     has_process_group = spec.world_size > 1
     rank = spec.rank if has_process_group else SamplerStack.of(loader).rank() or 0
-    diagnostics = Diagnostics(rank, spec.dataset, files)
+    diagnostics = Diagnostics(rank, weak_attribute(loader, "dataset"), files)
     if spec.recovery.restart_workers:
         return RestartingPool(loader.timeout, position.times, diagnostics, spec.recovery)
     return Pool(loader.timeout, position.times.pacer, diagnostics=diagnostics)

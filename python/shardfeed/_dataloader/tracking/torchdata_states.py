@@ -28,7 +28,7 @@ from typing import Any
 import torch
 from torch.utils.data import SequentialSampler
 
-from ..._base.stand_ins import plain_type
+from ..._base.stand_ins import is_instance
 from ..._base.warning import ResumeWarning, warn
 from ..._random.seeds import keeping_seeds
 from ..._random.threads import settable_torch_generator
@@ -103,7 +103,7 @@ class TorchdataState:
             self._load_sampler(record, samplers, sampler)  # sets self.left if the epoch turns out to be over
         elif not self.left:  # case 3, in the middle of an epoch
             self._run_sampler_twice(record, samplers, sampler)
-        elif samplers.epoch_sampler is None and not issubclass(plain_type(sampler), (SequentialSampler, list, range)):
+        elif samplers.epoch_sampler is None and not is_instance(sampler, (SequentialSampler, list, range)):
             # The epoch is over, so there is no order to recover. But this sampler may shuffle without set_epoch.
             warn(
                 f"The state saved by torchdata does not record the shuffle order of {type(sampler).__name__}, so the "

@@ -15,7 +15,7 @@ import numpy
 
 from ..._base.devices import default_device_type
 from ..._base.hints import RandomGenerator, UserDataset
-from ..._base.stand_ins import StandIn, plain_type
+from ..._base.stand_ins import StandIn, is_instance, plain_type
 from ..._data.dataset import Dataset
 from ..._data.wrappers import nested_datasets, torch_class
 from ..samplers import nested_samplers, wrapped_samplers
@@ -32,7 +32,7 @@ _SAMPLER_METHODS = {"__iter__", "__len__", "num_samples", "set_epoch", "state_di
 def samplers_in(outer: object) -> list[Any]:
     """Return a sampler and those that it wraps, from the outside in."""
     found = nested_samplers(outer, wrapped_samplers)
-    return [each for each in found if isinstance(each, Iterable) and not isinstance(each, (str, dict))]
+    return [each for each in found if isinstance(each, Iterable) and not is_instance(each, (str, dict))]
 
 
 def is_standard(sampler: object) -> bool:
