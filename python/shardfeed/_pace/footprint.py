@@ -31,12 +31,12 @@ class Footprint:
         return sum(self._bytes_by_worker.values())
 
     def advice(self) -> str:
-        """Return sentences to append, with a leading space, or "" unless both a worker and a container are large."""
+        """Return a line to append to a message, or "" unless both a worker and a container are large."""
         containers = self._describe_containers() if self._peak_bytes else ""
         if not containers:
             return ""
         return (
-            f" A worker has used {self._peak_bytes >> 20} MiB of private memory. One possible cause is that workers "
+            f"\nA worker has used {self._peak_bytes >> 20} MiB of private memory. One possible cause is that workers "
             f"copy the Python lists and dicts that they read. Largest in the Dataset: {containers}. To keep only one "
-            "copy, wrap such a container in shardfeed.shared()."
+            "copy, wrap each container of these items in shardfeed.shared(), after your last edit to them."
         )
