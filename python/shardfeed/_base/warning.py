@@ -21,9 +21,14 @@ class ResumeWarning(UserWarning):
     __module__ = "shardfeed"
 
 
+def is_strict() -> bool:
+    """Report whether a ResumeWarning is raised as an error."""
+    return os.environ.get("SHARDFEED_STRICT_RESUME", "0") not in ("", "0")
+
+
 def warn(message: str, category: type[UserWarning] = UserWarning) -> None:
     """Issue a warning that is attributed to the nearest caller outside this package."""
-    if category is ResumeWarning and os.environ.get("SHARDFEED_STRICT_RESUME", "0") not in ("", "0"):
+    if category is ResumeWarning and is_strict():
         raise ResumeWarning(message)
     frame = sys._getframe()
     level = 1

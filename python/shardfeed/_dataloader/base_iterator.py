@@ -26,6 +26,7 @@ from typing import cast
 from torch.utils.data import IterableDataset
 from torch.utils.data.dataloader import _BaseDataLoaderIter
 
+from .._random.states import keeping_cuda_states
 from .._running import ranks
 from .._workers.init_generators import Reseeding
 from . import pacing
@@ -169,12 +170,13 @@ class BaseIterator(_BaseDataLoaderIter):
         is_skipping = samplers.skip > 0
         skips_delivered_batches = is_skipping and samplers.skip >= saved.given
         may_be_empty = was_in_torchdata_loop or skips_delivered_batches
-        if may_be_empty or self._position.history.needs_replay(saved, record, samplers):
-            has_resumed = self._resume(loader, samplers, saved, record, may_be_empty)
-        else:
-            # This rank needs no replay, but others may. Call iter(sampler) as often as they do, to stay in step.
-            pad_whole_replay(samplers, self._position, saved, record)
-            has_resumed = False
+        with keeping_cuda_states():
+            if may_be_empty or self._position.history.needs_replay(saved, record, samplers):
+                has_resumed = self._resume(loader, samplers, saved, record, may_be_empty)
+            else:
+                # This rank needs no replay, but others may. Call iter(sampler) as often as they do, to stay in step.
+                pad_whole_replay(samplers, self._position, saved, record)
+                has_resumed = False
         if not has_resumed:
             self._begin_epoch_after(loader, samplers, saved, record)
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections import deque
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice, repeat
@@ -17,9 +18,11 @@ from .._random.seeds import torch_seed
 from .._random.threads import owns_generators
 from .._running import ranks
 from .._running.lifetime import Loop
-from .._running.numbered.delivery import deliver
-from .._running.numbered.epochs import UNSHARDED, Epochs
+from .._running.numbered.changes import ChangeCheck
+from .._running.numbered.delivery import NumberedLoop, deliver
+from .._running.numbered.epochs import Epochs
 from .._running.numbered.refusals import Refusal, check_dataset
+from .._running.numbered.sharding import ShardingCheck
 from .._running.samplers import remaining_items
 from .._running.stats import are_shown
 from .._workers.init_generators import Reseeding
@@ -47,17 +50,26 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     _check_request(loader, position)
     epochs = Epochs(loader._index_sampler, loader.dataset, seed)
     rank, world_size = ranks.rank_and_world_size()
-    if not epochs.is_sharded(rows_in(loader.dataset), world_size):
-        position.warn_once(UNSHARDED)
+    times = position.times
+    sharding = ShardingCheck(epochs, loader.dataset, rows_in(loader.dataset), (rank, world_size), times)
+    changes = ChangeCheck(epochs.watch(draws_ahead=loader.num_workers > 0), partial(_code_in_workers, loader))
     shard = shard_of(loader, SamplerStack.of(loader), rank if loader.worker_init_fn else 0)
-    sampled = position.times.sampled(islice(epochs.batches(start, len, _batches_of), count))
-    tasks = (
-        # The key is the same as in an ordinary loop that calls set_epoch: see batch_seeds.py.
-        BatchTask(number, indices, fingerprint(indices), batch_key(seed, epoch, 0, shard, number_in_epoch))
-        for number, (epoch, number_in_epoch, indices) in enumerate(sampled, start)
-    )
-    fetched = _fetch(loader, position, tasks, seed)
-    return Loop(deliver(fetched, position.times, partial(_check_request, loader, position)), position.lifetime)
+    sampled = times.sampled(islice(epochs.batches(start, times, len, _batches_of), count))
+    places: deque[tuple[int, int]] = deque()  # the epoch of each undelivered batch, and its number in that epoch
+
+    def tasks() -> Iterator[BatchTask]:
+        for number, (epoch, number_in_epoch, indices) in enumerate(sampled, start):
+            sharding.note_batch(epoch, number_in_epoch, indices)
+            places.append((epoch, number_in_epoch))
+            # The key is the same as in an ordinary loop that calls set_epoch: see batch_seeds.py.
+            yield BatchTask(number, indices, fingerprint(indices), batch_key(seed, epoch, 0, shard, number_in_epoch))
+
+    fetched = _fetch(loader, position, tasks(), seed, before_delivery=lambda: changes.note_batch(*places.popleft()))
+    return NumberedLoop(deliver(fetched, times, partial(_check_request, loader, position)), position.lifetime, count)
+
+
+def _code_in_workers(loader: TorchLoader) -> dict[str, object]:
+    return {"dataset": loader.dataset, "collate_fn": loader.collate_fn} if loader.num_workers else {}
 
 
 def _check_loader(loader: TorchLoader, position: Position) -> None:
@@ -98,13 +110,13 @@ def _next_compactly(indices: Iterator[Index]) -> Index:
 
 
 def _fetch(
-    loader: TorchLoader, position: Position, tasks: Iterator[BatchTask], seed: int
+    loader: TorchLoader, position: Position, tasks: Iterator[BatchTask], seed: int, before_delivery: Callable[[], None]
 ) -> Generator[Collated, None, None]:
     """Start the workers, if any, and yield the batch of each task."""
     times = position.times
     times.runs_code = True
     position.save_check.note_numbered_batches()
-    resumes.positioned.add(times)  # the program has named the position, so a framework need not restore one
+    resumes.note_numbered_batches(times)
     fetcher = _start_fetcher(loader, position, seed)
     try:
         fetcher.begin(_NumberedIteration(tasks))
@@ -115,6 +127,7 @@ def _fetch(
                 stats = partial(times.stats, pacing.setup_of(loader, times.pacer.settings))
                 times.show_first(position, name_in_stats(loader.dataset), ranks.rank_and_world_size()[0], stats)
             is_first = False
+            before_delivery()
             yield fetcher.batch(check_bad_rows(position, result) if result.skipped else result)
             del result  # lets the batch buffer be reused
     finally:

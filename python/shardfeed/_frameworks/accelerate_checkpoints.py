@@ -18,7 +18,7 @@ from typing import Any
 from weakref import WeakKeyDictionary, ref
 
 from .._base.importing import ACCELERATE
-from .._base.warning import ResumeWarning, warn
+from .._base.warning import ResumeWarning, is_strict, warn
 from .._random.states import set_torch_state
 from . import resumes
 from .accelerate_dataloader import is_a, is_hooked, is_running, prefer_own_state
@@ -65,7 +65,7 @@ def save_states(
     folder: str, rank: int, dataloaders: list[Adapter], loaders: list[LoaderLike], accumulation: int = 1
 ) -> None:
     """Write the states of a rank's prepared DataLoaders and of its Loaders into a checkpoint's folder."""
-    states = [_unchecked_state(loader) if needs_state(loader) else None for loader in dataloaders]
+    states = [_state_of(loader) if needs_state(loader) else None for loader in dataloaders]
     records = [loader._record(accumulation) for loader in loaders]
     progress = resumes.progress()
     if not any(states) and not any(records) and progress is None:
@@ -77,9 +77,16 @@ def save_states(
     unfinished.replace(file)
 
 
-def _unchecked_state(adapter: Adapter) -> object:
-    """Return an adapter's state. Its iteration may be abandoned, because only skip_first_batches would continue it."""
-    with adapter.base_dataloader._position().save_check.ignoring_saves():
+def _state_of(adapter: Adapter) -> object:
+    """Return an adapter's state. Its iteration may be abandoned, because only skip_first_batches would continue it.
+
+    If training abandons it, however, the resumed run warns of a lost position. In strict mode, that warning would stop
+    the program after a crash, so the run that saves must complain first.
+    """
+    position = adapter.base_dataloader._position()
+    if is_strict() and resumes.is_used_for_training(position.times) and not position.save_check.expects_early_end():
+        return adapter.state_dict()
+    with position.save_check.ignoring_saves():
         return adapter.state_dict()
 
 

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from .._base.importing import ACCELERATE
 from .._base.warning import ResumeWarning, warn
@@ -37,6 +37,7 @@ class _Notes:
 
 
 _notes: WeakKeyDictionary[object, _Notes] = WeakKeyDictionary()
+_replaced_by_torchdata: WeakSet[object] = WeakSet()  # the adapters that were made from our loaders, but use torchdata
 
 
 @around
@@ -86,6 +87,7 @@ def _keep_iterator(source: Any, built: Any) -> bool:
             "Batches will be loaded by torchdata instead of shardfeed, because Accelerate's use_stateful_dataloader "
             "option is enabled. Disable the option to use shardfeed."
         )
+        _replaced_by_torchdata.add(_adapter(built))
         return False
     if type(new) is not sys.modules["torch.utils.data"].DataLoader and dataloader_class(new) is None:
         reason = f"Accelerate created a loader of unexpected type {type(new).__name__}"
@@ -113,6 +115,7 @@ def without_pickle_methods(original: Function, self: object, name: str) -> objec
 def saving(original: Function, self: Adapter, *args: Any, **kwargs: Any) -> object:
     ours = dataloader_class(self.base_dataloader)
     if ours is None:
+        _warn_if_replaced(self)
         return original(self, *args, **kwargs)
     return ours.state_dict(self.base_dataloader, *args, **kwargs)
 
@@ -121,11 +124,22 @@ def saving(original: Function, self: Adapter, *args: Any, **kwargs: Any) -> obje
 def loading(original: Function, self: Adapter, state_dict: object, *args: object, **kwargs: object) -> None:
     ours = dataloader_class(self.base_dataloader)
     if ours is None:
+        _warn_if_replaced(self)
         original(self, state_dict, *args, **kwargs)
         return
     notes = _notes.get(self, _Notes())
     ours.load_state_dict(self.base_dataloader, notes.of_this_rank if state_dict == notes.of_first_rank else state_dict)
     _follow_loaded_epoch(self)
+
+
+def _warn_if_replaced(adapter: Adapter) -> None:
+    if adapter in _replaced_by_torchdata:
+        warn(
+            "This checkpoint has torchdata's loader state instead of shardfeed's, because Accelerate's "
+            "use_stateful_dataloader option is enabled. A resumed run may get different rows and augmentation. "
+            "Disable the option, and pass the prepared loader to accelerator.register_for_checkpointing.",
+            ResumeWarning,
+        )
 
 
 def prefer_own_state(adapter: object, of_first_rank: object, of_this_rank: object) -> None:
@@ -146,12 +160,9 @@ def _follow_loaded_epoch(adapter: Adapter) -> None:
 
 
 @around
-def counting_ahead(original: Function, self: Adapter, *args: object, **kwargs: object) -> None:
+def without_state_updates(original: Function, self: Adapter, *args: object, **kwargs: object) -> None:
     if dataloader_class(self.base_dataloader) is None:
         original(self, *args, **kwargs)
-    else:
-        iterations = self.base_dataloader._position().iterations
-        iterations.note_calls_ahead(iterations.calls_ahead + 1)
 
 
 @around
@@ -159,9 +170,9 @@ def fetching(original: Function, self: Adapter, *args: object, **kwargs: object)
     if dataloader_class(self.base_dataloader) is None:
         return original(self, *args, **kwargs)
     iterations = self.base_dataloader._position().iterations
-    before = iterations.calls_ahead
+    before = iterations.calls
     batches = original(self, *args, **kwargs)
-    _notes[self].fetched = iterations.calls_ahead - before
+    _notes[self].fetched = iterations.calls - before
     return batches
 
 
@@ -190,7 +201,7 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
     discarded = adapter.skip_batches
     adapter.skip_batches = discarded if over else max(0, discarded - steps)
     notes.running = True
-    calls_received = position.iterations.calls
+    position.iterations.expect_prefetching()
     try:
         for number, batch in enumerate(original(adapter)):
             calls_ahead = _calls_ahead(adapter)
@@ -202,12 +213,6 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
             yield batch
             # After the last step, no further next() would make this iteration current again.
             position.iterations.forget_peek()
-            calls_received = position.iterations.calls - calls_ahead
-    except (Exception, KeyboardInterrupt):
-        # counting_ahead counts a call before it is made, but one that fails while waiting takes no batch.
-        completed_ahead = position.iterations.calls - calls_received
-        position.iterations.note_calls_ahead(min(position.iterations.calls_ahead, completed_ahead))
-        raise
     finally:
         adapter.skip_batches = discarded
         notes.running = False

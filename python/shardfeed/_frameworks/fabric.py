@@ -7,8 +7,9 @@ sampler its own count of iterations as the epoch.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NoReturn
 
+from .._running.numbered.refusals import Refusal
 from .epochs import next_epoch, note_epoch
 from .lightning_dataloader import link
 from .wrapping import Function, around, is_dataloader, is_of_our_class
@@ -32,6 +33,11 @@ def with_methods(original: Function, self: Any, dataloader: Any, *args: object, 
         self.state_dict = dataloader.state_dict
         self.load_state_dict = dataloader.load_state_dict
         self.stats = dataloader.stats
+        self.batches = _refuse_batches
+
+
+def _refuse_batches(*args: object, **kwargs: object) -> NoReturn:
+    raise Refusal.IN_FRAMEWORK.error()
 
 
 @around

@@ -261,8 +261,8 @@ _ACCELERATE_ADAPTS = Feature(
             _ADAPTER,
             "_update_state_dict",
             "self",
-            accelerate_dataloader.counting_ahead,
-            "An adapter calls it before it reads ahead. It would make a state for every batch.",
+            accelerate_dataloader.without_state_updates,
+            "It would make a state for every batch.",
         ),
         Patch(
             _DISPATCHER,

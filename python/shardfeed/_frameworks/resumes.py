@@ -91,6 +91,7 @@ _resumed_at: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()
 _trained: tuple[Iteration, int] | None = None  # the iteration of the last training step, and Progress.batches
 _first_orders: list[int] = []
 _checked: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by Lightning's epoch loop, the path of a checkpoint
+_numbered: WeakSet[LoaderTimes] = WeakSet()  # the loaders that the program reads through batches()
 positioned: WeakSet[LoaderTimes] = WeakSet()  # the loaders that have got a position, or a warning that says why not
 
 
@@ -102,6 +103,17 @@ def note_start(
     iteration = _iterations[times] = Iteration(epoch, times.batches, skipped, order, length)
     if skipped:
         _resumed_at[times] = iteration
+
+
+def note_numbered_batches(times: LoaderTimes) -> None:
+    """Note that the program reads a loader through batches(), whose `start` is its position."""
+    positioned.add(times)
+    _numbered.add(times)
+
+
+def is_used_for_training(times: LoaderTimes) -> bool:
+    """Report whether the last training step has used a batch of this loader's latest iteration."""
+    return _trained is not None and _trained[0] is _iterations.get(times)
 
 
 def note_first_batch(times: LoaderTimes, order: int | None, length: int | None) -> None:
@@ -183,11 +195,18 @@ def check(only_last: bool = False) -> None:
     if resume.unless_skipped and not any(_has_skipped_itself(resume, times) for times in used):
         warn(resume.unless_skipped[0], ResumeWarning)
         return
-    for times in used[-1:] if only_last else used:
+    if only_last:
+        used = [times for times in used[-1:] if not _precedes_numbered_batch(times)]
+    for times in used:
         problem = _skipped_twice(resume, times) if times in positioned else _without_position(resume, times)
         if problem:
             warn(problem, ResumeWarning)
             return
+
+
+def _precedes_numbered_batch(times: LoaderTimes) -> bool:
+    """Report whether batches() has yielded a batch since this loader's last one, which then was not for training."""
+    return any(numbered.given_at > times.given_at for numbered in _numbered)
 
 
 def _has_skipped_itself(resume: _Resume, times: LoaderTimes) -> bool:

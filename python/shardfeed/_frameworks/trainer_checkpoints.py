@@ -80,7 +80,7 @@ def beginning(original: Function, self: Any, args: Any, state: Any, *others: obj
 
 
 def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> None:
-    """Warn if Trainer will resume a DataLoader at least one optimizer step away from where the checkpoint was saved.
+    """Warn if Trainer will resume a DataLoader away from where the checkpoint was saved.
 
     Trainer finds its position by dividing the saved step by the current number of steps per epoch. If an epoch had 7
     steps and now has 6, a checkpoint from the end of the first epoch therefore skips the first step of the second.
@@ -99,12 +99,11 @@ def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> Non
     steps_per_epoch = batches // accumulation if miscounts else math.ceil(batches / accumulation)
     epoch, step = divmod(state.global_step, steps_per_epoch)
     saved_epoch = state.epoch or 0
-    has_finished_an_epoch = saved_epoch >= 1 or (miscounts and epoch >= 1)
-    if not has_finished_an_epoch:
-        return
     resumed_epoch = epoch + step * accumulation / batches
     shift_in_batches = round((resumed_epoch - saved_epoch) * batches, 3)
-    if abs(shift_in_batches) >= (1 if miscounts else accumulation):
+    # Another batch size may drop or pad almost one step of each epoch. That seems to shift a position proportionally.
+    tolerance = 1 if miscounts else max(1, accumulation * min(1, saved_epoch))
+    if abs(shift_in_batches) >= tolerance:
         advice = _UPGRADE_ADVICE if miscounts else _SETTINGS_ADVICE
         warn(
             f"The checkpoint was saved at epoch {saved_epoch:g}, but Trainer will resume at epoch {resumed_epoch:g} "

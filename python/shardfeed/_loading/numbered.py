@@ -8,15 +8,16 @@ from contextlib import closing
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from .._base.warning import warn
 from .._batches.step import Step
 from .._frameworks import resumes
 from .._random.seeds import keeping_seeds, seeder
 from .._random.threads import owns_generators
 from .._running.lifetime import Loop
-from .._running.numbered.delivery import deliver
-from .._running.numbered.epochs import UNSHARDED
+from .._running.numbered.changes import ChangeCheck, check_length
+from .._running.numbered.delivery import NumberedLoop, deliver
+from .._running.numbered.epochs import Epochs
 from .._running.numbered.refusals import Refusal, check_dataset
+from .._running.numbered.sharding import ShardingCheck
 from .._running.stats import Times, are_shown
 from . import status
 from .position import Position
@@ -48,15 +49,28 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
     runner = None if parts.runner is None else parts.runner.for_numbered_batches()
     _check_data(reader)
     _check_request(parts, runner)
+    sampler_watch = None
     if parts.sampler is not None:
-        steps = times.sampled(itertools.islice(_custom_steps(parts, parts.sampler, start), count))
+        epochs = parts.sampler.epochs(reader.source.dataset, reader.request["Seed"])
+        sampler_watch = epochs.watch(draws_ahead=runner is None or runner.wants_workers())
+        steps = times.sampled(itertools.islice(_custom_steps(parts, parts.sampler, epochs, start), count))
         read = reader.batches_of(steps) if runner is None else runner.batches(reader, 0, steps, times)
     elif runner is not None:
+        if reader.source.data is not None:  # a custom Dataset
+            check_length(times, reader.request["Seed"], len(reader.source.data), is_first_batch=start == 0)
         read = runner.batches(reader, 0, _across_epochs(reader.steps, reader.table["batches"], start, count), times)
     else:
         read = _across_epochs(reader.batches, reader.table["batches"], start, count)
-    ready = _moved_and_collated(parts, read, next_is_ready=(runner or reader).has_batch)
-    return Loop(deliver(ready, times, partial(_check_request, parts, runner)), reader.lifetime)
+    changes = ChangeCheck(sampler_watch, partial(_code_in_workers, reader, runner))
+    ready = _moved_and_collated(parts, read, changes, next_is_ready=(runner or reader).has_batch)
+    return NumberedLoop(deliver(ready, times, partial(_check_request, parts, runner)), reader.lifetime, count)
+
+
+def _code_in_workers(reader: Reader, runner: Runner | None) -> dict[str, object]:
+    if runner is None or not runner.wants_workers():
+        return {}
+    source = reader.source
+    return {"dataset": source.data, "transform": source.transform, "collator": source.collator}
 
 
 def _check_data(reader: Reader) -> None:
@@ -96,32 +110,38 @@ def _across_epochs(
         skip = 0
 
 
-def _custom_steps(parts: LoaderParts, own: OwnSampler, start: int) -> Iterator[Step]:
+def _custom_steps(parts: LoaderParts, own: OwnSampler, epochs: Epochs, start: int) -> Iterator[Step]:
     """Return the steps of a custom sampler from number `start` on."""
     reader = parts.reader
-    epochs = own.epochs(reader.source.dataset, reader.request["Seed"])
-    if not own.has_warned_of_sharding and not epochs.is_sharded(reader.table["rows"], reader.place.world_size):
-        own.has_warned_of_sharding = True
-        warn(UNSHARDED)
+    place = reader.place.rank, reader.place.world_size
+    sharding = ShardingCheck(epochs, reader.source.dataset, reader.table["rows"], place, parts.times)
     rows_if_skip_bad = reader.table["rows"] if reader.source.skip_bad else 0
     numbered = epochs.batches(
         start,
+        parts.times,
         length_of=lambda sampler: own.with_sampler(sampler).batches(),
         batches_of=lambda sampler, epoch: own.with_sampler(sampler).steps(epoch, rows_if_skip_bad),
     )
-    return (step for _, _, step in numbered)
+
+    def checked_steps() -> Iterator[Step]:
+        for epoch, number, step in numbered:
+            sharding.note_batch(epoch, number, step.samples)
+            yield step
+
+    return checked_steps()
 
 
 def _moved_and_collated(
-    parts: LoaderParts, read: _Batches, next_is_ready: Callable[[], bool]
+    parts: LoaderParts, read: _Batches, changes: ChangeCheck, next_is_ready: Callable[[], bool]
 ) -> Generator[Any, None, None]:
     """Yield each batch on its device, after the Loader's collate_fn."""
     reader, times = parts.reader, parts.times
     parts.position.save_check.note_numbered_batches()
-    resumes.positioned.add(times)  # the program has named the position, so a framework need not restore one
+    resumes.note_numbered_batches(times)
     with closing(read):
         for step, batch in read if parts.move is None else parts.move(read, next_is_ready):
             parts.note_step(step)
+            changes.note_batch(step.epoch, step.number)
             if times.batches == 0 and are_shown():
                 stats = partial(status.stats_of, reader, parts.runner, times)
                 times.show_first(parts.position, status.name_in_stats(reader), reader.place.rank, stats)

@@ -233,7 +233,7 @@ class Runner:
 
     def _warn_of_stale_epochs(self) -> None:
         """Warn if the program has changed an epoch attribute since the persistent workers copied it."""
-        if self._epochs is not None and (changed := self._epochs.changed()):
+        if self._epochs is not None and (changed := self._epochs.changed_class()):
             self._warn_once(epochs.WARNING, changed)
 
     def _start_workers(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dealer | None:
@@ -251,7 +251,7 @@ class Runner:
         """Let Loader.close stop the new workers. If they are persistent, remember them for later iterations."""
         reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)
         self._running = (dealer, feed, source) if self._persistent else None
-        self._epochs = epochs.EpochWatch(source) if self._persistent else None
+        self._epochs = epochs.EpochWatch.of_objects_with_epochs(source) if self._persistent else None
 
     def _pacer_settings(self, reader: Reader) -> Settings:
         """Return the Pacer's settings: the initial workers and prefetch depth, and whether each may grow."""

@@ -20,6 +20,7 @@ from .._base.hints import UserDataset
 from .._base.stand_ins import is_instance
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
+from .._random.states import keeping_cuda_states
 from .._running.numbered.epochs import Epochs
 from .._running.numbered.sampler_copies import is_standard
 from .._running.samplers import SampledRows, has_rank, known_rows, nested_samplers
@@ -29,8 +30,6 @@ _MAX_NESTED = 16  # the maximum number of nested samplers to inspect
 
 class OwnSampler:
     """Wraps a custom sampler. size is the batch size, or None if the sampler is a batch sampler."""
-
-    has_warned_of_sharding = False  # whether Loader.batches has warned that the sampler does not shard the data
 
     def __init__(self, sampler: Any, size: int | None, drop_last: bool) -> None:
         if not isinstance(sampler, Iterable):
@@ -50,8 +49,9 @@ class OwnSampler:
         """
         steps = self.steps(epoch, rows)
         replayed = None  # the last replayed step
-        for step in itertools.islice(steps, skip):
-            replayed = step
+        with keeping_cuda_states():
+            for step in itertools.islice(steps, skip):
+                replayed = step
         if not skip or digest is None:  # there is nothing to verify
             return epoch, skip, steps
         if replayed and replayed.digest == digest:

@@ -13,12 +13,14 @@ import ctypes
 import functools
 import random
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
 import numpy.random
 
+from .._base.devices import global_cuda_generators
 from .._base.hints import RandomGenerator
 from .._base.importing import after_import
 from . import twisters
@@ -98,6 +100,25 @@ def keep_states() -> Callable[[], None]:
             twisters.set_numpy(numpy_data, numpy_normal)
 
     return restore
+
+
+@contextmanager
+def keeping_cuda_states() -> Iterator[None]:
+    """Undo a replay's effect on the global CUDA generators. A sampler's torch.manual_seed would reset the dropout.
+
+    There is one exception. If the replay draws from a generator that the program has evidently not restored, the
+    following rows depend on where the replay leaves that generator, so it stays there.
+    """
+    generators = global_cuda_generators() if owns_generators() else []
+    saved = [(each, each.get_state(), each.initial_seed(), each.get_offset()) for each in generators]
+    try:
+        yield
+    finally:
+        for generator, state, seed, offset in saved:
+            program_offset = offset if generator.initial_seed() == seed else 0
+            has_drawn_past_program = generator.get_offset() > program_offset
+            if not has_drawn_past_program:
+                generator.set_state(state)
 
 
 def seed_torch(seed: int) -> None:

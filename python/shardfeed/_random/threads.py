@@ -35,6 +35,7 @@ _RANDOM_FUNCTIONS = frozenset(
     "bernoulli bernoulli_ binomial cauchy_ exponential_ geometric_ log_normal_ multinomial normal normal_ poisson "
     "rand randint randn random_ randperm uniform_ _sample_dirichlet _standard_gamma".split()
 )
+_RANDOM_WITHOUT_ARGUMENT = frozenset(["rand_like", "randint_like", "randn_like"])  # these may lack that argument
 
 
 class _GeneratorAccess(threading.local):
@@ -44,6 +45,7 @@ class _GeneratorAccess(threading.local):
         self.owns = threading.get_ident() == threading.main_thread().ident
         self.claim_warning = ""  # see claiming_generators
         self.generator: torch.Generator | None = None  # see private_torch_generator
+        self.gpu_draws = 0
 
 
 _thread = _GeneratorAccess()
@@ -87,6 +89,11 @@ def private_generator() -> torch.Generator | None:
     return _thread.generator
 
 
+def gpu_draws() -> int:
+    """Return how often this thread has used a GPU's global generator inside `with private_torch_generator()`."""
+    return _thread.gpu_draws
+
+
 @contextmanager
 def private_torch_generator() -> Iterator[torch.Generator]:
     """Make this thread use a copy of torch's global generator, and yield that copy. Other threads are unaffected."""
@@ -122,10 +129,13 @@ def _redirection() -> Any:
             kwargs: dict[str, object] | None = None,
         ) -> object:
             kwargs = kwargs or {}
-            is_random = getattr(function, "__name__", "") in _RANDOM_FUNCTIONS
-            uses_global_generator = is_random and kwargs.get("generator") is None
-            if uses_global_generator and _is_on_cpu(args, kwargs):
-                kwargs = {**kwargs, "generator": _thread.generator}
+            name = getattr(function, "__name__", "")
+            is_random = name in _RANDOM_FUNCTIONS or name in _RANDOM_WITHOUT_ARGUMENT
+            if is_random and kwargs.get("generator") is None:
+                if not _is_on_cpu(args, kwargs):
+                    _thread.gpu_draws += 1
+                elif name in _RANDOM_FUNCTIONS:
+                    kwargs = {**kwargs, "generator": _thread.generator}
             return function(*args, **kwargs)
 
     return Redirection

@@ -8,6 +8,7 @@ gathering.py  collects a value from every rank
 samplers.py   inspects custom samplers
 numbered/     yields batches by their number, for batches()
 save_check.py checks a saved state against what training does next
+cycles.py     finds an itertools.cycle around a loader
 lifetime.py   lets any thread close a loader
 stats.py      measures where the time goes, for stats()
 diagnosis.py  turns those measurements into advice

@@ -68,6 +68,17 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
             store.compare_set("round", str(round_number), str(round_number + 1))
 
 
+def first_value(key: str, value: object) -> Any:
+    """Offer a JSON value, and return the one that was offered first for this key, by any rank. This never waits.
+
+    Return None if there is no process group with a working store.
+    """
+    with suppress(KeyError, AttributeError, RuntimeError, ValueError):  # the store is private, and may have shut down
+        store = sys.modules["torch.distributed"].distributed_c10d._get_default_store()
+        return json.loads(store.compare_set(f"shardfeed/{key}", "", json.dumps(value)))
+    return None
+
+
 def _call_the_roll(store: Any, round_number: int, rank: int, ranks: list[int], timeout: float) -> list[int]:
     """Join a round, wait for the other ranks, and return those that did not arrive."""
     verdict_key = f"{round_number}/verdict"

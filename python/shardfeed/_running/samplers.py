@@ -35,7 +35,8 @@ _INDICES_PER_ROW = 4
 _MIN_INDICES = 1 << 12
 _MAX_INDICES = 1 << 23
 # A sampler with one of these attributes is assumed to shard the data across ranks.
-_RANK_ATTRIBUTES = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")
+_RANK_ATTRIBUTES = "rank", "_rank", "global_rank", "process_index"
+_SIZE_ATTRIBUTES = "num_replicas", "world_size"
 
 _Item = TypeVar("_Item")
 
@@ -91,7 +92,13 @@ def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
 
 def has_rank(samplers: Iterable[object]) -> bool:
     """Report whether any of the samplers appears to shard the data across ranks."""
-    return any(hasattr(sampler, name) for sampler in samplers for name in _RANK_ATTRIBUTES)
+    return any(hasattr(sampler, name) for sampler in samplers for name in _RANK_ATTRIBUTES + _SIZE_ATTRIBUTES)
+
+
+def declared_rank(samplers: Iterable[object], default: int) -> int:
+    """Return the rank that the first sampler with a rank attribute has, or else `default`."""
+    values = (getattr_or_none(sampler, name) for sampler in samplers for name in _RANK_ATTRIBUTES)
+    return next((int(value) for value in values if isinstance(value, Integral)), default)
 
 
 def exceeds_share(indices_per_rank: int, batch_size: int, rows: int, world_size: int) -> bool:

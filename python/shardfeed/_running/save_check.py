@@ -9,8 +9,7 @@ Loader and DataLoader each have an object that describes an iteration. This modu
 
 from __future__ import annotations
 
-import gc
-import itertools
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from typing import NamedTuple
 from weakref import WeakSet, ref
 
 from .._base.warning import ResumeWarning, warn
+from .cycles import is_cycled
 
 _USE_BATCHES = "read the data with loader.batches(start=step), and save only the step number"
 _FIXES = (
@@ -75,6 +75,7 @@ class _Save:
     expect: Expect
     epoch: int | None  # the saved epoch, if setting a later one makes a resumed run skip the saved iteration
     started: list[_Started]  # the iterations that had begun when the state was saved
+    generators: object  # the saved states of the sampler's generators, or None once they have been compared
     has_extra_batch: bool = False  # whether the iteration has returned one more batch, despite Expect.STOPS
 
 
@@ -109,9 +110,18 @@ class SaveCheck:
         """Drop all expectations, because the program has moved the position on purpose."""
         self.unconfirmed = []
 
-    def note_reseeded(self) -> None:
-        """Record that the program has set the sampler's generator, so the next shuffle is independent of the last."""
-        self.unconfirmed = [save for save in self.unconfirmed if save.expect is not Expect.RUNS_TO_END]
+    def expects_early_end(self) -> bool:
+        """Report whether the program has just announced with end_epoch=True that it leaves its iteration."""
+        return any(save.expect is Expect.STOPS for save in self.unconfirmed)
+
+    def note_generators(self, generators: object) -> None:
+        """Record the states of the sampler's generators just before a new iteration begins."""
+        for save in self.unconfirmed:
+            # If the program has set them since the save, then the next shuffle is independent of the last.
+            was_reseeded = save.generators is not None and save.generators != generators
+            if was_reseeded and save.expect is Expect.RUNS_TO_END:
+                save.expect = Expect.NOTHING
+            save.generators = None
 
     def note_numbered_batches(self) -> None:
         """Record that the program reads the loader through batches()."""
@@ -139,7 +149,7 @@ class SaveCheck:
         self._started = [each for each in self._started if each.iteration is not iteration]
         self.note_next(iteration, has_batch=False, may_be_peek=False, epoch=epoch)
 
-    def note_save(self, iteration: object, expect: Expect, epoch: int | None = None) -> None:
+    def note_save(self, iteration: object, expect: Expect, epoch: int | None = None, generators: object = None) -> None:
         """Record a call of state_dict. `iteration` is the one that the state describes, or None."""
         if not self._is_enabled:
             return
@@ -147,7 +157,7 @@ class SaveCheck:
             warn(_ONLY_NUMBERED, ResumeWarning)
         # A state replaces an earlier one from the same position.
         earlier = [save for save in self.unconfirmed if save.iteration is not iteration or save.has_extra_batch]
-        self.unconfirmed = [*earlier, _Save(iteration, expect, epoch, self._started)][-_MAX_SAVES:]
+        self.unconfirmed = [*earlier, _Save(iteration, expect, epoch, self._started, generators)][-_MAX_SAVES:]
 
     def note_next(self, iteration: object, has_batch: bool, may_be_peek: bool, epoch: int | None = None) -> None:
         """Compare a next() call with the saved states. `epoch` is the one that the program has set, if any."""
@@ -157,7 +167,7 @@ class SaveCheck:
                 self._check_saved_iteration(save, has_batch)
             elif has_batch and any(each.iteration is iteration for each in save.started):
                 self._warn_once(_OTHER_ITERATOR)
-            elif may_be_peek or _is_open(save):
+            elif may_be_peek or _is_open(save) or _is_evaluating():
                 self.unconfirmed.append(save)
             elif save.expect is Expect.CONTINUES and not _is_later(epoch, save.epoch):
                 self.warn_of_abandoned_iteration()
@@ -178,8 +188,8 @@ class SaveCheck:
         self._warn_once(_ABANDONED)
 
     def warn_if_cycled(self) -> None:
-        """Warn if itertools.cycle holds an iterator of the loader. This scans the heap, so call it once per load."""
-        if any(type(holder) is itertools.cycle for holder in gc.get_referrers(*self._iterators)):
+        """Warn if itertools.cycle reads the loader. This scans the heap, so call it once per load."""
+        if is_cycled(self._iterators):
             warn(_CYCLED, ResumeWarning)
 
     def _warn_once(self, message: str) -> None:
@@ -190,6 +200,11 @@ class SaveCheck:
 
 def _is_open(save: _Save) -> bool:
     return any(each.iteration is save.iteration and each.is_open() for each in save.started)
+
+
+def _is_evaluating() -> bool:
+    """Report whether gradients are disabled. Batches that are read then do not show where training continues."""
+    return "torch" in sys.modules and not sys.modules["torch"].is_grad_enabled()
 
 
 def _is_later(epoch: int | None, saved_epoch: int | None) -> bool:

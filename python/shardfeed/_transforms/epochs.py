@@ -1,13 +1,18 @@
-"""Detect when set_epoch changes the user's Dataset while persistent workers still have an older copy of it."""
+"""Detect changes that the program makes between epochs, while a loader still works with older copies of the objects.
+
+Persistent workers keep their copies of the Dataset and the collator. One call of batches() does too, and it also keeps
+a copy of the samplers.
+"""
 
 from __future__ import annotations
 
 import inspect
-from types import ModuleType
-
-import numpy
+from collections.abc import Callable, Collection, Mapping
+from typing import NamedTuple
 
 from .._data.source import Source
+from .._workers.attributes import Attributes, Change, Item, attribute_names
+from .._workers.code_usage import CodeUsage
 from .._workers.reach import code_of, reachable
 
 WARNING = (
@@ -15,26 +20,78 @@ WARNING = (
     "with. Pass persistent_workers=False to the Loader to start new workers for each epoch."
 )
 
+# The methods that run when a Dataset, transform, collator or sampler is used.
+READING_METHODS = "__getitem__", "__getitems__", "__call__", "forward", "__iter__", "__next__", "__len__"
+
+
+class MissedChange(NamedTuple):
+    """A change that the copies do not have."""
+
+    change: Change
+    is_certain: bool  # False if it may be a side effect of reading, or may not affect any batch
+
 
 class EpochWatch:
-    """Records the attributes of every user object that has a set_epoch method, at the time the workers start."""
+    """Compares objects with their state at the time when they were copied.
 
-    def __init__(self, source: Source) -> None:
-        # code_of returns the Dataset, transform and collator, and reachable adds everything that they refer to.
-        user_objects = reachable(code_of(source))
-        self._snapshots = [(each, _attributes(each)) for each in user_objects if _has_set_epoch(each)]
+    Args:
+        roots: Returns the objects by name. It is called for each comparison, since the program may replace one.
+        opaque: The ids of objects whose contents the copies share.
+        sets_epochs: Whether the copies get their own calls of set_epoch, so that the program's calls are redundant.
+    """
 
-    def changed(self) -> str:
-        """Return the class name of an object whose attributes have changed since the workers started, or ""."""
-        for each, before in self._snapshots:
-            for name, value in _attributes(each).items():
-                # Ignore an attribute that was None or missing: it was probably initialized lazily, like an open file.
-                # But never ignore one with "epoch" in its name, since set_epoch may have created it.
-                old_value = before.get(name)
-                looks_lazily_initialized = old_value is None and "epoch" not in str(name).lower()
-                if value != old_value and not looks_lazily_initialized:
-                    return type(each).__name__
-        return ""
+    def __init__(
+        self, roots: Callable[[], Mapping[str, object]], opaque: Collection[int] = (), sets_epochs: bool = False
+    ) -> None:
+        self._roots = roots
+        self._opaque = opaque
+        self._sets_epochs = sets_epochs
+        self._copied = Attributes(roots(), opaque)
+
+    @staticmethod
+    def of_objects_with_epochs(source: Source) -> EpochWatch:
+        """Watch the objects in a Loader's code that have a set_epoch method."""
+        found = filter(_has_set_epoch, reachable(code_of(source)))
+        roots = {str(number): each for number, each in enumerate(found)}
+        return EpochWatch(lambda: roots)
+
+    def changed_class(self) -> str:
+        """Return the class name of a root that has changed, or ""."""
+        missed = self.missed_change()
+        return "" if missed is None else self._copied.summaries[missed.change.path[:1]].kind.__name__
+
+    def missed_change(self) -> MissedChange | None:
+        """Return a change since the objects were copied, preferring one that certainly matters, or None."""
+        current = Attributes(self._roots(), self._opaque)
+        changes = list(current.changes_since(self._copied))
+        classes = current.classes()
+        if changes and self._sets_epochs:
+            epoch_attributes = CodeUsage(classes, ["set_epoch"]).modified()
+            changes = [each for each in changes if epoch_attributes.isdisjoint(attribute_names(each.path))]
+        if not changes:
+            return None
+        methods = (*READING_METHODS, "set_epoch") if self._sets_epochs else READING_METHODS
+        usage = CodeUsage(classes, methods, current.functions)
+        modified_by_reads = usage.modified()
+        missed = []
+        for change in changes:
+            if modified_by_reads.isdisjoint(attribute_names(change.path)):
+                missed.append(MissedChange(change, _certainly_matters(change, usage.mentioned)))
+            elif not change.is_addition:  # an addition means that a cache was filled, or a file opened
+                missed.append(MissedChange(change, is_certain=False))
+        return max(missed, key=lambda each: each.is_certain, default=None)
+
+
+def _certainly_matters(change: Change, mentioned: set[str]) -> bool:
+    """Report whether a value has really changed, cannot be a cache, and is named by the code that builds batches."""
+    is_new_entry = change.old is None or type(change.path[-1]) is Item or issubclass(change.new.kind, (dict, set))
+    may_be_cache = change.is_addition and is_new_entry
+    if may_be_cache or not change.is_certain:
+        return False
+    # A Dataset may hold the program's whole configuration, of which it reads only some attributes or keys.
+    keys = [step.key if type(step) is Item else step for step in change.path[1:]]
+    names = [key for key in keys if isinstance(key, str)]
+    return mentioned.issuperset(names[-1:])
 
 
 def _has_set_epoch(value: object) -> bool:
@@ -43,29 +100,3 @@ def _has_set_epoch(value: object) -> bool:
     if inspect.getattr_static(kind, "set_epoch", None) is None or str(kind.__module__).startswith("shardfeed."):
         return False
     return not any("Sampler" in base.__name__ for base in kind.__mro__)  # samplers run in the training process
-
-
-def _attributes(value: object) -> dict[str, object]:
-    """Summarize the attributes of an object, of its class, and of the objects that it holds, such as a transform."""
-    attributes = {**vars(type(value)), **getattr(value, "__dict__", {})}
-    for name, child in list(attributes.items()):
-        has_instance_dict = type(child).__dictoffset__ != 0
-        if has_instance_dict and not isinstance(child, (type, ModuleType)):
-            attributes.update({f"{name}.{key}": each for key, each in getattr(child, "__dict__", {}).items()})
-    return {name: _summary(each) for name, each in attributes.items()}
-
-
-def _summary(value: object) -> object:
-    """Return a cheap fingerprint of a value. For a list or an array, it covers only the first items.
-
-    The contents of shared memory are ignored, because changes there do reach the workers.
-    """
-    if value is None:
-        return None
-    if isinstance(value, (int, float, numpy.number)):
-        return repr(value)
-    if isinstance(value, list):
-        return [id(item) for item in value[:64]]
-    if isinstance(value, numpy.ndarray) and value.base is None:  # the array owns its memory, so it is not shared
-        return value.flat[:64].tobytes()
-    return id(value)

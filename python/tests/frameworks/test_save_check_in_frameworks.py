@@ -76,3 +76,57 @@ def test_lightning_may_end_epochs_early(cls, tmp_path, monkeypatch):
     trainer.fit(Model(), shuffled(cls))
     assert trainer.global_step == 6
     assert list(tmp_path.glob("checkpoints/*.ckpt"))
+
+
+def test_ranks_with_identical_batches_are_reported(launch, tmp_path):
+    launch(tmp_path, "on_identical_ranks.py", "torch", ranks=1)
+
+
+def test_fabrics_loader_refuses_batches_and_detects_a_cycle():
+    loader = pytest.importorskip("lightning").Fabric(accelerator="cpu").setup_dataloaders(shuffled())
+    with pytest.raises(ValueError, match="has prepared this DataLoader"):
+        loader.batches(seed=0)
+    list(islice(loader, 3))
+    loader.load_state_dict(loader.state_dict())
+    with warns_once("itertools.cycle"):
+        next(cycle(loader))
+
+
+@pytest.fixture
+def train_strictly(accelerator, monkeypatch):
+    """Return a function that takes one training step in strict mode."""
+    monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
+    model = torch.nn.Linear(2, 1)
+    model, _ = accelerator.prepare(model, torch.optim.SGD(model.parameters(), 0.1))
+    return lambda batch: accelerator.backward(model(batch.float()).sum())
+
+
+def test_validation_before_numbered_batches_has_no_position_to_lose(accelerator, train_strictly, tmp_path):
+    validation = shuffled()
+    accelerator.save_state(tmp_path)
+    with does_not_warn():
+        accelerator.load_state(tmp_path)
+        list(islice(validation, 2))
+        for batch in shuffled().batches(3, 5, seed=0):
+            train_strictly(batch)
+
+
+def test_strict_mode_reports_a_step_limit_in_the_run_that_saves(accelerator, train_strictly, tmp_path):
+    loader = accelerator.prepare(shardfeed.DataLoader(range(12), 2, shuffle=True, generator=torch.Generator()))
+    for limit in None, 6, 3:
+        for batch in islice(loader, limit):
+            train_strictly(batch)
+            accelerator.save_state(tmp_path)
+    with pytest.raises(shardfeed.ResumeWarning, match="left unfinished"):
+        list(loader)
+
+
+def test_use_stateful_dataloader_is_reported_at_checkpoints(accelerator, tmp_path):
+    pytest.importorskip("torchdata")
+    accelerator.dataloader_config.use_stateful_dataloader = True
+    with pytest.warns(UserWarning, match="loaded by torchdata") as caught:
+        list(accelerator.prepare(shuffled()))
+    assert shardfeed.ResumeWarning not in [each.category for each in caught]
+    for action in accelerator.save_state, accelerator.load_state:
+        with pytest.warns(shardfeed.ResumeWarning, match="use_stateful_dataloader"):
+            action(tmp_path)

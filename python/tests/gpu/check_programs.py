@@ -1,6 +1,7 @@
 """Programs whose default device, generators, indices or batches are on the GPU."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import chain, islice, repeat
 from pathlib import Path
@@ -219,3 +220,56 @@ def test_ordinary_steps_do_not_wait_for_the_gpu(kind):
         loader.state_dict()
     assert "upper bound" in str(loader.stats())
     assert RUNTIME.host_waits == before
+
+
+class DatasetThatRuns(torch.utils.data.IterableDataset):
+    def __init__(self, function):
+        self.function = function
+
+    def __iter__(self):
+        self.function()
+        yield from range(12)
+
+
+class SamplerThatRuns(torch.utils.data.DistributedSampler):
+    def __init__(self, function):
+        super().__init__(range(12), 1, 0)
+        self.function = function
+
+    def __iter__(self):
+        self.function()
+        yield from range(12)
+
+
+def reseed():
+    torch.manual_seed(1)
+
+
+def draw_like_dropout():
+    return torch.randperm(12, device="cuda").tolist()
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda: DataLoader(range(12), 2, sampler=SamplerThatRuns(reseed)),
+        lambda: Loader(range(12), 2, sampler=SamplerThatRuns(reseed), num_workers=0),
+        lambda: DataLoader(DatasetThatRuns(reseed), 2),
+    ],
+)
+def test_a_replay_leaves_dropout_alone(make):
+    loader, other = make(), make()
+    draws = (draw_like_dropout() for _ in loader)
+    list(islice(draws, 3))
+    state, cuda_state = loader.state_dict(), torch.cuda.get_rng_state()
+    wanted = list(draws)
+    torch.cuda.set_rng_state(cuda_state)
+    other.load_state_dict(state)
+    assert [draw_like_dropout() for _ in other] == wanted
+
+
+def test_dropout_in_another_thread_is_not_blamed_on_the_sampler():
+    with ThreadPoolExecutor(2) as threads:
+        sampler = SamplerThatRuns(lambda: threads.submit(draw_like_dropout).result())
+        batches = DataLoader(range(12), 6, sampler=sampler, num_workers=1).batches(0, 4, seed=0)
+        assert threads.submit(take, batches).result() == ROWS.view(2, 6).tolist() * 2

@@ -283,7 +283,7 @@ def test_a_resumed_cycle_warns(cls, monkeypatch):
     other = resumed(shuffled(cls), loader.state_dict())
     with warns_once("itertools.cycle", "batches("):
         take(itertools.cycle(other), 9)
-    monkeypatch.delattr("gc.get_referrers")  # the heap is scanned only once
+    monkeypatch.delattr("gc.get_objects")  # the heap is scanned only once
     take(itertools.cycle(other), 9)
 
 
@@ -384,3 +384,36 @@ def test_iterator_finished_ends_the_epoch_of_a_state_that_is_already_saved():
     other = resumed(shuffled(DataLoader), {**loader.state_dict(), "_iterator_finished": True})
     assert other.state_dict() == loader.state_dict(end_epoch=True)
     assert lists(other) == lists(loader)
+
+
+@both_loaders
+@pytest.mark.parametrize("wrap", [enumerate, zip, lambda loader: (batch for batch in loader)])
+def test_a_cycle_is_found_behind_wrappers(cls, wrap):
+    loader = shuffled(cls)
+    take(loader, 2)
+    state = loader.state_dict()
+    with warns_once("itertools.cycle"):
+        next(itertools.cycle(wrap(resumed(shuffled(cls), state))))
+    with does_not_warn():
+        next(zip(itertools.cycle(wrap(range(3))), wrap(resumed(shuffled(cls), state))))
+
+
+@both_loaders
+def test_an_evaluation_does_not_contradict_a_state(cls):
+    loader = shuffled(cls)
+    take(loader, 2)
+    loader.state_dict()
+    with does_not_warn(), torch.no_grad():
+        list(loader)
+    with warns_once("left unfinished"):
+        list(loader)
+
+
+def test_strict_mode_reports_a_step_limit_with_set_epoch_before_any_resume(monkeypatch):
+    monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
+    loader = DataLoader(range(12), 2, sampler=torch.utils.data.DistributedSampler(range(12), 1, 0))
+    take(loader, 3)
+    loader.state_dict()
+    loader.sampler.set_epoch(1)
+    with pytest.raises(ResumeWarning, match="end_epoch=True"):
+        list(loader)

@@ -19,7 +19,7 @@ from ..._data.holdout import Holdout
 from ..._deferred import Recorder
 from ..._imaging import NativeRunner
 from ..._random.seeds import borrowing_generators
-from ..._random.states import States, get_states, set_states
+from ..._random.states import States, get_states, keeping_cuda_states, set_states
 from ..._random.threads import owns_generators
 from ..._workers.context import WorkerContext
 from ..._workers.errors import Failure
@@ -63,6 +63,9 @@ class IterableReader:
             self._cursor.state.note_read()
         return self._pending.popleft() if self._pending else self._run_task(task)
 
+    def search_for_random_batch(self) -> None:
+        """Do nothing, because an IterableDataset gets PyTorch's seeds and so needs no seed warnings."""
+
     def _run_task(self, task: ReadTask) -> Result:
         """Read the next batch, and return it with the new mark. At the end of the data, return only the mark."""
         if self._cursor.ended:
@@ -98,7 +101,8 @@ class IterableReader:
         main_rng_states = task.now  # from the checkpoint; given only for a resume without workers
         try:
             if task.mark is None:  # start at the first row
-                self._resumer.prepare_dataset(task)
+                with keeping_cuda_states():
+                    self._resumer.prepare_dataset(task)
                 self._cursor.start_at_first_row()
             elif main_rng_states is None:  # resume in a worker
                 problem = self._resumer.resume(task, initial_state)

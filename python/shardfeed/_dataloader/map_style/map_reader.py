@@ -72,6 +72,10 @@ class MapReader:
         with self._restoring_seeds():
             return self._run_task(task)
 
+    def search_for_random_batch(self) -> None:
+        """See Reader."""
+        self.seeder.start_search()
+
     def _run_task(self, task: BatchTask) -> Result:
         """Seed the generators and build a batch. An error is returned in the Result."""
         began = perf_counter()

@@ -69,6 +69,9 @@ class Reader(Protocol):
     def __call__(self, task: ReaderTask) -> Result:
         """Do a task."""
 
+    def search_for_random_batch(self) -> None:
+        """Look for a batch that uses random numbers, starting with the next task. seed_warnings.py compares it."""
+
 
 @dataclass
 class ReaderSpec:

@@ -20,7 +20,6 @@ from ..._workers.context import WorkerContext
 from ..._workers.errors import Failure
 from ..._workers.pool import Pool
 from ..reading.reader_spec import Reader, ReaderSpec, ReaderTask, Result
-from ..seeding.batch_seeds import Seeder
 from .comparison import environment, profile_of
 from .messages import Broken, Job, Profile, Reply
 from .pickling import dump_result, load_code
@@ -53,7 +52,7 @@ class Builder:
         self._read: Callable[[ReaderTask], Result] | None = None
         self._cleanup = ExitStack()  # stops the reader's threads and its Go process
         self._has_built = False
-        self._seeder: Seeder | None = None  # the reader's Seeder, or None if no seed warnings are needed
+        self._comparing_reader: Reader | None = None  # the reader, or None if no seed warnings are needed
 
     def start(self, context: WorkerContext) -> Callable[[_Call], object]:
         self._context = context._replace(next_tasks=list)
@@ -76,7 +75,7 @@ class Builder:
         """Replace the Dataset with the one that has been received."""
         self._cleanup.close()
         if self._read is not None:
-            self._read = worker._worker_info = None
+            self._read = self._comparing_reader = worker._worker_info = None
             gc.collect()  # frees the previous Dataset
         file, self._received = self._received, io.BytesIO()
         file.seek(0)
@@ -88,10 +87,9 @@ class Builder:
             self._cleanup.callback(reader.runner.close)
             self._cleanup.callback(reader.read_ahead.close)
             if spec.compares:
-                self._seeder = reader.seeder  # type: ignore[attr-defined]  # only a MapReader compares seeds
+                self._comparing_reader = reader
             return reader
 
-        self._seeder = None
         own_spec = replace(spec, reader=new_reader, compares=False)  # the Seeder must not search until build_first
         try:
             self._read = own_spec.start(self._context._replace(workers=num_workers))
@@ -106,9 +104,9 @@ class Builder:
         seed_warnings.py needs that search to begin with a new worker's generators, but this child may already have
         built other batches.
         """
-        if self._seeder is not None:
+        if self._comparing_reader is not None:
             set_states(self._initial_states)
-            self._seeder.start_search()
+            self._comparing_reader.search_for_random_batch()
         return self.build(task)
 
     def build(self, task: bytes) -> Reply:

@@ -21,18 +21,18 @@ from __future__ import annotations
 
 import gc
 import inspect
-import json
 import os
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
-import torch
 from torch.utils.data.dataloader import _BaseDataLoaderIter as TorchIterator
 
 from ..._base.hints import UserDataset
 from ..._base.warning import warn
 from ..._data.holdout import innermost
+from ..._running.gathering import first_value
 from ..state.fingerprint import dataset_checksum
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack, TorchLoader
@@ -212,15 +212,10 @@ def _difference_between_ranks(batch: FirstBatch, rank: int, data_checksum: int) 
 
     This never waits for other ranks, since they may not iterate over this loader.
     """
-    with suppress(AttributeError, RuntimeError, ValueError):  # the store is a private API, and may have shut down
-        store = torch.distributed.distributed_c10d._get_default_store()
-        # The first rank to arrive sets the key, and every rank gets that rank's value back.
-        key = f"shardfeed/seed/{batch.seed}/{data_checksum}"
-        first = store.compare_set(key, "", json.dumps([rank, batch.origins]))
-        other_rank, origins = json.loads(first)
-        other_batch = batch._replace(origins=origins)
-        if other_rank != rank and not all(batch.compare_origins(other_batch)):
-            return _EQUAL_RANKS % (rank, other_rank)
+    own: list[Any] = [rank, batch.origins]
+    other_rank, origins = first_value(f"seed/{batch.seed}/{data_checksum}", own) or own
+    if other_rank != rank and not all(batch.compare_origins(batch._replace(origins=origins))):
+        return _EQUAL_RANKS % (rank, other_rank)
     return ""
 
 

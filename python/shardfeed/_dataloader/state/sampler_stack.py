@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader, IterableDataset, RandomSampler
 
 from ..._base.devices import is_own_cuda_generator
 from ..._base.hints import RandomGenerator, Sample, UserDataset
-from ..._random.states import States, generator_state, get_states, set_generator_state, set_states
+from ..._random.states import States, generator_state, get_states, keeping_cuda_states, set_generator_state, set_states
 from ..._random.threads import settable_torch_generator
 from ..._running.samplers import getattr_or_none, instance_dict, nested_samplers, wrapped_samplers
 from ..._workers.generators import is_non_global_generator
@@ -161,7 +161,7 @@ class SamplerStack:
     @contextmanager
     def undoing_draws(self) -> Iterator[None]:
         """Return a context that restores all generators and the epoch on exit."""
-        with settable_torch_generator():
+        with settable_torch_generator(), keeping_cuda_states():
             snapshot = self.snapshot()
             try:
                 yield

@@ -33,10 +33,20 @@ class IterationTracker:
         self.current: Record | None = None
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the current iteration's iterator
         self.calls = 0  # the number of next() calls that were logged, in all iterations
-        self.calls_ahead = 0  # the number of next() calls that Accelerate has made to prefetch
+        self._calls_received: int | None = None  # those that have reached the training loop; None means all of them
+        self._expects_prefetching = False  # whether the next iteration to begin is Accelerate's
         self._rewind_log = RewindLog()
         self._previous: _PreviousIteration | None = None  # becomes current again if the newest iteration is only a peek
         self._resumed: tuple[Record, int] | None = None  # a record that resumed mid-epoch, and its `given` at that time
+
+    @property
+    def calls_ahead(self) -> int:
+        """The number of next() calls that Accelerate has made to prefetch."""
+        return 0 if self._calls_received is None else self.calls - self._calls_received
+
+    def expect_prefetching(self) -> None:
+        """Treat the next iteration's calls as prefetched, until note_calls_ahead says how many still are."""
+        self._expects_prefetching = True
 
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""
@@ -50,7 +60,8 @@ class IterationTracker:
         self._rewind_log.begin_iteration(record)
         self.current = record
         self.iterator = weakref.ref(iterator)
-        self.calls_ahead = 0
+        self._calls_received = self.calls if self._expects_prefetching else None
+        self._expects_prefetching = False
 
     def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
         """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
@@ -59,12 +70,13 @@ class IterationTracker:
                 self._rewind_log.drop_last_calls_of(self.current)  # so that `back` cannot rewind into the peek
             self.current = record
             self.iterator = weakref.ref(iterator)
+            self._calls_received = None
         self._rewind_log.add(record, before, at_end)
         self.calls += 1
 
     def note_calls_ahead(self, calls: int) -> None:
         """Record how many of the latest next() calls a framework has made to prefetch."""
-        self.calls_ahead = calls
+        self._calls_received = self.calls - calls
 
     def note_resume(self, record: Record) -> None:
         """Record that an iteration continues a loaded state in the middle of an epoch."""
@@ -77,7 +89,7 @@ class IterationTracker:
     def clear(self) -> None:
         """Forget the current iteration and its calls."""
         self.current = None
-        self.calls_ahead = 0
+        self._calls_received = None
         self._rewind_log.clear()
 
     def rewound(self, back: int) -> tuple[Record, Progress]:
@@ -98,7 +110,8 @@ class IterationTracker:
         outer_took_several_steps = is_several_steps(outer.record.given - outer.prefetched, outer.prefetched)
         if outer.iterator() is not None and outer_took_several_steps:
             self._rewind_log.drop_last_calls_of(self.current)
-            self.iterator, self.current, self.calls_ahead = outer.iterator, outer.record, outer.prefetched
+            self.iterator, self.current = outer.iterator, outer.record
+            self._calls_received = self.calls - outer.prefetched if outer.prefetched else None
             self._previous = None
 
     def resumed_batch_lost_to_peek(self, next_iterator: object) -> int | None:

@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from ..._base.warning import ResumeWarning, warn
+from ..._base.warning import ResumeWarning, is_strict, warn
 from ..._frameworks import resumes
 from ..._random.seeds import ThreadWarning
 from ..._running import ranks
@@ -65,7 +65,6 @@ class Position:
         self.pending: Record | TorchdataState | None = None
         self.iterations = IterationTracker()
         self.warned: set[str] = set()  # the keys of the warnings that warn_once has issued
-        self._at_last_batch: Snapshot | None = None  # the generators of the latest state with Expect.RUNS_TO_END
 
         self.recovery_options = RecoveryOptions()
         self.is_in_framework = False  # whether a framework keeps its own count of steps
@@ -137,9 +136,7 @@ class Position:
             return
         record.now = self._snapshot(samplers)
         sampler_states.note_now(samplers, record)  # any problem is reported only when state_dict is called
-        at_last_batch, self._at_last_batch = self._at_last_batch, None
-        if at_last_batch is not None and at_last_batch.own != record.now.own:
-            self.save_check.note_reseeded()
+        self.save_check.note_generators(record.now.own)
         resumed_at = self.iterations.resumed_batch_lost_to_peek(iterator)
         if resumed_at is not None:
             warn(
@@ -189,10 +186,13 @@ class Position:
             expect = Expect.STOPS if end_epoch else Expect.CONTINUES
         elif resume_runs_to_end and samplers.draws_again_after(saved.drawn):
             expect = Expect.RUNS_TO_END
-            self._at_last_batch = saved.now
         if end_epoch:
             self.iterations.note_intended_end()
-        self.save_check.note_save(self.current, expect, samplers.epoch())
+        # A resumed run that sets a later epoch skips the saved iteration, but warns. In strict mode, that warning would
+        # stop it after a crash, so the run that saves must complain first.
+        skippable_epoch = None if is_strict() else samplers.epoch()
+        assert saved.now is not None
+        self.save_check.note_save(self.current, expect, skippable_epoch, saved.now.own)
         return to_state(saved)
 
     def _record_to_save(self, record: Record, progress: Progress, samplers: SamplerStack) -> Record:

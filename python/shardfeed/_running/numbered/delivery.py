@@ -2,12 +2,41 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Generator
 from contextlib import closing
 from typing import Any
 
+from ..._base.warning import warn
 from ..._options.checks import integer
+from ..lifetime import Lifetime, Loop
 from ..stats import Times
+
+_CLOSED_EARLY = (
+    "This iterator of batches() yields nothing more, because its close() method was called before its end. A wrapper "
+    "that uses `yield from`, such as tqdm(batches, disable=True), does that when you leave its loop. Wrap "
+    "itertools.islice(batches, count) instead, or call batches() again."
+)
+
+
+class NumberedLoop(Loop):
+    """The iterator that batches() returns. count is the number of its batches, or None if they are endless."""
+
+    def __init__(self, batches: Generator[Any, None, None], lifetime: Lifetime, count: int | None) -> None:
+        self._batches_left = math.inf if count is None else count
+        self._was_closed_early = False
+        super().__init__(batches, lifetime)
+
+    def __next__(self) -> Any:
+        if self._was_closed_early and not self._lifetime.closed:
+            warn(_CLOSED_EARLY)
+        batch = super().__next__()
+        self._batches_left -= 1
+        return batch
+
+    def close(self) -> None:
+        self._was_closed_early = self._batches_left > 0
+        super().close()
 
 
 def start_and_count(start: int, stop: int | None) -> tuple[int, int | None]:

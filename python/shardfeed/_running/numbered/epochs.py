@@ -17,9 +17,12 @@ from ..._base.hints import Index, RandomGenerator, UserDataset
 from ..._base.warning import ResumeWarning, warn
 from ..._random.seeds import keeping_seeds, seed_from, seed_generator, torch_seed
 from ..._random.states import States, generator_state, get_states, set_generator_state, set_states
-from ..._random.threads import owns_generators, private_generator, settable_torch_generator
+from ..._random.threads import gpu_draws, owns_generators, private_generator, settable_torch_generator
+from ..._transforms.epochs import EpochWatch
 from ..._workers.copying import copy_row
-from ..samplers import exceeds_share, has_rank, remaining_items
+from ..samplers import declared_rank, exceeds_share, has_rank, remaining_items
+from ..stats import Times
+from .changes import check_length
 from .refusals import Refusal, check_sampler
 from .sampler_copies import SamplerTemplate, samplers_in
 
@@ -27,11 +30,6 @@ _Batch = TypeVar("_Batch")
 
 _CHUNK = 64  # the items to take from a custom sampler at once, since swapping the global generators takes time
 
-UNSHARDED = (
-    "No sampler divides the data among the ranks, so batches() yields the same rows on all ranks that have the same "
-    "seed and Dataset. Use a DistributedSampler. If each rank already reads different rows, add a `rank` attribute to "
-    "the sampler to silence this warning."
-)
 _UNSEEDED_ON_GPU = (
     "A global CUDA generator was used while batches() ran a custom sampler. shardfeed can seed that generator only in "
     "the main thread, after CUDA is initialized. If the sampler used it, a resumed run gets different rows. Store a "
@@ -68,34 +66,52 @@ class Epochs:
         return sampler
 
     def batches(
-        self, start: int, length_of: Callable[[Any], int], batches_of: Callable[[Any, int], Iterator[_Batch]]
+        self,
+        start: int,
+        times: Times,
+        length_of: Callable[[Any], int],
+        batches_of: Callable[[Any, int], Iterator[_Batch]],
     ) -> Iterator[tuple[int, int, _Batch]]:
         """Return the epoch, the number within that epoch and the indices of every batch from number `start` on.
 
-        length_of(sampler) counts the batches of an epoch's sampler, and batches_of(sampler, epoch) yields them.
+        length_of(sampler) counts the batches of an epoch's sampler, and batches_of(sampler, epoch) yields them. `times`
+        identifies the loader, whose length is compared between calls.
         """
         epoch, skip = 0, start
         if self._template.is_standard:  # all epochs are equally long
             epoch, skip = divmod(start, _nonzero(length_of(self.sampler(0)), epoch))
-        return self._batches_from(epoch, skip, length_of, batches_of)
+        return self._batches_from(epoch, skip, times, length_of, batches_of)
 
     def _batches_from(
         self,
         first_epoch: int,
         skip: int,
+        times: Times,
         length_of: Callable[[Any], int],
         batches_of: Callable[[Any, int], Iterator[_Batch]],
     ) -> Iterator[tuple[int, int, _Batch]]:
         for epoch in itertools.count(first_epoch):
             sampler = self.sampler(epoch)
             length = _nonzero(length_of(sampler), epoch)
+            if self._template.is_standard or epoch == 0:  # a custom sampler's epochs may differ in length
+                check_length(times, self._seed, length, is_first_batch=epoch == skip == 0)
             if skip < length:
                 yield from itertools.islice(_numbered(batches_of(sampler, epoch), epoch, length), skip, None)
             skip = max(0, skip - length)
 
+    def watch(self, draws_ahead: bool) -> EpochWatch:
+        """Return a watch of the samplers. draws_ahead means that an epoch is drawn before the previous one ends."""
+        # The copies share a standard sampler's indices and weights, so in-place changes reach them, unless too late.
+        opaque = self._template.dataset_ids | (set() if draws_ahead else self._template.shared_ids)
+        roots = {type(self._originals[0]).__name__: self._originals[0]}
+        return EpochWatch(lambda: roots, opaque, sets_epochs=True)
+
+    def declared_rank(self, default: int) -> int:
+        return declared_rank(self._originals, default)
+
     def is_sharded(self, rows: int, world_size: int) -> bool:
         """Report whether the sampler appears to give each rank its own share of a dataset with this many rows."""
-        if world_size == 1 or has_rank(self._originals):
+        if has_rank(self._originals):
             return True
         # Only a different seed on each rank would make a RandomSampler or WeightedRandomSampler draw different rows.
         if self._template.is_standard and hasattr(self._originals[-1], "replacement"):
@@ -131,6 +147,13 @@ def _set_epoch(sampler: object, epoch: int) -> None:
     for each in reversed(samplers_in(sampler)):
         if hasattr(each, "set_epoch"):
             each.set_epoch(epoch)
+
+
+def _cuda_uses() -> int:
+    """Return a number that changes when this thread uses a global CUDA generator."""
+    if owns_generators():
+        return sum(generator.get_offset() for generator in global_cuda_generators())
+    return gpu_draws()  # the offsets would also count the model's dropout in the main thread
 
 
 class _IsolatedSampler:
@@ -173,9 +196,9 @@ class _IsolatedSampler:
         """Swap in this sampler's states of the global CUDA generators. Where that is impossible, warn of their use."""
         generators = global_cuda_generators()
         if not generators or not owns_generators():
-            offsets = sum(generator.get_offset() for generator in generators)
+            uses_before = _cuda_uses()
             yield
-            if offsets != sum(generator.get_offset() for generator in global_cuda_generators()):
+            if _cuda_uses() != uses_before:
                 warn(_UNSEEDED_ON_GPU, ResumeWarning)
             return
         program_states = [generator_state(generator) for generator in generators]

@@ -18,7 +18,7 @@ from ..._base.hints import RandomGenerator, UserDataset
 from ..._base.stand_ins import StandIn, is_instance, plain_type
 from ..._data.dataset import Dataset
 from ..._data.wrappers import nested_datasets, torch_class
-from ..samplers import nested_samplers, wrapped_samplers
+from ..samplers import instance_dict, nested_samplers, wrapped_samplers
 
 _STANDARD_MODULES = (
     "torch.utils.data.sampler",
@@ -31,8 +31,21 @@ _SAMPLER_METHODS = {"__iter__", "__len__", "num_samples", "set_epoch", "state_di
 
 def samplers_in(outer: object) -> list[Any]:
     """Return a sampler and those that it wraps, from the outside in."""
-    found = nested_samplers(outer, wrapped_samplers)
+    found = nested_samplers(outer, _samplers_directly_in)
     return [each for each in found if isinstance(each, Iterable) and not is_instance(each, (str, dict))]
+
+
+def _samplers_directly_in(sampler: object) -> list[object]:
+    """Omit a Dataset that a custom batch sampler has stored under the name `sampler`, as its base class does."""
+    inner = wrapped_samplers(sampler)
+    return inner if is_standard(sampler) else [each for each in inner if not _is_dataset(each)]
+
+
+def _is_dataset(value: object) -> bool:
+    if isinstance(value, (torch_class("Sampler"), torch_class("IterableDataset"))):
+        return False
+    has_sampler_methods = hasattr(type(value), "set_epoch") or hasattr(type(value), "state_dict")
+    return hasattr(type(value), "__getitem__") and not has_sampler_methods
 
 
 def is_standard(sampler: object) -> bool:
@@ -54,6 +67,7 @@ class SamplerTemplate:
         samplers = samplers_in(sampler)
         self.is_standard = all(map(is_standard, samplers))
         shared = list(nested_datasets(dataset))
+        self.dataset_ids = set(map(id, shared))
         if self.is_standard:  # these samplers never modify their data, which may be large
             shared += [
                 getattr(each, name, None)
@@ -61,10 +75,11 @@ class SamplerTemplate:
                 for name in ("dataset", "data_source", "indices", "weights")
             ]
         file = io.BytesIO()
-        pickler = _Pickler(file, shared)
+        pickler = _Pickler(file, shared, samplers)
         pickler.dump(sampler)
         self._pickled = file.getvalue()
         self._shared = pickler.shared
+        self.shared_ids = set(self._shared)
         self._generators = pickler.generators
 
     def copy(self) -> tuple[Any, list[RandomGenerator]]:
@@ -85,16 +100,18 @@ class SamplerTemplate:
 class _Pickler(pickle.Pickler):
     """Writes the id of each generator and shared object in its place, and collects these objects by id."""
 
-    def __init__(self, file: io.BytesIO, shared: list[object]) -> None:
+    def __init__(self, file: io.BytesIO, shared: list[object], samplers: list[object]) -> None:
         super().__init__(file, pickle.HIGHEST_PROTOCOL)
         self.shared = {id(each): each for each in shared}
         self.generators: dict[int, RandomGenerator] = {}
+        self._sampler_ids = set(map(id, samplers))
         self._generator_types = (
             random.Random,
             numpy.random.Generator,
             numpy.random.RandomState,
             torch_class("Generator", "torch"),
         )
+        self._dataset_type = torch_class("Dataset")
         self._shared_types = (
             type,
             FunctionType,
@@ -102,7 +119,7 @@ class _Pickler(pickle.Pickler):
             numpy.memmap,
             StandIn,
             Dataset,
-            torch_class("Dataset"),
+            torch_class("Dataset", "datasets.arrow_dataset"),
             torch_class("ProcessGroup", "torch.distributed"),
         )
 
@@ -112,10 +129,17 @@ class _Pickler(pickle.Pickler):
         if type(value) in self._generator_types:
             self.generators[id(value)] = value
             return id(value)
-        if id(value) in self.shared or isinstance(value, self._shared_types):
+        if id(value) in self.shared or isinstance(value, self._shared_types) or self._holds_data(value):
             self.shared[id(value)] = value
             return id(value)
         return None
+
+    def _holds_data(self, value: object) -> bool:
+        """Report whether a value is a PyTorch Dataset, except for one that wraps a sampler, as Lightning's does."""
+        if not isinstance(value, self._dataset_type):
+            return False
+        attributes = instance_dict(value).values()
+        return not any(id(each) in self._sampler_ids or isinstance(each, torch_class("Sampler")) for each in attributes)
 
 
 class _Unpickler(pickle.Unpickler):

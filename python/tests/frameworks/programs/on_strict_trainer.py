@@ -12,7 +12,7 @@ from shardfeed import ResumeWarning
 from shardfeed._base.oldest import is_before
 
 
-def train(folder, length, resume=None):
+def train(folder, length, resume=None, accumulation=2):
     """Return the rows of a run, each with the number of optimizer steps before it."""
     rows = []
 
@@ -24,7 +24,7 @@ def train(folder, length, resume=None):
     arguments = TrainingArguments(
         folder,
         per_device_train_batch_size=4,
-        gradient_accumulation_steps=2,
+        gradient_accumulation_steps=accumulation,
         num_train_epochs=2,
         save_strategy="no" if resume else "steps",
         save_steps=1,
@@ -58,6 +58,9 @@ def check(rank, world):
     os.environ["SHARDFEED_STRICT_RESUME"] = "1"
     with pytest.raises(ResumeWarning, match="saved at epoch 1, but Trainer will resume at epoch 1.33333 and skip"):
         train("32", 24, resume=4)
+    for accumulation, effect in (1, "0.125 and repeat"), (4, "0.5 and skip"):
+        with pytest.raises(ResumeWarning, match=f"saved at epoch 0.25, but Trainer will resume at epoch {effect}"):
+            train("32", 32, resume=1, accumulation=accumulation)
 
 
 fork(check, 1)

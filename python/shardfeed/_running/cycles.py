@@ -1,0 +1,34 @@
+"""Find out whether itertools.cycle reads a loader, directly or through wrappers such as tqdm."""
+
+from __future__ import annotations
+
+import gc
+import itertools
+import sys
+import traceback
+from collections.abc import Iterable, Iterator
+from types import GeneratorType
+
+_MAX_WRAPPERS = 32  # the number of objects to visit behind each cycle
+
+
+def is_cycled(iterators: Iterable[object]) -> bool:
+    """Report whether a cycle is reading one of these iterators. Call this inside their next(). It scans the heap."""
+    iterator_ids = set(map(id, iterators))
+    running_frames = {id(frame) for frame, _ in traceback.walk_stack(sys._getframe())}
+    cycles = [each for each in gc.get_objects() if type(each) is itertools.cycle]
+    for source in itertools.chain.from_iterable(map(_sources, cycles)):
+        # A running generator hides its variables from the garbage collector, but its frame shows that it has called us.
+        is_calling_us = type(source) is GeneratorType and id(source.gi_frame) in running_frames
+        if is_calling_us or id(source) in iterator_ids:
+            return True
+    return False
+
+
+def _sources(iterator: object) -> list[object]:
+    """Return the iterators that an iterator holds, directly or indirectly. zip and map keep theirs in a tuple."""
+    found = [iterator]
+    for each in itertools.islice(found, _MAX_WRAPPERS):
+        held = gc.get_referents(each)[:_MAX_WRAPPERS]
+        found += [value for value in held if issubclass(type(value), (Iterator, tuple))]
+    return found

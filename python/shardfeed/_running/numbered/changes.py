@@ -1,0 +1,71 @@
+"""Warn about changes to a loader's objects that batches() cannot follow."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from weakref import WeakKeyDictionary
+
+from ..._base.warning import ResumeWarning, warn
+from ..._random.threads import owns_generators
+from ..._transforms.epochs import EpochWatch
+from ..stats import Times
+
+_ADVICE = (
+    "One call of batches() keeps using the Dataset, collator and samplers as they were at its start. Call batches() "
+    "once for each epoch, after you make your changes."
+)
+_CHECKED_BATCHES = 2  # at the start of each epoch; a prefetcher takes the first before the program makes its changes
+
+# For each loader, which is known by its Times, the latest seed and the length of an epoch with that seed.
+_lengths: WeakKeyDictionary[Times, tuple[int, int]] = WeakKeyDictionary()
+
+
+class ChangeCheck:
+    """Watches the objects that one call has copied.
+
+    `samplers` watches the samplers, if there are any. `code_in_workers` returns the Dataset and the collator by name,
+    or nothing if they run in this process, where changes take effect.
+    """
+
+    def __init__(self, samplers: EpochWatch | None, code_in_workers: Callable[[], Mapping[str, object]]) -> None:
+        self._watches = [] if samplers is None else [samplers]
+        self._code_in_workers = code_in_workers
+        self._first_epoch: int | None = None
+        self._has_warned = False
+
+    def note_batch(self, epoch: int, number_in_epoch: int) -> None:
+        """Check for changes if an epoch begins. Call this just before the training loop receives a batch."""
+        if self._first_epoch is None:  # the workers have only now copied their objects
+            self._first_epoch = epoch
+            self._compare()
+            self._watches.append(EpochWatch(self._code_in_workers))
+        elif number_in_epoch < _CHECKED_BATCHES and epoch > self._first_epoch:
+            self._compare()
+
+    def _compare(self) -> None:
+        for missed in filter(None, map(EpochWatch.missed_change, self._watches)):
+            name = missed.change.describe()
+            # A prefetch thread may see a change that the main thread is about to undo.
+            is_main_thread = owns_generators()
+            if missed.is_certain and is_main_thread:
+                self._watches = []
+                problem = f"The program has changed {name}, but that takes effect only after a resume."
+                warn(f"{problem} {_ADVICE}", ResumeWarning)
+                return
+            if not self._has_warned:
+                self._has_warned = True
+                warn(f"{name} appears to have changed. That is harmless unless it should affect the batches. {_ADVICE}")
+
+
+def check_length(times: Times, seed: int, length: int, is_first_batch: bool) -> None:
+    """Warn if the length by which a loader finds its batches has changed. Batch 0 begins a new run."""
+    old_seed, old_length = _lengths.get(times, (seed, length))
+    _lengths[times] = seed, length
+    is_same_run = seed == old_seed and not is_first_batch
+    if is_same_run and length != old_length:
+        warn(
+            f"The loader's length has changed from {old_length} to {length}. batches() finds a batch by dividing its "
+            "number by that length, so rows may be lost or repeated. If the dataset grows or shrinks, iterate over the "
+            "loader itself, and resume with state_dict() and load_state_dict().",
+            ResumeWarning,
+        )

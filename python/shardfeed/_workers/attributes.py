@@ -1,0 +1,210 @@
+"""Summarize the values that a user's objects hold, so that a later summary shows which of them have changed.
+
+Long lists, dicts and arrays are only sampled, so the cost does not grow with the dataset. Values are compared by
+content where possible: a transform that was replaced by an equal one has not changed. The contents of shared memory are
+ignored, because changes there do reach the workers.
+"""
+
+from __future__ import annotations
+
+import dis
+import sys
+from argparse import Namespace
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from enum import Enum
+from functools import partial
+from itertools import islice
+from pathlib import PurePath
+from types import FunctionType, MethodType, ModuleType, SimpleNamespace
+from typing import Any, NamedTuple
+from zlib import crc32
+
+import numpy
+
+from .._base.stand_ins import plain_type
+from .._batches.memory import is_dense
+from .._data.summary import name_of
+from .._data.wrappers import torch_class
+from .reach import is_users, origin_of
+
+_MAX_VALUES = 3000
+_MAX_ITEMS = 64  # a container up to this length is compared in full
+_SAMPLED_ITEMS = 16  # for longer containers
+_SAMPLED_NUMBERS = 4096  # for arrays and tensors
+_SCALARS = str, bytes, int, float, type(None), range, PurePath, numpy.generic
+
+
+class Item(NamedTuple):
+    """The step from a container to one of its items. The step to an attribute is just that attribute's name."""
+
+    key: object
+
+
+Path = tuple[Any, ...]  # a root's name, followed by steps
+
+
+class Summary(NamedTuple):
+    """Describes one value, without the values inside it."""
+
+    kind: type
+    content: object = None  # the same in every process, for equal values
+    length: int | None = None  # of a container
+    identity: object = None  # for a value that was not compared in full; if this differs, the value may have changed
+
+
+class Change(NamedTuple):
+    path: Path
+    old: Summary | None  # None for a new attribute
+    new: Summary
+
+    @property
+    def is_addition(self) -> bool:
+        """Whether a value has appeared where there was none, or a container has grown, as when a cache is filled."""
+        if self.old is None or self.old.kind is type(None):
+            return True
+        return self.old.length is not None and (self.new.length or 0) > self.old.length
+
+    @property
+    def is_certain(self) -> bool:
+        """Whether the value is known to differ, rather than merely to be another object."""
+        return self.old is None or self.old._replace(identity=None) != self.new._replace(identity=None)
+
+    def describe(self) -> str:
+        """Return an expression such as "dataset.transform.transforms[0].size"."""
+        root, *steps = self.path
+        return str(root) + "".join(f"[{step.key!r}]" if type(step) is Item else f".{step}" for step in steps)
+
+
+class Attributes:
+    """Summarizes the values that are reachable from named roots. Objects whose id is in `opaque` are not entered."""
+
+    def __init__(self, roots: Mapping[str, object], opaque: Collection[int] = ()) -> None:
+        self.summaries: dict[Path, Summary] = {}
+        self._steps: dict[Path, Collection[object]] = {}  # the steps that lead on from each entered value
+        entered: dict[int, object] = {}  # keeps the values alive, so that their ids aren't reused
+        waiting = deque[tuple[Path, Any]](((name,), value) for name, value in roots.items())
+        while waiting and len(self.summaries) < _MAX_VALUES:
+            path, value = waiting.popleft()
+            if issubclass(type(value), _SCALARS):
+                self.summaries[path] = Summary(type(value), repr(value[:256] if type(value) in (str, bytes) else value))
+                continue
+            if id(value) in opaque:
+                self.summaries[path] = Summary(type(value), content=id(value))
+                continue
+            with suppress(Exception):  # a value that cannot be inspected is not watched
+                self.summaries[path], parts = _inspect(value, is_root=len(path) == 1)
+                if id(value) not in entered:
+                    entered[id(value)] = value
+                    self._steps[path] = set(parts)
+                    waiting += (((*path, step), part) for step, part in parts.items())
+        self.functions = [value for value in entered.values() if type(value) is FunctionType]  # such as a collate_fn
+
+    def classes(self) -> set[type]:
+        return {summary.kind for summary in self.summaries.values()}
+
+    def changes_since(self, earlier: Attributes) -> Iterator[Change]:
+        """Yield the values that differ from an earlier summary of the same roots, outermost first."""
+        for path, summary in self.summaries.items():
+            old = earlier.summaries.get(path)
+            if old is None and earlier._lacks_attribute(path):
+                yield Change(path, None, summary)
+            elif old is not None and old != summary:
+                yield Change(path, old, summary)
+
+    def _lacks_attribute(self, path: Path) -> bool:
+        """Report whether an attribute did not exist, as opposed to being beyond the limits of this summary."""
+        steps = self._steps.get(path[:-1])
+        return steps is not None and type(path[-1]) is not Item and path[-1] not in steps
+
+
+def attribute_names(path: Path) -> list[str]:
+    """Return the names of the attributes along a path."""
+    return [step for step in path[1:] if type(step) is not Item]
+
+
+def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
+    """Return a value's summary, and the values inside it by their steps."""
+    kind = plain_type(value)
+    if issubclass(kind, (list, tuple, dict, set, frozenset, deque)):
+        return _inspect_container(value, kind)
+    if issubclass(kind, (numpy.ndarray, torch_class("Tensor", "torch"))):
+        return _summarize_array(value), {}
+    if issubclass(kind, (type, ModuleType, Enum)):
+        return Summary(kind, repr(value)), {}
+    if kind is FunctionType:
+        return Summary(kind, (value.__qualname__, value.__code__.co_firstlineno)), _variables_of(value)
+    if kind is MethodType:
+        return Summary(kind), {Item("function"): value.__func__, Item("self"): value.__self__}
+    if kind is partial:
+        return Summary(kind), {Item("function"): value.func, Item("arguments"): value.args, **value.keywords}
+    if kind.__module__.partition(".")[0] == "shardfeed":
+        return Summary(kind, name_of(value), identity=id(value)), {}
+    is_standard = origin_of(sys.modules.get(kind.__module__)) == "standard" and kind not in (Namespace, SimpleNamespace)
+    if is_standard or not hasattr(value, "__dict__"):  # such as a lock, a file or a random number generator
+        return Summary(kind, identity=id(value)), {}
+    attributes = _attributes_of(value, with_private=is_root or is_users(kind))
+    has_only_private_state = bool(vars(value)) and not attributes  # as a DataFrame has
+    return Summary(kind, identity=id(value) if has_only_private_state else None), attributes
+
+
+def _inspect_container(value: Any, kind: type) -> tuple[Summary, dict[Any, object]]:
+    length = len(value)
+    is_short = length <= _MAX_ITEMS
+    items: Iterable[tuple[object, object]] = ()
+    if issubclass(kind, dict):
+        items = islice(value.items(), _MAX_ITEMS if is_short else _SAMPLED_ITEMS)
+    elif issubclass(kind, (list, tuple)):
+        # A subclass may be a Dataset, whose __getitem__ must not run.
+        base: Any = next((each for each in (list, tuple) if isinstance(value, each)), type(value))
+        indices = range(0, base.__len__(value), 1 if is_short else length // _SAMPLED_ITEMS)
+        items = ((index, base.__getitem__(value, index)) for index in indices)
+    parts = {Item(key): item for key, item in items}
+    return Summary(kind, length=length, identity=None if len(parts) == length else id(value)), parts
+
+
+def _summarize_array(value: Any) -> Summary:
+    """Summarize a NumPy array or a tensor. A model's parameters, and tensors on a GPU, are known only by identity."""
+    is_tensor = not isinstance(value, numpy.ndarray)
+    if is_tensor:
+        is_private = is_dense(value) and not value.is_shared()
+    else:
+        owner = value.base if isinstance(value.base, numpy.ndarray) else value
+        is_private = owner.base is None and not value.dtype.hasobject
+    if not is_private:
+        return Summary(type(value), tuple(value.shape), identity=id(value))
+    array = value.numpy() if is_tensor else value
+    step = array.size // _SAMPLED_NUMBERS + 1
+    identity = (id(value), getattr(value, "_version", 0)) if step > 1 else None  # torch counts in-place changes
+    return Summary(type(value), (array.shape, crc32(array.flat[::step].tobytes())), identity=identity)
+
+
+def _attributes_of(value: object, with_private: bool) -> dict[str, object]:
+    """Return an object's attributes, with the constants of its user-defined classes."""
+    attributes = {
+        name: constant
+        for base in filter(is_users, reversed(type(value).__mro__))
+        for name, constant in vars(base).items()
+        if not name.startswith(("__", "_abc")) and not hasattr(type(constant), "__get__")
+    }
+    attributes.update(vars(value))
+    if isinstance(value, torch_class("Module", "torch.nn")):
+        # A collator may hold the model. Its mode, parameters and buffers change all the time.
+        attributes.update(vars(value)["_modules"])
+        del attributes["training"]
+        with_private = False
+    return {name: each for name, each in attributes.items() if with_private or not name.startswith("_")}
+
+
+def _variables_of(function: FunctionType) -> dict[str, object]:
+    """Return a function's closure variables and defaults and, if the user wrote it, the globals that it reads."""
+    code = function.__code__
+    variables = dict(zip(reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ())))
+    for name, cell in zip(code.co_freevars, function.__closure__ or ()):
+        with suppress(ValueError):  # the variable has no value yet
+            variables[name] = cell.cell_contents
+    if is_users(function):
+        names = (each.argval for each in dis.get_instructions(code) if each.opname == "LOAD_GLOBAL")
+        variables.update({name: function.__globals__.get(name) for name in names})
+    return variables

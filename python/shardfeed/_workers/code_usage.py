@@ -1,0 +1,102 @@
+"""Find the attributes that some methods may read or modify, without running them.
+
+The search follows calls by name alone, so its result is approximate. It never causes a warning. It only helps to judge
+a change that was really observed: for example, a dict that __getitem__ fills is a cache.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import textwrap
+from collections.abc import Iterable, Iterator
+from functools import cached_property, lru_cache
+from types import CodeType, FunctionType
+
+from .reach import is_users
+
+_MAX_FUNCTIONS = 500
+_MUTATING_METHODS = frozenset(
+    "add append appendleft clear extend insert move_to_end pop popitem popleft remove setdefault sort update".split()
+)
+
+
+class CodeUsage:
+    """Describes the given methods of some classes, some plain functions, and whatever these appear to call."""
+
+    def __init__(self, classes: Iterable[type], methods: Iterable[str], functions: Iterable[FunctionType] = ()) -> None:
+        self.mentioned = set(methods)  # the names and string constants in the code
+        self._namespaces = [vars(base) for base in {base for kind in classes for base in kind.__mro__}]
+        self._cached_properties: set[str] = set()
+        self._code: set[CodeType] = set()
+        waiting = [*functions, *self._methods_named(self.mentioned)]
+        while waiting and len(self._code) < _MAX_FUNCTIONS:
+            function = waiting.pop(0)
+            if function.__code__ in self._code:
+                continue
+            self._code.add(function.__code__)
+            names = set(_names_in(function.__code__))
+            waiting += self._methods_named(names - self.mentioned - {"__init__"})
+            helpers = map(function.__globals__.get, sorted(names))
+            waiting += [each for each in helpers if type(each) is FunctionType and is_users(each)]
+            self.mentioned |= names
+
+    def modified(self) -> set[str]:
+        """Return the attributes and variables that the code assigns, or whose items it changes."""
+        return self._cached_properties.union(*map(_modified_by, self._code))
+
+    def _methods_named(self, names: set[str]) -> Iterator[FunctionType]:
+        for namespace in self._namespaces:
+            for name in sorted(names & namespace.keys()):
+                member = namespace[name]
+                if isinstance(member, cached_property):
+                    self._cached_properties.add(name)
+                    member = member.func
+                elif isinstance(member, property):
+                    member = member.fget
+                elif isinstance(member, (classmethod, staticmethod)):
+                    member = member.__func__
+                if inspect.isroutine(member) and type(function := inspect.unwrap(member)) is FunctionType:
+                    yield function
+
+
+def _names_in(code: CodeType) -> Iterator[str]:
+    yield from code.co_names + code.co_freevars + code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names_in(constant)
+        elif isinstance(constant, str):
+            yield constant
+
+
+@lru_cache(maxsize=4 * _MAX_FUNCTIONS)
+def _modified_by(code: CodeType) -> frozenset[str]:
+    try:
+        tree = ast.parse(textwrap.dedent(inspect.getsource(code)))
+    except (OSError, SyntaxError, TypeError):  # without the source, any attribute that it names may be modified
+        return frozenset(code.co_names)
+    return frozenset(name for node in ast.walk(tree) for name in _targets_of(node))
+
+
+def _targets_of(node: ast.AST) -> list[str]:
+    """Return the names of what one node of a syntax tree modifies, such as ["cache"] for `self.cache[key] = value`."""
+    if isinstance(node, (ast.Global, ast.Nonlocal)):
+        return node.names
+    if isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load):
+        return _last_name(node)
+    if not isinstance(node, ast.Call):
+        return []
+    if _last_name(node.func) == ["shuffle"] and node.args:
+        return _last_name(node.args[0])
+    if isinstance(node.func, ast.Attribute) and node.func.attr in _MUTATING_METHODS:
+        return _last_name(node.func.value)
+    return []
+
+
+def _last_name(expression: ast.AST) -> list[str]:
+    """Return ["b"] for `a.b` or `a.b[i]`, and [] for an expression that does not end in a name."""
+    if isinstance(expression, ast.Subscript):
+        return _last_name(expression.value)
+    if isinstance(expression, ast.Attribute):
+        return [expression.attr]
+    return [expression.id] if isinstance(expression, ast.Name) else []

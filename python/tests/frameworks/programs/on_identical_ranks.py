@@ -1,0 +1,55 @@
+"""batches() warns if two ranks draw the same rows, unless their samplers declare the same rank."""
+
+import warnings
+
+import numpy
+import torch.distributed as dist
+from torch.utils.data import DistributedSampler, WeightedRandomSampler
+
+from common import fork
+from shardfeed import DataLoader, Loader
+
+
+class SeededByRank:
+    def __init__(self, rank):
+        self.rank, self.generator = rank, numpy.random.default_rng(rank)
+
+    def set_epoch(self, epoch):
+        pass
+
+    def __len__(self):
+        return 48
+
+    def __iter__(self):
+        return iter(self.generator.integers(96, size=48).tolist())
+
+
+def compare(cls, sampler, seed=0, data=range(96)):
+    """Return whether the ranks get the same rows, and whether any rank warns of that."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        if cls is DataLoader:
+            batches = DataLoader(data, 4, sampler=sampler).batches(0, 6, seed=seed)
+        else:
+            batches = Loader(data, 4, sampler=sampler, seed=seed, num_workers=0).batches(0, 6)
+        rows = [batch.tolist() for batch in batches]
+    results = [None, None]
+    dist.all_gather_object(results, (rows, any("same rows" in str(each.message) for each in caught)))
+    (first_rows, first_warns), (second_rows, second_warns) = results
+    return first_rows == second_rows, first_warns or second_warns
+
+
+def check(rank, world):
+    if not dist.is_initialized():
+        dist.init_process_group("gloo")
+    weighted = WeightedRandomSampler([1.0] * 96, 96)
+    for cls in DataLoader, Loader:
+        assert compare(cls, SeededByRank(rank)) == (True, True)
+        assert compare(cls, weighted) == (True, True)
+        assert compare(cls, weighted, seed=1 + rank) == (False, False)
+        assert compare(cls, weighted, data=list(range(rank, 192, 2))) == (False, False)
+        assert compare(cls, DistributedSampler(range(96))) == (False, False)
+        assert compare(cls, DistributedSampler(range(96), num_replicas=1, rank=0)) == (True, False)
+
+
+fork(check, 2)

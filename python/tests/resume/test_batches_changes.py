@@ -1,0 +1,154 @@
+"""batches() reports the changes between epochs that it cannot follow, and no others."""
+
+from itertools import islice
+
+import pytest
+
+torch = pytest.importorskip("torch")
+from augmented_rows import ByEpoch, lists
+from shardfeed import DataLoader, Loader, ResumeWarning
+from warned import does_not_warn, warns_once
+
+STEPS = 3
+both_loaders = pytest.mark.parametrize("cls", [DataLoader, Loader])
+
+
+@pytest.fixture(autouse=True)
+def strict(monkeypatch):
+    monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
+
+
+class Scale:
+    factor = 1
+
+    def __call__(self, value):
+        return torch.tensor(value) * self.factor
+
+
+class Scaled(torch.utils.data.Dataset):
+    def __init__(self):
+        self.count, self.offset, self.transforms, self.cache, self.note = 12, 0, [Scale()], {}, ""
+
+    def __len__(self):
+        return self.count
+
+    def __getitem__(self, row):
+        if row not in self.cache:
+            self.cache[row] = int(row)
+        return self.transforms[0](self.cache[row] + self.offset)
+
+
+def numbered(loader, start=0, stop=3 * STEPS):
+    return loader.batches(start, stop, seed=0) if isinstance(loader, DataLoader) else loader.batches(start, stop)
+
+
+def train(loader, before_epoch, call_per_epoch=False):
+    """Return the first batch of each epoch."""
+    batches = numbered(loader)
+    firsts = []
+    for epoch in range(3):
+        before_epoch(epoch)
+        if call_per_epoch:
+            batches = numbered(loader, epoch * STEPS, (epoch + 1) * STEPS)
+        firsts.append(lists(islice(batches, STEPS))[0])
+    return firsts
+
+
+@both_loaders
+@pytest.mark.parametrize("part", ["dataset", "transform", "collator"])
+def test_a_change_that_workers_miss_is_reported(cls, part):
+    data, collator = Scaled(), Scale()
+    owner = {"dataset": data, "transform": data.transforms[0], "collator": collator}[part]
+    name = "offset" if part == "dataset" else "factor"
+    with cls(data, 4, collate_fn=collator, num_workers=1) as loader:
+        with pytest.raises(ResumeWarning, match=f"{name}.*once for each epoch"):
+            train(loader, lambda epoch: setattr(owner, name, epoch + 1))
+
+
+@both_loaders
+@pytest.mark.parametrize("workers, call_per_epoch", [(0, False), (1, True)])
+def test_changes_take_effect_without_workers_or_with_one_call_per_epoch(cls, workers, call_per_epoch):
+    data = Scaled()
+    with cls(data, 4, shuffle=False, num_workers=workers) as loader, does_not_warn():
+        firsts = train(loader, lambda epoch: setattr(data, "offset", 10 * epoch), call_per_epoch)
+    assert firsts == [[0, 1, 2, 3], [10, 11, 12, 13], [20, 21, 22, 23]]
+
+
+@both_loaders
+@pytest.mark.parametrize("in_place, workers", [(False, 0), (True, 1)])
+def test_new_sampler_weights_are_reported(cls, in_place, workers):
+    weights = torch.eye(12).double()
+    sampler = torch.utils.data.WeightedRandomSampler(weights[0].clone(), 12)
+
+    def reweight(epoch):
+        sampler.weights = sampler.weights.copy_(weights[epoch]) if in_place else weights[epoch]
+
+    loader = cls(Scaled(), 4, sampler=sampler, num_workers=workers)
+    with pytest.raises(ResumeWarning, match="weights"):
+        train(loader, reweight)
+    assert train(loader, reweight, call_per_epoch=True) == [[0] * 4, [1] * 4, [2] * 4]
+
+
+@both_loaders
+def test_set_epoch_undone_changes_and_caches_are_quiet(cls):
+    data, sampler = Scaled(), ByEpoch(12)
+
+    def validate(epoch):
+        sampler.set_epoch(epoch)
+        data.offset = 100
+        assert data[epoch] == 100 + epoch
+        data.offset = 0
+
+    with cls(data, 4, sampler=sampler, num_workers=1) as loader, does_not_warn():
+        assert train(loader, validate) == lists(numbered(loader))[::STEPS]
+
+
+@both_loaders
+def test_a_change_that_may_be_harmless_does_not_stop_strict_mode(cls):
+    data = Scaled()
+    with cls(data, 4, num_workers=1) as loader, warns_once("note", "appears to have changed"):
+        train(loader, lambda epoch: setattr(data, "note", str(epoch)))
+
+
+@both_loaders
+def test_a_dataset_that_grows_between_calls_is_reported(cls):
+    data = Scaled()
+    loader = cls(data, 4, sampler=torch.utils.data.SequentialSampler(data), num_workers=0)
+    with pytest.raises(ResumeWarning, match="length has changed.*state_dict"):
+        train(loader, lambda epoch: setattr(data, "count", 12 + 4 * epoch), call_per_epoch=True)
+
+
+@both_loaders
+def test_only_an_iterator_that_was_closed_early_warns(cls):
+    loader = cls(Scaled(), 4, num_workers=0)
+    early, finished = numbered(loader), numbered(loader, 0, 1)
+    for batches in early, finished:
+        next(batches)
+        batches.close()
+    with warns_once("close()", "tqdm"):
+        assert list(early) == []
+    with does_not_warn():
+        assert list(finished) == []
+
+
+def test_copies_do_not_share_a_dataset_that_wraps_a_sampler():
+    wrappers = pytest.importorskip("lightning.fabric.utilities.distributed")
+
+    def run(start):
+        sampler = torch.utils.data.WeightedRandomSampler([1.0] * 24, 24)
+        sampler = wrappers.DistributedSamplerWrapper(sampler, num_replicas=2, rank=0)
+        return lists(numbered(DataLoader(range(24), 4, sampler=sampler), start))
+
+    assert run(4) == run(0)[4:]
+
+
+def test_a_dataset_in_place_of_a_sampler_is_accepted():
+    class Batches(torch.utils.data.BatchSampler):
+        def set_epoch(self, epoch):
+            self.epoch = epoch
+
+        def __iter__(self):
+            return iter([[self.epoch]] * STEPS)
+
+    data = pytest.importorskip("datasets").Dataset.from_dict({"row": range(12)})
+    assert lists(numbered(DataLoader(range(12), batch_sampler=Batches(data, 4, False)), 2, 4)) == [[0], [1]]
