@@ -12,6 +12,7 @@ import json
 import pickletools
 import sys
 import zipfile
+from functools import partial
 from itertools import chain, repeat
 from pathlib import Path
 from typing import Any
@@ -84,9 +85,10 @@ def _state_of(adapter: Adapter) -> object:
     the program after a crash, so the run that saves must complain first.
     """
     position = adapter.base_dataloader._position()
-    if is_strict() and resumes.is_used_for_training(position.times) and not position.save_check.expects_early_end():
-        return adapter.state_dict()
-    with position.save_check.ignoring_saves():
+    check = position.save_check
+    is_checked = is_strict() and resumes.is_used_for_training(position.times) and not check.expects_early_end()
+    report = partial(resumes.warn_if_trained_on, position.times)
+    with check.reporting_to(report) if is_checked else check.ignoring_saves():
         return adapter.state_dict()
 
 

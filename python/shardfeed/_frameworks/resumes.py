@@ -59,6 +59,7 @@ class Iteration:
     skipped: int  # the batches that it has left out because of a loaded position
     order: int | None  # a checksum that identifies its shuffle, or None if the loader doesn't shuffle
     length: int | None  # its batches, if that is known and the next iteration needs no position
+    warning: str = ""  # to issue if a training step uses this iteration
     is_finished: bool = False  # whether it has ended, so that the next iteration needs no position
     ahead: int = 0  # the batches that Accelerate has read, and not yet passed to the training loop
 
@@ -114,6 +115,11 @@ def note_numbered_batches(times: LoaderTimes) -> None:
 def is_used_for_training(times: LoaderTimes) -> bool:
     """Report whether the last training step has used a batch of this loader's latest iteration."""
     return _trained is not None and _trained[0] is _iterations.get(times)
+
+
+def warn_if_trained_on(times: LoaderTimes, message: str) -> None:
+    """Warn at the next training step that uses a loader's latest iteration. An evaluation has no such step."""
+    _iterations[times].warning = message
 
 
 def note_first_batch(times: LoaderTimes, order: int | None, length: int | None) -> None:
@@ -270,6 +276,9 @@ def _note_training_step() -> None:
     if times is None or times.batches == _iterations[times].batches_before:
         return
     iteration = _iterations[times]
+    message, iteration.warning = iteration.warning, ""
+    if message:
+        warn(message, ResumeWarning)
     is_new = _trained is None or _trained[0] is not iteration
     is_noted = _trained is None and iteration.order in _first_orders  # by the run that this one resumes
     should_note = is_new and not is_noted and len(_first_orders) < _KEPT_ORDERS

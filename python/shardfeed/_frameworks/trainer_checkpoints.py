@@ -101,7 +101,8 @@ def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> Non
     saved_epoch = state.epoch or 0
     resumed_epoch = epoch + step * accumulation / batches
     shift_in_batches = round((resumed_epoch - saved_epoch) * batches, 3)
-    # Another batch size may drop or pad almost one step of each epoch. That seems to shift a position proportionally.
+    # With another batch size, an epoch may drop or pad almost one more step. The same row is then at a slightly
+    # different fraction of the epoch, and that difference grows from zero during the first epoch.
     tolerance = 1 if miscounts else max(1, accumulation * min(1, saved_epoch))
     if abs(shift_in_batches) >= tolerance:
         advice = _UPGRADE_ADVICE if miscounts else _SETTINGS_ADVICE

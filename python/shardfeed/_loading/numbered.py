@@ -57,7 +57,7 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
         read = reader.batches_of(steps) if runner is None else runner.batches(reader, 0, steps, times)
     elif runner is not None:
         if reader.source.data is not None:  # a custom Dataset
-            check_length(times, reader.request["Seed"], len(reader.source.data), is_first_batch=start == 0)
+            check_length(times, reader.request["Seed"], len(reader.source.data), begins_run=(start == 0))
         read = runner.batches(reader, 0, _across_epochs(reader.steps, reader.table["batches"], start, count), times)
     else:
         read = _across_epochs(reader.batches, reader.table["batches"], start, count)

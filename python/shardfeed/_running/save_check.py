@@ -76,6 +76,7 @@ class _Save:
     epoch: int | None  # the saved epoch, if setting a later one makes a resumed run skip the saved iteration
     started: list[_Started]  # the iterations that had begun when the state was saved
     generators: object  # the saved states of the sampler's generators, or None once they have been compared
+    report: Callable[[str], None] | None  # receives the message instead of a warning, if the state is contradicted
     has_extra_batch: bool = False  # whether the iteration has returned one more batch, despite Expect.STOPS
 
 
@@ -91,6 +92,7 @@ class SaveCheck:
         self._has_iterated = False
         self._has_numbered_batches = False
         self._is_enabled = True
+        self._report: Callable[[str], None] | None = None
 
     def disable(self) -> None:
         """Stop checking, for a framework that counts the epochs and corrects the states that it loads."""
@@ -105,6 +107,15 @@ class SaveCheck:
             yield
         finally:
             self._is_enabled = was_enabled
+
+    @contextmanager
+    def reporting_to(self, report: Callable[[str], None]) -> Iterator[None]:
+        """Return a context for saving a state whose problems go to `report`, which decides whether to warn."""
+        self._report = report
+        try:
+            yield
+        finally:
+            self._report = None
 
     def forget_saves(self) -> None:
         """Drop all expectations, because the program has moved the position on purpose."""
@@ -157,22 +168,25 @@ class SaveCheck:
             warn(_ONLY_NUMBERED, ResumeWarning)
         # A state replaces an earlier one from the same position.
         earlier = [save for save in self.unconfirmed if save.iteration is not iteration or save.has_extra_batch]
-        self.unconfirmed = [*earlier, _Save(iteration, expect, epoch, self._started, generators)][-_MAX_SAVES:]
+        self.unconfirmed = [*earlier, _Save(iteration, expect, epoch, self._started, generators, self._report)][
+            -_MAX_SAVES:
+        ]
 
     def note_next(self, iteration: object, has_batch: bool, may_be_peek: bool, epoch: int | None = None) -> None:
         """Compare a next() call with the saved states. `epoch` is the one that the program has set, if any."""
         saves, self.unconfirmed = self.unconfirmed, []
         for save in saves:
+            report = save.report or self._warn_once
             if iteration is save.iteration:
                 self._check_saved_iteration(save, has_batch)
             elif has_batch and any(each.iteration is iteration for each in save.started):
-                self._warn_once(_OTHER_ITERATOR)
+                report(_OTHER_ITERATOR)
             elif may_be_peek or _is_open(save) or _is_evaluating():
                 self.unconfirmed.append(save)
             elif save.expect is Expect.CONTINUES and not _is_later(epoch, save.epoch):
-                self.warn_of_abandoned_iteration()
+                report(_ABANDONED)
             elif save.expect is Expect.RUNS_TO_END:
-                self._warn_once(_LEFT_AT_LAST_BATCH)
+                report(_LEFT_AT_LAST_BATCH)
 
     def _check_saved_iteration(self, save: _Save, has_batch: bool) -> None:
         """Handle a next() call of the iteration that a state describes."""

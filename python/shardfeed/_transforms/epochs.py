@@ -86,12 +86,13 @@ def _certainly_matters(change: Change, mentioned: set[str]) -> bool:
     """Report whether a value has really changed, cannot be a cache, and is named by the code that builds batches."""
     is_new_entry = change.old is None or type(change.path[-1]) is Item or issubclass(change.new.kind, (dict, set))
     may_be_cache = change.is_addition and is_new_entry
-    if may_be_cache or not change.is_certain:
+    if may_be_cache or not change.has_other_value:
         return False
     # A Dataset may hold the program's whole configuration, of which it reads only some attributes or keys.
     keys = [step.key if type(step) is Item else step for step in change.path[1:]]
     names = [key for key in keys if isinstance(key, str)]
-    return mentioned.issuperset(names[-1:])
+    attributes = filter(str.isidentifier, attribute_names(change.path))  # nn.Sequential names its layers by numbers
+    return mentioned.issuperset([*attributes, *names[-1:]])
 
 
 def _has_set_epoch(value: object) -> bool:

@@ -17,7 +17,7 @@ from enum import Enum
 from functools import partial
 from itertools import islice
 from pathlib import PurePath
-from types import FunctionType, MethodType, ModuleType, SimpleNamespace
+from types import FunctionType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -52,6 +52,7 @@ class Summary(NamedTuple):
     content: object = None  # the same in every process, for equal values
     length: int | None = None  # of a container
     identity: object = None  # for a value that was not compared in full; if this differs, the value may have changed
+    is_shared_tensor: bool = False
 
 
 class Change(NamedTuple):
@@ -67,7 +68,7 @@ class Change(NamedTuple):
         return self.old.length is not None and (self.new.length or 0) > self.old.length
 
     @property
-    def is_certain(self) -> bool:
+    def has_other_value(self) -> bool:
         """Whether the value is known to differ, rather than merely to be another object."""
         return self.old is None or self.old._replace(identity=None) != self.new._replace(identity=None)
 
@@ -111,7 +112,10 @@ class Attributes:
             if old is None and earlier._lacks_attribute(path):
                 yield Change(path, None, summary)
             elif old is not None and old != summary:
-                yield Change(path, old, summary)
+                # Pickling a tensor for a spawned worker moves it into shared memory.
+                was_moved = summary.is_shared_tensor and not old.is_shared_tensor
+                if not was_moved:
+                    yield Change(path, old, summary)
 
     def _lacks_attribute(self, path: Path) -> bool:
         """Report whether an attribute did not exist, as opposed to being beyond the limits of this summary."""
@@ -142,10 +146,11 @@ def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
     if kind.__module__.partition(".")[0] == "shardfeed":
         return Summary(kind, name_of(value), identity=id(value)), {}
     is_standard = origin_of(sys.modules.get(kind.__module__)) == "standard" and kind not in (Namespace, SimpleNamespace)
-    if is_standard or not hasattr(value, "__dict__"):  # such as a lock, a file or a random number generator
+    has_attributes = hasattr(value, "__dict__") or hasattr(kind, "__slots__")
+    if is_standard or not has_attributes:  # such as a lock, a file or a random number generator
         return Summary(kind, identity=id(value)), {}
     attributes = _attributes_of(value, with_private=is_root or is_users(kind))
-    has_only_private_state = bool(vars(value)) and not attributes  # as a DataFrame has
+    has_only_private_state = bool(_own_attributes(value)) and not attributes  # as a DataFrame has
     return Summary(kind, identity=id(value) if has_only_private_state else None), attributes
 
 
@@ -173,7 +178,8 @@ def _summarize_array(value: Any) -> Summary:
         owner = value.base if isinstance(value.base, numpy.ndarray) else value
         is_private = owner.base is None and not value.dtype.hasobject
     if not is_private:
-        return Summary(type(value), tuple(value.shape), identity=id(value))
+        is_shared_tensor = is_tensor and is_dense(value)
+        return Summary(type(value), tuple(value.shape), identity=id(value), is_shared_tensor=is_shared_tensor)
     array = value.numpy() if is_tensor else value
     step = array.size // _SAMPLED_NUMBERS + 1
     identity = (id(value), getattr(value, "_version", 0)) if step > 1 else None  # torch counts in-place changes
@@ -188,13 +194,21 @@ def _attributes_of(value: object, with_private: bool) -> dict[str, object]:
         for name, constant in vars(base).items()
         if not name.startswith(("__", "_abc")) and not hasattr(type(constant), "__get__")
     }
-    attributes.update(vars(value))
-    if isinstance(value, torch_class("Module", "torch.nn")):
+    attributes.update(_own_attributes(value))
+    module_class = torch_class("Module", "torch.nn")
+    if isinstance(value, module_class):
         # A collator may hold the model. Its mode, parameters and buffers change all the time.
         attributes.update(vars(value)["_modules"])
-        del attributes["training"]
-        with_private = False
+        for name in vars(module_class()):
+            attributes.pop(name, None)
     return {name: each for name, each in attributes.items() if with_private or not name.startswith("_")}
+
+
+def _own_attributes(value: object) -> dict[str, object]:
+    """Return the contents of an object's __dict__ and __slots__."""
+    slotted = [base for base in type(value).__mro__ if "__slots__" in vars(base)]
+    slots = [name for base in slotted for name, member in vars(base).items() if type(member) is MemberDescriptorType]
+    return {**getattr(value, "__dict__", {}), **{name: getattr(value, name, None) for name in slots}}
 
 
 def _variables_of(function: FunctionType) -> dict[str, object]:

@@ -17,7 +17,8 @@ from .reach import is_users
 
 _MAX_FUNCTIONS = 500
 _MUTATING_METHODS = frozenset(
-    "add append appendleft clear extend insert move_to_end pop popitem popleft remove setdefault sort update".split()
+    "add add_ append appendleft clear copy_ extend fill fill_ insert move_to_end pop popitem popleft remove setdefault "
+    "sort update".split()
 )
 
 
@@ -61,7 +62,9 @@ class CodeUsage:
 
 
 def _names_in(code: CodeType) -> Iterator[str]:
-    yield from code.co_names + code.co_freevars + code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+    parameters = [name for name in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount] if name != "self"]
+    yield from parameters[1:]  # the first is the sample or batch, and the others may have stored values
+    yield from code.co_names + code.co_freevars
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from _names_in(constant)
@@ -75,28 +78,43 @@ def _modified_by(code: CodeType) -> frozenset[str]:
         tree = ast.parse(textwrap.dedent(inspect.getsource(code)))
     except (OSError, SyntaxError, TypeError):  # without the source, any attribute that it names may be modified
         return frozenset(code.co_names)
-    return frozenset(name for node in ast.walk(tree) for name in _targets_of(node))
+    nodes = list(ast.walk(tree))
+    if code.co_name == "<lambda>":  # its source includes the statement around it
+        nodes = [inner for node in nodes if isinstance(node, ast.Lambda) for inner in ast.walk(node)]
+    aliases = dict(pair for node in nodes for pair in _aliases_in(node))
+    declared = [name for node in nodes if isinstance(node, (ast.Global, ast.Nonlocal)) for name in node.names]
+    targets = [target for node in nodes for target in _targets_of(node)]
+    return frozenset(declared + [name for target in targets for name in _last_name(target, aliases)])
 
 
-def _targets_of(node: ast.AST) -> list[str]:
-    """Return the names of what one node of a syntax tree modifies, such as ["cache"] for `self.cache[key] = value`."""
-    if isinstance(node, (ast.Global, ast.Nonlocal)):
-        return node.names
-    if isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load):
-        return _last_name(node)
-    if not isinstance(node, ast.Call):
-        return []
-    if _last_name(node.func) == ["shuffle"] and node.args:
-        return _last_name(node.args[0])
-    if isinstance(node.func, ast.Attribute) and node.func.attr in _MUTATING_METHODS:
-        return _last_name(node.func.value)
+def _aliases_in(node: ast.AST) -> list[tuple[str, ast.AST]]:
+    """Return the variables that a node assigns, each with its source, as in `row = self.cache[i]`."""
+    if isinstance(node, ast.Assign):
+        return [(target.id, node.value) for target in node.targets if isinstance(target, ast.Name)]
+    if isinstance(node, ast.For) and isinstance(node.target, ast.Name):
+        return [(node.target.id, node.iter)]
     return []
 
 
-def _last_name(expression: ast.AST) -> list[str]:
-    """Return ["b"] for `a.b` or `a.b[i]`, and [] for an expression that does not end in a name."""
+def _targets_of(node: ast.AST) -> list[ast.AST]:
+    """Return the expressions that one node of a syntax tree modifies, such as `self.cache[key]` in an assignment."""
+    if isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load):
+        return [node]
+    if not isinstance(node, ast.Call):
+        return []
+    if _last_name(node.func, {}) == ["shuffle"] and node.args:
+        return [node.args[0]]
+    if isinstance(node.func, ast.Attribute) and node.func.attr in _MUTATING_METHODS:
+        return [node.func.value]
+    return []
+
+
+def _last_name(expression: ast.AST, aliases: dict[str, ast.AST]) -> list[str]:
+    """Return ["b"] for `a.b`, `a.b[i]` or an alias of these, and [] for an expression that does not end in a name."""
     if isinstance(expression, ast.Subscript):
-        return _last_name(expression.value)
+        return _last_name(expression.value, aliases)
     if isinstance(expression, ast.Attribute):
         return [expression.attr]
-    return [expression.id] if isinstance(expression, ast.Name) else []
+    if not isinstance(expression, ast.Name):
+        return []
+    return _last_name(aliases[expression.id], {}) if expression.id in aliases else [expression.id]

@@ -118,7 +118,16 @@ def test_strict_mode_reports_a_step_limit_in_the_run_that_saves(accelerator, tra
             train_strictly(batch)
             accelerator.save_state(tmp_path)
     with pytest.raises(shardfeed.ResumeWarning, match="left unfinished"):
-        list(loader)
+        for batch in loader:
+            train_strictly(batch)
+
+
+def test_strict_mode_allows_a_final_evaluation_of_a_prepared_loader(accelerator, train_strictly, tmp_path):
+    loader = accelerator.prepare(shuffled())
+    for batch in islice(loader, 3):
+        train_strictly(batch)
+    accelerator.save_state(tmp_path)
+    assert len(list(loader)) == 6
 
 
 def test_use_stateful_dataloader_is_reported_at_checkpoints(accelerator, tmp_path):

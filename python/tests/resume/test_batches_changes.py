@@ -1,5 +1,7 @@
 """batches() reports the changes between epochs that it cannot follow, and no others."""
 
+import random
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 
 import pytest
@@ -152,3 +154,78 @@ def test_a_dataset_in_place_of_a_sampler_is_accepted():
 
     data = pytest.importorskip("datasets").Dataset.from_dict({"row": range(12)})
     assert lists(numbered(DataLoader(range(12), batch_sampler=Batches(data, 4, False)), 2, 4)) == [[0], [1]]
+
+
+def test_a_new_run_may_have_another_length():
+    rows = list(range(12))
+    loader = DataLoader(rows, 4)
+    list(numbered(loader))
+    rows += range(12, 16)
+    assert lists(numbered(loader))[3] == [12, 13, 14, 15]
+
+
+def test_a_change_is_noticed_behind_a_prefetcher():
+    data = Scaled()
+    with DataLoader(data, 4, num_workers=1) as loader, ThreadPoolExecutor(1) as thread:
+        batches = numbered(loader)
+        list(islice(batches, STEPS + 1))
+        data.offset = 1
+        with warns_once("offset", "appears to have changed"):  # the main thread might be about to undo it
+            thread.submit(next, batches).result()
+
+
+class Slotted:
+    __slots__ = ["_size"]
+
+    def __call__(self, value):
+        return self._size
+
+
+class Resize(torch.nn.Module):
+    def forward(self, value):
+        return self._size
+
+
+@pytest.mark.parametrize("transform", [Slotted(), Resize()])
+def test_slots_and_private_attributes_are_watched(transform):
+    data = Scaled()
+    data.transforms = [transform]
+    with DataLoader(data, 4, num_workers=1) as loader, pytest.raises(ResumeWarning, match="_size"):
+        train(loader, lambda epoch: setattr(transform, "_size", epoch))
+
+
+def test_set_epoch_may_shuffle_through_a_variable():
+    class Buckets(ByEpoch):
+        def set_epoch(self, epoch):
+            for bucket in self.buckets:
+                random.Random(epoch).shuffle(bucket)
+
+        def __iter__(self):
+            return iter(self.buckets[0])
+
+    sampler = Buckets(12)
+    sampler.buckets = [list(range(12))]
+    with does_not_warn():
+        train(DataLoader(range(12), 4, sampler=sampler), sampler.set_epoch)
+
+
+def test_generators_inside_a_wrapper_do_not_change_the_order():
+    class Shuffled(ByEpoch):
+        def __iter__(self):
+            return iter(self.generator.sample(range(12), 12))
+
+    sampler = Shuffled(12)
+    sampler.wrapper = Scaled()
+    sampler.wrapper.sampler = torch.utils.data.RandomSampler(range(3), generator=torch.Generator())
+    sampler.generator = random.Random()
+    assert next(numbered(DataLoader(range(12), 4, sampler=sampler))).tolist() == [4, 9, 7, 0]
+
+
+def test_an_appended_lambda_is_not_taken_for_a_cache():
+    data = Scaled()
+
+    def extend(epoch):
+        data.transforms.append(lambda value: value + 1)
+
+    with DataLoader(data, 4, num_workers=1) as loader, pytest.raises(ResumeWarning, match="transforms"):
+        train(loader, extend)

@@ -49,7 +49,7 @@ class ChangeCheck:
             is_main_thread = owns_generators()
             if missed.is_certain and is_main_thread:
                 self._watches = []
-                problem = f"The program has changed {name}, but that takes effect only after a resume."
+                problem = f"The program has changed {name}, but the batches ignore that, unlike those of a resumed run."
                 warn(f"{problem} {_ADVICE}", ResumeWarning)
                 return
             if not self._has_warned:
@@ -57,14 +57,14 @@ class ChangeCheck:
                 warn(f"{name} appears to have changed. That is harmless unless it should affect the batches. {_ADVICE}")
 
 
-def check_length(times: Times, seed: int, length: int, is_first_batch: bool) -> None:
+def check_length(times: Times, seed: int, length: int, begins_run: bool) -> None:
     """Warn if the length by which a loader finds its batches has changed. Batch 0 begins a new run."""
     old_seed, old_length = _lengths.get(times, (seed, length))
     _lengths[times] = seed, length
-    is_same_run = seed == old_seed and not is_first_batch
+    is_same_run = seed == old_seed and not begins_run
     if is_same_run and length != old_length:
         warn(
-            f"The loader's length has changed from {old_length} to {length}. batches() finds a batch by dividing its "
+            "The loader's length has changed since an earlier call. batches() finds a batch by dividing its "
             "number by that length, so rows may be lost or repeated. If the dataset grows or shrinks, iterate over the "
             "loader itself, and resume with state_dict() and load_state_dict().",
             ResumeWarning,

@@ -94,14 +94,15 @@ class Epochs:
             sampler = self.sampler(epoch)
             length = _nonzero(length_of(sampler), epoch)
             if self._template.is_standard or epoch == 0:  # a custom sampler's epochs may differ in length
-                check_length(times, self._seed, length, is_first_batch=epoch == skip == 0)
+                check_length(times, self._seed, length, begins_run=(epoch == 0 and skip == 0))
             if skip < length:
                 yield from itertools.islice(_numbered(batches_of(sampler, epoch), epoch, length), skip, None)
             skip = max(0, skip - length)
 
     def watch(self, draws_ahead: bool) -> EpochWatch:
         """Return a watch of the samplers. draws_ahead means that an epoch is drawn before the previous one ends."""
-        # The copies share a standard sampler's indices and weights, so in-place changes reach them, unless too late.
+        # The copies share a standard sampler's indices and weights, so an in-place change takes effect, except in an
+        # epoch that was already drawn.
         opaque = self._template.dataset_ids | (set() if draws_ahead else self._template.shared_ids)
         roots = {type(self._originals[0]).__name__: self._originals[0]}
         return EpochWatch(lambda: roots, opaque, sets_epochs=True)

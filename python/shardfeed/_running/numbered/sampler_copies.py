@@ -45,7 +45,7 @@ def _is_dataset(value: object) -> bool:
     if isinstance(value, (torch_class("Sampler"), torch_class("IterableDataset"))):
         return False
     has_sampler_methods = hasattr(type(value), "set_epoch") or hasattr(type(value), "state_dict")
-    return hasattr(type(value), "__getitem__") and not has_sampler_methods
+    return hasattr(type(value), "__getitem__") and not has_sampler_methods and not wrapped_samplers(value)
 
 
 def is_standard(sampler: object) -> bool:
@@ -74,10 +74,13 @@ class SamplerTemplate:
                 for each in samplers
                 for name in ("dataset", "data_source", "indices", "weights")
             ]
-        file = io.BytesIO()
-        pickler = _Pickler(file, shared, samplers)
-        pickler.dump(sampler)
-        self._pickled = file.getvalue()
+        pickler = _Pickler(sampler, shared, wrappers=set())
+        # Seeds depend on the order of the generators. Those inside wrappers come last, so that they shift no others.
+        self._outer_generator_ids = list(pickler.generators)
+        wrappers = {key for key, each in pickler.shared.items() if _wraps_sampler(each, samplers)} - self.dataset_ids
+        if wrappers:
+            pickler = _Pickler(sampler, shared, wrappers)
+        self._pickled = pickler.file.getvalue()
         self._shared = pickler.shared
         self.shared_ids = set(self._shared)
         self._generators = pickler.generators
@@ -86,7 +89,7 @@ class SamplerTemplate:
         """Return a new copy of the sampler, and its generators, which the caller must seed."""
         copies = {key: _new_like(generator) for key, generator in self._generators.items()}
         sampler = _Unpickler(self._pickled, {**self._shared, **copies}).load()
-        generators = list(copies.values())
+        generators = [copies.pop(key) for key in self._outer_generator_ids]
         # Give a standard sampler the same order whether or not the program has passed it a generator.
         for each in filter(is_standard, samplers_in(sampler)):
             if hasattr(each, "generator") and each.generator is None:
@@ -94,24 +97,36 @@ class SamplerTemplate:
                 device = getattr(getattr(each, "weights", None), "device", default_device_type())
                 each.generator = sys.modules["torch"].Generator(device)
                 generators.append(each.generator)
-        return sampler, generators
+        return sampler, generators + list(copies.values())
+
+
+def _wraps_sampler(value: object, samplers: list[object]) -> bool:
+    """Report whether a value is a PyTorch Dataset that holds a sampler, as in Lightning's DistributedSamplerWrapper."""
+    if not isinstance(value, torch_class("Dataset")):
+        return False
+    sampler_ids = set(map(id, samplers))
+    attributes = instance_dict(value).values()
+    return any(id(each) in sampler_ids or isinstance(each, torch_class("Sampler")) for each in attributes)
 
 
 class _Pickler(pickle.Pickler):
-    """Writes the id of each generator and shared object in its place, and collects these objects by id."""
+    """Pickles a sampler with the id of each generator and shared object in its place, and collects these by id.
 
-    def __init__(self, file: io.BytesIO, shared: list[object], samplers: list[object]) -> None:
-        super().__init__(file, pickle.HIGHEST_PROTOCOL)
+    All Datasets are shared, except those whose ids are in `wrappers`.
+    """
+
+    def __init__(self, sampler: object, shared: list[object], wrappers: set[int]) -> None:
+        self.file = io.BytesIO()
+        super().__init__(self.file, pickle.HIGHEST_PROTOCOL)
         self.shared = {id(each): each for each in shared}
         self.generators: dict[int, RandomGenerator] = {}
-        self._sampler_ids = set(map(id, samplers))
+        self._wrappers = wrappers
         self._generator_types = (
             random.Random,
             numpy.random.Generator,
             numpy.random.RandomState,
             torch_class("Generator", "torch"),
         )
-        self._dataset_type = torch_class("Dataset")
         self._shared_types = (
             type,
             FunctionType,
@@ -119,9 +134,11 @@ class _Pickler(pickle.Pickler):
             numpy.memmap,
             StandIn,
             Dataset,
+            torch_class("Dataset"),
             torch_class("Dataset", "datasets.arrow_dataset"),
             torch_class("ProcessGroup", "torch.distributed"),
         )
+        self.dump(sampler)
 
     def persistent_id(self, value: Any) -> int | None:
         if type(value) is int:  # by far the most common case
@@ -129,17 +146,10 @@ class _Pickler(pickle.Pickler):
         if type(value) in self._generator_types:
             self.generators[id(value)] = value
             return id(value)
-        if id(value) in self.shared or isinstance(value, self._shared_types) or self._holds_data(value):
+        if id(value) in self.shared or (isinstance(value, self._shared_types) and id(value) not in self._wrappers):
             self.shared[id(value)] = value
             return id(value)
         return None
-
-    def _holds_data(self, value: object) -> bool:
-        """Report whether a value is a PyTorch Dataset, except for one that wraps a sampler, as Lightning's does."""
-        if not isinstance(value, self._dataset_type):
-            return False
-        attributes = instance_dict(value).values()
-        return not any(id(each) in self._sampler_ids or isinstance(each, torch_class("Sampler")) for each in attributes)
 
 
 class _Unpickler(pickle.Unpickler):

@@ -50,7 +50,7 @@ class ShardingCheck:
         self._declared_rank = epochs.declared_rank(default=rank)
         self._drawn: list[object] = []
         self._is_done = world_size == 1 or times in _warned
-        if not self._is_done and first_value("available", True) is None:
+        if not self._is_done and not _has_store():
             self._is_done = True
             if not epochs.is_sharded(rows, world_size):
                 self._warn(_UNSHARDED)
@@ -73,6 +73,10 @@ class ShardingCheck:
     def _warn(self, message: str) -> None:
         warn(message)
         _warned.add(self._times)
+
+
+def _has_store() -> bool:
+    return first_value("available", True) is not None
 
 
 def _contents(dataset: UserDataset) -> list[str]:
