@@ -52,7 +52,12 @@ def index_list(indices: Index) -> list[Index]:
 
 def format_rows(indices: list[Index]) -> str:
     """Return a phrase such as "row 7" or "rows 7, 3, 12"."""
-    names = [str(row_key(index))[:_MAX_CHARACTERS] for index in indices[:_MAX_LISTED]]
+    names = [_name_of(index)[:_MAX_CHARACTERS] for index in indices[:_MAX_LISTED]]
     if len(indices) > _MAX_LISTED:
         names.append("…")
     return f"{'row' if len(indices) == 1 else 'rows'} {', '.join(names)}"
+
+
+def _name_of(index: Index) -> str:
+    """Return an index as text. write uses a subclass of int whose repr names the row's file."""
+    return repr(index) if isinstance(index, int) else str(row_key(index))

@@ -195,7 +195,7 @@ def _attributes_of(value: object, with_private: bool) -> dict[str, object]:
         if not name.startswith(("__", "_abc")) and not hasattr(type(constant), "__get__")
     }
     attributes.update(_own_attributes(value))
-    module_class = torch_class("Module", "torch.nn")
+    module_class: Any = torch_class("Module", "torch.nn")
     if isinstance(value, module_class):
         # A collator may hold the model. Its mode, parameters and buffers change all the time.
         attributes.update(vars(value)["_modules"])

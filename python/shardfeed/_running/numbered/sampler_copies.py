@@ -45,7 +45,8 @@ def _is_dataset(value: object) -> bool:
     if isinstance(value, (torch_class("Sampler"), torch_class("IterableDataset"))):
         return False
     has_sampler_methods = hasattr(type(value), "set_epoch") or hasattr(type(value), "state_dict")
-    return hasattr(type(value), "__getitem__") and not has_sampler_methods and not wrapped_samplers(value)
+    is_wrapper = any(isinstance(each, torch_class("Sampler")) for each in wrapped_samplers(value))
+    return hasattr(type(value), "__getitem__") and not has_sampler_methods and not is_wrapper
 
 
 def is_standard(sampler: object) -> bool:
