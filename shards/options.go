@@ -195,7 +195,7 @@ func (o Options) withDefaults() Options {
 
 // finding returns the options that say which files to read.
 func (o Options) finding() discover.Options {
-	return discover.Options{Split: o.Split, Config: o.Config, Format: o.decoding().Format, Unread: o.Unread, Snapshot: o.Snapshot}
+	return discover.Options{Split: o.Split, Config: o.Config, Format: o.decoding().Format, Unread: o.Unread, Snapshot: o.Snapshot, Columns: o.Columns}
 }
 
 // decodingOf is decoding for the files that were found.
@@ -203,6 +203,7 @@ func (o Options) decodingOf(found *discover.Found) cache.Options {
 	opts := o.decoding()
 	opts.Counts = found.Counts
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
+	opts.Format.Required = found.Required
 	opts.Format.ImageNames = o.ImageNames && found.Index == nil && (found.Shards != nil || found.Format != nil && found.Format.RichTypes)
 	if found.Format != nil && found.Format.Takes&format.TakesCSV != 0 && o.namesSpaces() {
 		opts.Format.CSV = map[string]string{"skipinitialspace": "false"}

@@ -11,9 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/apache/arrow/go/v15/arrow/float16"
-
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -182,7 +181,7 @@ func floats(c batch.Column) (values []float32) {
 		return batch.Append(values, c)
 	}
 	for _, bits := range batch.View[uint16](c) {
-		values = append(values, float16.FromBits(bits).Float32())
+		values = append(values, float16.Float32(bits))
 	}
 	return values
 }

@@ -38,6 +38,7 @@ _ENVIRONMENT_CLASSES = re.compile(
 _HTTPX_CLASSES = {"RemoteProtocolError", "ProxyError"}
 _CLIENT_CLASSES = {
     "aiohttp": {"ClientPayloadError"},
+    "azure": {"ServiceRequestError", "ServiceResponseError", "ClientAuthenticationError"},
     "botocore": {
         "HTTPClientError",
         "NoCredentialsError",
@@ -51,10 +52,12 @@ _CLIENT_CLASSES = {
     },
     "boto3": {"RetriesExceededError"},
     "s3transfer": {"RetriesExceededError"},
+    "google": {"RefreshError", "TransportError", "DefaultCredentialsError", "RetryError"},
     "httpx": _HTTPX_CLASSES,
     "httpx2": _HTTPX_CLASSES,
     "requests": {"ChunkedEncodingError"},
     "ssl": {"SSLEOFError", "SSLZeroReturnError"},
+    "urllib": {"ContentTooShortError"},
     "urllib3": {"ProtocolError", "ProxyError", "EmptyPoolError"},
 }
 
@@ -166,7 +169,7 @@ def _package_of(kind: type) -> str:
 
 
 def _has_environment_response(error: BaseException) -> bool:
-    """Report whether an error of urllib, aiohttp, requests, httpx or botocore shows an outage or bad credentials."""
+    """Report whether the HTTP response in a client's error shows an outage or bad credentials."""
     attributes = vars(error)
     response = attributes.get("response")
     if isinstance(response, dict):
@@ -176,8 +179,7 @@ def _has_environment_response(error: BaseException) -> bool:
         details = response.get("Error")
         text = str(details.get("Code")) if isinstance(details, dict) else ""
     else:
-        status_attribute = "code" if isinstance(error, OSError) else "status"
-        status = getattr(response, "status_code", None) or attributes.get(status_attribute)
+        status = getattr(response, "status_code", None) or _own_status(error)
         body = getattr(response, "_content", None)  # The public attribute might read from the network.
         text = body[:1024].decode("latin-1") if isinstance(body, bytes) else ""
     if not isinstance(status, int):
@@ -185,6 +187,13 @@ def _has_environment_response(error: BaseException) -> bool:
     if status in (400, 403):
         return _STORAGE_ERRORS.search(text) is not None
     return status in _ENVIRONMENT_STATUSES
+
+
+def _own_status(error: BaseException) -> object:
+    """Return the attribute in which an error may have an HTTP status."""
+    if _package_of(type(error)) in ("gcsfs", "google"):
+        return getattr(error, "code", None)
+    return vars(error).get("code" if isinstance(error, OSError) else "status")
 
 
 def _has_environment_message(error: BaseException) -> bool:

@@ -7,6 +7,7 @@ this module, "table" is the metadata that the reader process returns when it ope
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
@@ -15,6 +16,7 @@ from typing import Any
 
 from .._base.hints import Collator
 from .._base.stand_ins import plain_type
+from .._base.warning import warn
 from .._batches import buckets, collate
 from .._options import images as image_options
 from .._options.checks import one_split
@@ -24,6 +26,12 @@ from .files import Files
 from .operations import describe
 from .stream import Stream
 from .streamed import StreamTransform, check_max_length, transforms_of
+
+_TABLE_FILE = re.compile(r"\.(parquet|pq|arrow|feather|[ct]sv|jsonl?|ndjson|txt|tar|tfrecords?|np[yz])(\.gz|\.zst)?$")
+_PATHS_ARE_SAMPLES = (
+    "Loader treats each path as a sample and does not open it. To read the files, pass a glob pattern such as "
+    '"data/*.parquet", or use shardfeed.concat(paths).'
+)
 
 
 class Source:
@@ -161,9 +169,8 @@ class Source:
         for name in options.keys() - supported:
             if _is_list_of_paths(data):
                 raise ValueError(
-                    f"The {name} option cannot be used with a {type(data).__name__} of paths, because Loader treats "
-                    "each path as a sample and does not open it. To read the files, pass a glob pattern such as "
-                    '"data/*.parquet", or use shardfeed.concat(paths).'
+                    f"The {name} option cannot be used with a {type(data).__name__} of paths, because "
+                    + _PATHS_ARE_SAMPLES
                 )
             if name == "max_length":
                 raise ValueError(
@@ -177,6 +184,8 @@ class Source:
         self.data = data
         self._collate_fn = collate_fn
         self.collator = self._collator(collate_fn)
+        if self.transform is None and self.collator is None and _names_data_files(data):
+            warn(f"The batches will contain file names, because {_PATHS_ARE_SAMPLES}")
 
     def _collator(self, collate_fn: Collator | None) -> Collator | None:
         if collate_fn is not None and self._collate_rows is not None:
@@ -300,6 +309,11 @@ def _is_list_of_paths(data: Any) -> bool:
     """Report whether the data may be a list of files. Other sequences aren't indexed, as that runs the user's code."""
     is_list = plain_type(data) in (list, tuple) or type(data).__name__ == "ListConfig"
     return is_list and len(data) > 0 and isinstance(data[0], (str, os.PathLike))
+
+
+def _names_data_files(data: Any) -> bool:
+    """Report whether the data is a list that begins with the path of an existing file of rows."""
+    return _is_list_of_paths(data) and bool(_TABLE_FILE.search(str(data[0]).lower())) and os.path.isfile(data[0])
 
 
 def _is_map_style(data: Any) -> bool:

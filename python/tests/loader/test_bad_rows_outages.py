@@ -101,3 +101,21 @@ def test_an_http_error_from_a_worker_can_be_printed(url):
         urllib.request.urlopen(f"{url}/503-")
     error = pickle.loads(pickle.dumps(Failure(raised.value, "row 1"))).explained()
     assert "HTTPError: HTTP Error 503" in "".join(traceback.format_exception(type(error), error, None))
+
+
+@pytest.mark.parametrize(
+    "name, code, is_bad",
+    [
+        ("gcsfs.retry.HttpError", 503, False),
+        ("gcsfs.retry.HttpError", 416, True),
+        ("google.api_core.exceptions.TooManyRequests", 429, False),
+        ("google.api_core.exceptions.NotFound", 404, True),
+        ("google.auth.exceptions.RefreshError", None, False),
+        ("azure.core.exceptions.ServiceResponseError", None, False),
+        ("azure.core.exceptions.ClientAuthenticationError", None, False),
+        ("azure.core.exceptions.ResourceNotFoundError", None, True),
+    ],
+)
+def test_errors_with_the_names_of_googles_and_azures(name, code, is_bad):
+    module, _, name = name.rpartition(".")
+    assert is_bad_row(type(name, (Exception,), {"__module__": module, "code": code})()) == is_bad

@@ -165,6 +165,9 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		return nil, fmt.Errorf("shards: %w", err)
 	}
 	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, where), string(planned)+companions)
+	if required := opts.Format.Required; required != nil {
+		d.optionsKey = scanlog.Key(d.optionsKey, format.Wanted(required).String())
+	}
 	d.variantKey = scanlog.Key(d.optionsKey, variant) + versionSuffix(entryVersion(in.format))
 	d.dir = d.entry(d.wanted, d.skips())
 	absolute := cachedir.Absolute(in.path)

@@ -33,7 +33,7 @@ func Identity(r mapped.Reader) string {
 
 // identityOf hashes the options that decide the rows, and the directory of the files.
 func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Plan, where string) string {
-	opts.Format.Wanted = nil
+	opts.Format.Wanted, opts.Format.Required = nil, nil
 	var values []string
 	for field, value := range reflect.ValueOf(opts.Format).Fields() {
 		if slices.Contains(firstOptions, field.Name) {

@@ -84,6 +84,34 @@ func (s *search) classify(ctx context.Context, d *Found, l splitFiles, dir strin
 	}
 }
 
+// warnOfNestedMasks looks for images and masks in the directories above and below the classes.
+func (s *search) warnOfNestedMasks(ctx context.Context, d *Found) {
+	if folder.HasMetadata(d.Files) {
+		return
+	}
+	namesByDepth := map[int]map[string]bool{}
+	lastDir := ""
+	for _, f := range d.Files {
+		dir, _ := filepath.Split(f.Name)
+		if dir == lastDir || !format.IsSample(f.Name) {
+			continue
+		}
+		lastDir = dir
+		for depth, name := range strings.Split(path.Dir(s.rel(f)), "/") {
+			if namesByDepth[depth] == nil {
+				namesByDepth[depth] = map[string]bool{}
+			}
+			namesByDepth[depth][name] = true
+		}
+	}
+	for depth := range len(namesByDepth) {
+		names := slices.Sorted(maps.Keys(namesByDepth[depth]))
+		if !slices.Contains(d.Classes, names[0]) { // package folder checks the classes
+			folder.WarnOfMasks(ctx, names, "together")
+		}
+	}
+}
+
 // standIns returns one sample of each directory, since its files have the same class, and a function
 // that names the stand-in of a file. If splits share a directory, each file stands for itself.
 func (s *search) standIns(samples splitFiles) (some splitFiles, of func(name string) string) {
@@ -251,6 +279,8 @@ func (s *search) siblingPath(keyword string) string {
 	return above + other + "/" + s.pattern
 }
 
+const unlistedTraining = "%s: class indices may not match the training split, which cannot be listed: %v"
+
 // siblings returns the samples of the splits beside the path, by keyword.
 func (s *search) siblings(ctx context.Context, f *format.Format) splitFiles {
 	var mu sync.Mutex
@@ -275,7 +305,7 @@ func (s *search) siblings(ctx context.Context, f *format.Format) splitFiles {
 	}
 	group.Wait()
 	if failed != nil && found["training"] == nil {
-		format.Warn(ctx, fmt.Sprintf("%s: class indices may not match the training split, which cannot be listed: %v", s.path, failed))
+		format.Warn(ctx, fmt.Sprintf(unlistedTraining, s.path, failed))
 	}
 	return found
 }

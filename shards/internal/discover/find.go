@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
+	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -29,6 +30,7 @@ type Options struct {
 	Reading       bool              // whether a table is being opened, which can do without SkipBad rows of lost shards
 	Verifying     bool              // whether the caller reports the files that IsEmptied detects
 	SkipBad       int
+	Columns       []string
 	Streaming     bool   // whether a stream is being opened, which shuffles the files, and counts a lost one as one row
 	Snapshot      []byte // of an earlier search, or nil
 }
@@ -41,6 +43,7 @@ type Found struct {
 	Shards   []string
 	Format   *format.Format
 	Classes  []string // see format.Options
+	Required []string // see format.Options
 	Indexes  manifest.Set
 	Unlisted []Unlisted
 	// OldRows says how to get the rows that the first release read, if they may differ.
@@ -209,12 +212,21 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 		return nil, err
 	}
 	d.Counts = s.counts(ctx, &d, f)
+	mayHaveMetadata := f.ArchiveClasses != nil || f.Folder && folder.HasMetadata(d.Files)
+	if mayHaveMetadata && s.SkipBad > 0 {
+		d.Required = slices.Sorted(slices.Values(s.Columns))
+	}
 	d.OldRows = s.oldRows(f, complete)
 	if s.Split == EveryFile {
 		return &d, nil
 	}
 	if f.Folder {
 		s.classify(ctx, &d, splits, c.Dir)
+		s.warnOfNestedMasks(ctx, &d)
+		warnOfRawText(ctx, d.Files[0])
+	}
+	if f.ArchiveClasses != nil {
+		s.warnOfArchiveClasses(ctx, &d, splits)
 	}
 	return &d, s.checkLogs(ctx, &d)
 }

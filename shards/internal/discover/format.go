@@ -1,10 +1,13 @@
 package discover
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
@@ -21,7 +24,11 @@ func Format(ctx context.Context, path string, files []source.File, opts format.O
 		const text = "shards: %s: the file format is unknown; " +
 			"supported formats are %s (JSON must contain objects or a list of objects, " +
 			"and only gzip and zstd compression is supported)"
-		return nil, nil, format.Mark(fmt.Errorf(text, path, strings.Join(all.Names(), ", ")), all.ErrUnknown)
+		err := fmt.Errorf(text, path, strings.Join(all.Names(), ", "))
+		if len(files) > 0 && looksLikeText(ctx, files[max(0, slices.IndexFunc(files, isData))]) {
+			err = fmt.Errorf("%w; %s", err, textAdvice)
+		}
+		return nil, nil, format.Mark(err, all.ErrUnknown)
 	} else if err != nil {
 		return nil, nil, fmt.Errorf("shards: %w", err)
 	}
@@ -39,4 +46,25 @@ func (s *search) formatOf(ctx context.Context, chosen []source.File) (*format.Fo
 	}
 	warnOfEmptied(ctx, chosen)
 	return nil, nil, err
+}
+
+const textAdvice = "to read plain text with one row per line, rename the file so that it ends in .txt, .txt.gz or .txt.zst"
+
+// warnOfRawText warns of text such as WikiText's wiki.train.raw, whose extension also means audio without a header.
+func warnOfRawText(ctx context.Context, f source.File) {
+	if format.Ext(f.Name) == ".raw" && looksLikeText(ctx, f) {
+		format.Warn(ctx, fmt.Sprintf("%s: the file looks like text, but is read as audio because of its extension; %s", f.Name, textAdvice))
+	}
+}
+
+// looksLikeText reports whether a file begins with printable UTF-8.
+func looksLikeText(ctx context.Context, f source.File) bool {
+	head, err := format.Head(ctx, f)
+	if err != nil || len(head) == 0 {
+		return false
+	}
+	firstBinary := bytes.IndexFunc(head, func(r rune) bool {
+		return r == utf8.RuneError || r < ' ' && !strings.ContainsRune("\t\n\f\r", r)
+	})
+	return firstBinary < 0 || !utf8.FullRune(head[firstBinary:]) // the head may end inside a character
 }

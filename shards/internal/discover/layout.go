@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -89,9 +90,13 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (sp
 	if err != nil {
 		return nil, err
 	}
+	expectsOnlyTraining := keywords[s.Split] == "train" || s.Split == "" && s.dir
+	if len(guess.names) == 0 && expectsOnlyTraining && !s.warnOfCompounds(ctx, rels) {
+		s.warnOfSplitNames(ctx, files)
+	}
 	if s.Split != "" && s.Split != allSplits {
 		guess.rule = s.withUserSplits(guess)
-	} else if use, err := s.checkGuess(ctx, guess, rels, samples); err != nil {
+	} else if use, err := s.checkGuess(ctx, guess, samples); err != nil {
 		return nil, err
 	} else if !use {
 		return whole, nil
@@ -151,13 +156,10 @@ func (s *search) guessSplits(ctx context.Context, files []source.File, dir strin
 
 // checkGuess reports whether to use a guess if the user has named no split. It warns of names that may
 // be splits, and fails if the only split is held-out data beside other files.
-func (s *search) checkGuess(ctx context.Context, g splitGuess, rels []string, samples bool) (use bool, err error) {
+func (s *search) checkGuess(ctx context.Context, g splitGuess, samples bool) (use bool, err error) {
 	wholeDir := s.Split == "" && s.dir
 	switch {
 	case len(g.names) == 0:
-		if wholeDir {
-			s.warnOfCompounds(ctx, rels)
-		}
 		return false, nil
 	case !g.clear:
 		if !samples && s.dir {
@@ -218,7 +220,7 @@ func (s *search) mayHaveSplits(files []source.File, dir string) bool {
 }
 
 // warnOfCompounds warns of names such as trainset.csv beside testset.csv, which have no keyword.
-func (s *search) warnOfCompounds(ctx context.Context, rels []string) {
+func (s *search) warnOfCompounds(ctx context.Context, rels []string) (warned bool) {
 	dir, names := commonDir(rels), map[string]string{}
 	for _, rel := range rels {
 		name, _, _ := strings.Cut(rel[len(dir):], "/")
@@ -235,9 +237,25 @@ func (s *search) warnOfCompounds(ctx context.Context, rels []string) {
 			if other := names[before+word+after]; other != "" && keywords[word] != "train" {
 				format.Warn(ctx, fmt.Sprintf("%s: %s and %s are read together, although they may be different splits; "+
 					"open one of them, or set Options.Split to %q to read every file", s.path, names[name], other, EveryFile))
-				return
+				return true
 			}
 		}
+	}
+	return false
+}
+
+// warnOfSplitNames warns if any files suggest several splits, even unread ones such as Pascal VOC's train.txt.
+func (s *search) warnOfSplitNames(ctx context.Context, files []source.File) {
+	var mixture splitname.Mixture
+	for _, f := range files {
+		if rel := s.rel(f); mayHaveKeyword(rel) && isData(f) {
+			mixture.Add(rel)
+		}
+	}
+	if mixture.Found() {
+		format.Warn(ctx, fmt.Sprintf("%s: all rows are read as training data, although %s and %s suggest several splits; "+
+			"move the training files into a directory named train, or set Options.Split to %q to read every file",
+			s.path, mixture.Train, mixture.HeldOut, EveryFile))
 	}
 }
 

@@ -30,6 +30,9 @@ type loggedTable struct {
 	whole bool // whether data has all files of the table
 }
 
+// path returns the table's directory, for messages.
+func (t *loggedTable) path() string { return strings.TrimSuffix(t.dir+".", "/.") }
+
 // logKind is a table format.
 type logKind struct {
 	name, dir, library string
@@ -115,7 +118,7 @@ func (s *search) checkLogs(ctx context.Context, d *Found) error {
 		}
 		err = fault.Optionf("%s: reading this %s table as plain Parquet files may return wrong rows: %w; export the table to "+
 			"Parquet with %s, or set Options.Split to %q to read every file anyway",
-			strings.TrimSuffix(t.dir+".", "/."), t.kind.name, err, t.kind.library, EveryFile)
+			t.path(), t.kind.name, err, t.kind.library, EveryFile)
 		if byDirectory {
 			return fmt.Errorf("shards: %w", err)
 		}
@@ -156,6 +159,8 @@ func checkIceberg(ctx context.Context, t *loggedTable) error {
 	}
 	var table struct {
 		Current   int64 `json:"current-snapshot-id"`
+		SchemaID  int   `json:"current-schema-id"`
+		Schemas   []tableSchema
 		Snapshots []struct {
 			ID      int64 `json:"snapshot-id"`
 			Summary map[string]string
@@ -185,6 +190,7 @@ func checkIceberg(ctx context.Context, t *loggedTable) error {
 				"(found %d files, expected %s)",
 				len(files), s.Summary["total-data-files"])
 		default:
+			t.warnOfEvolvedSchema(ctx, table.Schemas, table.SchemaID)
 			return nil
 		}
 	}

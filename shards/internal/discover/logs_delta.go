@@ -29,6 +29,7 @@ var (
 // deltaState is a version of a Delta table.
 type deltaState struct {
 	files  map[string]*deltaFile // the live ones
+	schema string                // in JSON
 	mapped bool                  // whether the columns have other names in the files
 }
 
@@ -83,6 +84,7 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 	if t.whole && len(state.files) > 0 {
 		return fmt.Errorf("data file %s is missing", slices.Min(slices.Collect(maps.Keys(state.files))))
 	}
+	t.warnOfPartitionTypes(ctx, state.schema)
 	return nil
 }
 
@@ -91,6 +93,8 @@ type deltaAction struct {
 	Add, Remove *deltaFile
 	MetaData    json.RawMessage
 }
+
+type deltaMetadata struct{ SchemaString string }
 
 type deltaFile struct {
 	Path           string
@@ -134,6 +138,11 @@ func (s *deltaState) commit(text []byte) error {
 			delete(s.files, a.Remove.name())
 		case columnMapping().Match(a.MetaData):
 			s.mapped = true
+		default:
+			var metadata deltaMetadata
+			if json.Unmarshal(a.MetaData, &metadata) == nil && metadata.SchemaString != "" {
+				s.schema = metadata.SchemaString
+			}
 		}
 	}
 }
@@ -142,7 +151,7 @@ func (s *deltaState) commit(text []byte) error {
 func checkpointActions(ctx context.Context, f source.File) ([]byte, error) {
 	ctx, _ = format.Collect(ctx) // warnings would be about the log, not the data
 	key := f
-	key.Name += "#actions"
+	key.Name += "#actions and schema"
 	return source.Head(ctx, key, func() ([]byte, error) {
 		kind, files, err := all.Find(ctx, []source.File{f}, true)
 		if err != nil {
@@ -169,6 +178,11 @@ func writeActions(out *json.Encoder, columns []format.Column) error {
 				return c.Row(row).Data
 			}
 			return nil
+		}
+		if schema := text("metaData.schemaString"); schema != nil {
+			if err := out.Encode(map[string]deltaMetadata{"metaData": {string(schema)}}); err != nil {
+				return err
+			}
 		}
 		a := deltaAction{MetaData: text("metaData.configuration")}
 		if name := text("add.path"); name != nil {

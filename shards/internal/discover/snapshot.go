@@ -33,6 +33,8 @@ type snapshot struct {
 	// hash of its size and version. These bits only serve to name a changed file.
 	entries []byte
 	kept    []byte // of a stream: see recorder.keep
+	// required is Found.Required. It lets a table keep its rows when it is reopened with other columns.
+	required []string
 }
 
 // summary has hashes of the files that are read.
@@ -48,20 +50,46 @@ const (
 	versionBits = 1<<16 - 1
 )
 
-// keptMark begins a snapshot that has kept files. Their size in 8 bytes follows, and then they do.
-const keptMark = "streamed"
+// A snapshot may begin with these sections. Each has its mark, its size in 8 bytes, and its content.
+const (
+	keptMark     = "streamed"
+	requiredMark = "required"
+)
+
+func appendSection(data []byte, mark string, content []byte) []byte {
+	if len(content) == 0 {
+		return data
+	}
+	data = binary.LittleEndian.AppendUint64(append(data, mark...), uint64(len(content)))
+	return append(data, content...)
+}
+
+// cutSection returns the content of the section at the start of data, or nil if it has another mark.
+func cutSection(data []byte, mark string) (content, rest []byte, err error) {
+	rest, ok := bytes.CutPrefix(data, []byte(mark))
+	if !ok {
+		return nil, data, nil
+	}
+	if len(rest) < 8 || binary.LittleEndian.Uint64(rest) > uint64(len(rest)-8) {
+		return nil, nil, damagedSnapshot()
+	}
+	end := 8 + binary.LittleEndian.Uint64(rest)
+	return rest[8:end], rest[end:], nil
+}
 
 func damagedSnapshot() error {
 	return fault.Optionf("shards: Options.Snapshot is corrupt; pass a value returned by Table.Snapshot")
 }
 
 func parseSnapshot(data []byte) (s snapshot, err error) {
-	if rest, ok := bytes.CutPrefix(data, []byte(keptMark)); ok {
-		if len(rest) < 8 || binary.LittleEndian.Uint64(rest) > uint64(len(rest)-8) {
-			return s, damagedSnapshot()
-		}
-		end := 8 + binary.LittleEndian.Uint64(rest)
-		s.kept, data = rest[8:end], rest[end:]
+	if s.kept, data, err = cutSection(data, keptMark); err != nil {
+		return s, err
+	}
+	required, data, err := cutSection(data, requiredMark)
+	if err != nil {
+		return s, err
+	} else if required != nil {
+		s.required = strings.Split(string(required), "\x00")
 	}
 	n, err := binary.Decode(data, binary.LittleEndian, &s.summary)
 	if err != nil || (len(data)-n)%entrySize != 0 {
@@ -72,11 +100,8 @@ func parseSnapshot(data []byte) (s snapshot, err error) {
 }
 
 func (s snapshot) encode() []byte {
-	var data []byte
-	if len(s.kept) > 0 {
-		data = binary.LittleEndian.AppendUint64([]byte(keptMark), uint64(len(s.kept)))
-		data = append(data, s.kept...)
-	}
+	data := appendSection(nil, keptMark, s.kept)
+	data = appendSection(data, requiredMark, []byte(strings.Join(s.required, "\x00")))
 	data, _ = binary.Append(data, binary.LittleEndian, s.summary) // it has only numbers
 	return append(data, s.entries...)
 }
@@ -181,7 +206,10 @@ func (r *snapshotRecorder) found(d *Found, opts Options) error {
 	if x := d.Index; x != nil { // it checks its files itself
 		read = []source.File{{Name: x.File.Name + " " + x.Sum}}
 	}
-	now := snapshot{summary: r.summarize(read, opts), entries: r.entries}
+	if r.earlier != nil && r.earlier.Choice == choiceOf(opts) {
+		d.Required = r.earlier.required
+	}
+	now := snapshot{summary: r.summarize(read, opts), entries: r.entries, required: d.Required}
 	if r.streamed {
 		now.kept = r.keep(d)
 	}

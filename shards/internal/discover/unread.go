@@ -39,8 +39,10 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 	counts := map[string]int{}
 	unread := addNames(nil, s.unread)
 	isUnread := func(f *source.File) bool { return unread[f.Name] }
+	areNamed := s.namesOnlyFiles()
 	for _, f := range slices.Concat(source.Filter(s.files, isUnread), source.Filter(s.hidden, isUnread)) {
-		if (isData(f) || IsEmptied(f)) && path.Ext(f.Name) != ".idx" { // the index of tokens or of a tar file
+		isRequested := areNamed && f.Size != 0 && filepath.Base(f.Name) != "index.json"
+		if (isRequested || isData(f) || IsEmptied(f)) && path.Ext(f.Name) != ".idx" { // the index of tokens or of a tar file
 			names = append(names, f.Name)
 			files = append(files, f)
 			counts[extOf(f.Name)]++
@@ -54,9 +56,11 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 		if len(endings) > 20 {
 			endings = append(endings[:20], "others")
 		}
-		message := fmt.Sprintf("%s: some files are not read (%s), such as %s; "+
-			"run shardfeed inspect to list them, or specify them in the path to read them",
-			s.path, strings.Join(endings, ", "), names[0])
+		advice := "run shardfeed inspect to list them, or specify them in the path to read them"
+		if areNamed {
+			advice = "their names or extensions do not match the format of the other files, so rename them or open them separately"
+		}
+		message := fmt.Sprintf("%s: some files are not read (%s), such as %s; %s", s.path, strings.Join(endings, ", "), names[0], advice)
 		if len(found) == 1 && mayDescribe(found[0], files) {
 			message += fmt.Sprintf("; the rows come from %s, which may contain only metadata",
 				format.FirstAndMore(found[0].Files[0].Name, len(found[0].Files)))

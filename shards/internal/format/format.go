@@ -61,6 +61,10 @@ type Format struct {
 	// Folder says that each file is one sample, whose class is its directory. It needs OneGroup.
 	Folder bool
 
+	// ArchiveClasses returns the classes of the folders inside some archives, in the order of their
+	// numbers. It is nil for formats without such folders.
+	ArchiveClasses func(ctx context.Context, archives []source.File) ([]string, error)
+
 	// Archive says that each row is made of several files, so a null is a file that its sample lacks.
 	Archive bool
 

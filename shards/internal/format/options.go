@@ -53,6 +53,9 @@ type Options struct {
 	FileNames bool `json:"-"`
 	// ImageNames keeps the names of image files in the columns that stay whole: see value.Named.
 	ImageNames bool `json:"-"`
+	// Required has the columns that the user has asked a folder for, if bad rows are skipped. A row is
+	// bad if the file for one of them is missing. So unlike Wanted, this can change the rows.
+	Required []string `json:"-"`
 	// Wanted has the columns that are read.
 	Wanted Wanted `json:"-"`
 }

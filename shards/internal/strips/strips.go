@@ -6,9 +6,8 @@ package strips
 import (
 	"unsafe"
 
-	"github.com/apache/arrow/go/v15/arrow/float16"
-
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 )
 
 // Size is the size of a strip in a row.
@@ -169,7 +168,7 @@ func convertPlain(dst []float32, stride int, rows []Row, from, size int, typ bat
 	case batch.Float16:
 		for i, row := range rows {
 			for k, bits := range values[uint16](row, from, size) {
-				dst[i*stride+k] = float16.FromBits(bits).Float32()
+				dst[i*stride+k] = float16.Float32(bits)
 			}
 		}
 	}

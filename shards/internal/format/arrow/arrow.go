@@ -36,7 +36,7 @@ import (
 const Version = 0
 
 // ChecksVersion is the format.Format.ChecksVersion of all formats that read their columns with this package.
-const ChecksVersion = 1
+const ChecksVersion = 2
 
 // Format is Arrow's IPC format. Each file is a part.
 var Format = &format.Format{

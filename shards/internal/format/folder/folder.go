@@ -90,7 +90,7 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	warnOfMasks(ctx, d.classes)
+	WarnOfMasks(ctx, d.classes, "as classes")
 	setSample := func(ctx context.Context, i int, rows *format.Rows, contents [][]byte) (err error) {
 		if d.Refs {
 			err = rows.Set(m.Column, sampleRef(m, d.Files, numbers[i]))
@@ -183,13 +183,13 @@ var (
 	maskFolder  = lazy.Regexp(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
 )
 
-// warnOfMasks warns if the names of two classes suggest images and their masks.
-func warnOfMasks(ctx context.Context, classes []string) {
-	masks := slices.IndexFunc(classes, maskFolder().MatchString)
-	photos := slices.IndexFunc(classes, func(name string) bool { return photoFolder().MatchString(name) && !maskFolder().MatchString(name) })
-	if masks >= 0 && photos >= 0 && len(classes) <= 8 {
-		format.Warn(ctx, fmt.Sprintf("the directories %q and %q are read as classes, with one row per file; "+
+// WarnOfMasks warns if the names of two directories suggest images and their masks. how says how they are read.
+func WarnOfMasks(ctx context.Context, dirs []string, how string) {
+	masks := slices.IndexFunc(dirs, maskFolder().MatchString)
+	photos := slices.IndexFunc(dirs, func(name string) bool { return photoFolder().MatchString(name) && !maskFolder().MatchString(name) })
+	if masks >= 0 && photos >= 0 && len(dirs) <= 8 {
+		format.Warn(ctx, fmt.Sprintf("the directories %q and %q are read %s, with one row per file; "+
 			"to pair images with masks, add a metadata.csv with the columns file_name and mask_file_name",
-			classes[photos], classes[masks]))
+			dirs[photos], dirs[masks], how))
 	}
 }

@@ -74,7 +74,7 @@ func newFormat(name string, exts []string, isSample func(name string) bool) *for
 	return &format.Format{
 		Name:          name,
 		Version:       Version,
-		ChecksVersion: parquet.Format.ChecksVersion,
+		ChecksVersion: parquet.ChecksVersion,
 		Suffixes:      exts,
 		Open:          open,
 		HasRows:       func(file string) bool { return format.HasSuffix(file, exts) || isSample(file) },

@@ -37,7 +37,7 @@ type links struct {
 	named   []bool               // whether a row names each file
 	inPlace map[string]bool      // the columns that become references
 	columns map[string]link      // those whose paths become files
-	skipped map[metadataRow]bool // the rows whose image is missing
+	skipped map[metadataRow]bool // the rows whose file is missing
 
 	keepsPaths bool // whether the metadata's own column FileName stays text
 }
@@ -55,8 +55,9 @@ type link struct {
 	paths bool // whether the column's name says so; otherwise some fields in it have paths
 }
 
-// findLinks finds the columns whose paths all name files. The others stay text. skip is format.Mode.Skip.
-func findLinks(ctx context.Context, files []source.File, all []*metadata, skip func(*format.RowError) error) (*links, error) {
+// findLinks finds the columns whose paths all name files. The others stay text.
+// required is format.Options.Required, and skip is format.Mode.Skip.
+func findLinks(ctx context.Context, files []source.File, all []*metadata, required []string, skip func(*format.RowError) error) (*links, error) {
 	l := &links{files: files, numbers: make(map[string]int, len(files)), named: make([]bool, len(files)), inPlace: map[string]bool{}, columns: map[string]link{}}
 	isSample := format.ByExt(format.IsSample)
 	for i, f := range files {
@@ -70,8 +71,8 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata, skip f
 		}
 	}
 	hasImages := len(format.FilesWith(files, format.IsCommonImage)) > 0
-	if hasImages && skip != nil {
-		if err := l.skipMissing(ctx, all, skip); err != nil {
+	if skip != nil {
+		if err := l.skipMissing(ctx, all, l.essentialColumns(all, required, hasImages), skip); err != nil {
 			return nil, err
 		}
 	}
@@ -102,7 +103,11 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata, skip f
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		to := l.columns[name]
 		if missing[name] != nil {
-			format.Warn(ctx, fmt.Sprintf("%v, so column %q contains paths instead of file contents", missing[name], name))
+			message := fmt.Sprintf("%v, so column %q contains paths instead of file contents", missing[name], name)
+			if to.paths && !names[to.name] {
+				message += fmt.Sprintf("; to skip such rows instead, set Options.SkipBad and add %q to Options.Columns", to.name)
+			}
+			format.Warn(ctx, message)
 			delete(l.columns, name)
 		} else if to.paths && names[to.name] {
 			format.Warn(ctx, fmt.Sprintf("%s: column %q contains paths instead of file contents because a column named %q "+
@@ -114,26 +119,59 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata, skip f
 	return l, nil
 }
 
-// skipMissing leaves out the rows whose file_name doesn't exist. If none exists, the paths are wrong,
-// and it leaves out nothing.
-func (l *links) skipMissing(ctx context.Context, all []*metadata, skip func(*format.RowError) error) error {
-	var bad []*format.RowError
-	skipped, anyFound := map[metadataRow]bool{}, false
+// essentialColumns returns the columns of paths in which a missing file makes a row bad: the file_name of
+// images, and those whose contents are required. It omits a column if none of its files exist, since
+// the paths are then wrong.
+func (l *links) essentialColumns(all []*metadata, required []string, hasImages bool) map[string]bool {
+	names := map[string]bool{}
+	contentNames := map[string]string{} // such as "mask" for "mask_file_name"
 	for _, m := range all {
-		i := slices.IndexFunc(m.columns, func(c format.Column) bool { return c.Name == format.FileName })
-		for row := 0; i >= 0 && row < m.columns[i].Rows; row++ {
-			link{format.ImageMedium, "", true}.replace(m.columns[i].Value(row), func(name string) []byte {
-				if _, ok := l.find(m, name); ok {
-					anyFound = true
-				} else if at := (metadataRow{m, row}); !skipped[at] {
-					skipped[at] = true
-					bad = append(bad, l.errMissing(m, row, name))
-				}
-				return nil
-			})
+		for _, c := range m.columns {
+			names[c.Name] = true
+			hasPaths := pathColumn().MatchString(c.Name)
+			for row := 0; hasPaths && row < c.Rows && contentNames[c.Name] == ""; row++ {
+				eachPath(c, row, func(name string) {
+					if i, ok := l.find(m, name); ok {
+						contentNames[c.Name] = fileColumn(format.MediumOf(l.files[i].Name), c.Name)
+					}
+				})
+			}
 		}
 	}
-	if !anyFound || len(bad) == 0 {
+	essential := map[string]bool{}
+	for name, contentName := range contentNames {
+		isRequired := slices.Contains(required, contentName) && !names[contentName]
+		essential[name] = isRequired || hasImages && name == format.FileName
+	}
+	return essential
+}
+
+// eachPath calls visit for each path in one row of a column of paths.
+func eachPath(c format.Column, row int, visit func(name string)) {
+	link{format.ImageMedium, "", true}.replace(c.Value(row), func(name string) []byte {
+		visit(name)
+		return nil
+	})
+}
+
+// skipMissing leaves out the rows that name a missing file in an essential column.
+func (l *links) skipMissing(ctx context.Context, all []*metadata, essential map[string]bool, skip func(*format.RowError) error) error {
+	var bad []*format.RowError
+	skipped := map[metadataRow]bool{}
+	for _, m := range all {
+		for _, c := range m.columns {
+			for row := 0; essential[c.Name] && row < c.Rows; row++ {
+				eachPath(c, row, func(name string) {
+					at := metadataRow{m, row}
+					if _, ok := l.find(m, name); !ok && !skipped[at] {
+						skipped[at] = true
+						bad = append(bad, l.errMissing(m, row, name))
+					}
+				})
+			}
+		}
+	}
+	if len(bad) == 0 {
 		return nil
 	}
 	for _, row := range bad {

@@ -48,7 +48,7 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 		return nil, err
 	}
 	all := slices.Concat(blocks...)
-	links, err := findLinks(ctx, d.Files, all, d.Mode.Skip)
+	links, err := findLinks(ctx, d.Files, all, d.Required, d.Mode.Skip)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 				"list the data files in a file_name column, with paths relative to the metadata file", tables[0].Name)
 		}
 		warnUnread(ctx, d.Files, tables, "the metadata file "+tables[0].Name+" has no usable column of file paths; "+
-			"list the files to read in a file_name column")
+			"list the files to read in a file_name column, and check that they all exist")
 		plain := *d.Set
 		plain.Files = tables
 		return table.Open(ctx, &plain)

@@ -14,11 +14,21 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
+	"github.com/shardfeed/shardfeed/shards/internal/format/parquet"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // Zips are folders of images, audio or video in zip archives. Archives without these are read as .npz files.
-var Zips = &format.Format{Name: "zip", Version: Version, Suffixes: []string{".zip"}, Open: openZips, OneGroup: true, FileNames: true}
+var Zips = &format.Format{
+	Name:           "zip",
+	Version:        Version,
+	ChecksVersion:  parquet.ChecksVersion,
+	Suffixes:       []string{".zip"},
+	Open:           openZips,
+	ArchiveClasses: zipClasses,
+	OneGroup:       true,
+	FileNames:      true,
+}
 
 // zipEntry is a file in an archive.
 type zipEntry struct {
@@ -32,6 +42,26 @@ var (
 )
 
 func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	d, err := zippedFolder(ctx, set)
+	if err != nil {
+		return nil, err
+	} else if d == nil {
+		return array.NPZ.Open(ctx, set)
+	}
+	return d.open(ctx)
+}
+
+func zipClasses(ctx context.Context, archives []source.File) ([]string, error) {
+	d, err := zippedFolder(ctx, &format.Set{Files: archives})
+	if d == nil || d.flat || HasMetadata(d.Files) {
+		return nil, err
+	}
+	_, classes := d.classesOf(format.FilesWith(d.Files, format.IsSample))
+	return classes, nil
+}
+
+// zippedFolder lists some archives as one folder. It returns nil if they have no images, audio or video.
+func zippedFolder(ctx context.Context, set *format.Set) (*folder, error) {
 	inner := *set
 	inner.Refs = false
 	d := &folder{Set: &inner, zipped: map[string]zipEntry{}}
@@ -45,7 +75,7 @@ func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	}
 	switch m := format.MainMedium(all); {
 	case m == nil:
-		return array.NPZ.Open(ctx, set)
+		return nil, nil
 	case len(format.FilesWith(all, isMetadata)) > 0:
 		d.Files = format.FilesWith(all, func(name string) bool { return isMetadata(name) || format.MediumOf(name) != nil })
 	default:
@@ -66,7 +96,7 @@ func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
 		}
 	}
 	d.flat = !slices.ContainsFunc(d.Files, func(f source.File) bool { return strings.Contains(f.Below(), "/") })
-	return d.open(ctx)
+	return d, nil
 }
 
 // list returns the files of an archive as if it were a directory.

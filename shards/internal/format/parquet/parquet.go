@@ -19,11 +19,14 @@ import (
 // Version is Format.Version.
 const Version = 0 + arrowfile.Version
 
+// ChecksVersion is Format.ChecksVersion.
+const ChecksVersion = arrowfile.ChecksVersion
+
 // Format is Apache Parquet. Each row group is a part.
 var Format = &format.Format{
 	Name:          "parquet",
 	Version:       Version,
-	ChecksVersion: arrowfile.ChecksVersion,
+	ChecksVersion: ChecksVersion,
 	Suffixes:      []string{".parquet", ".parq", ".pq"},
 	Sniff:         func(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) },
 	Open:          openAll,

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"unicode/utf8"
 
+	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/json"
@@ -28,7 +29,7 @@ const Version = 0 + array.Version + json.Version
 var Format = &format.Format{
 	Name:          "webdataset",
 	Version:       Version,
-	ChecksVersion: 1,
+	ChecksVersion: 2,
 	Suffixes:      []string{".tar"},
 	Sniff:         isTar,
 	Open:          open,
@@ -83,6 +84,7 @@ type tarReader struct {
 	before  map[string]uint64 // a bit for each column of earlier samples, by key
 	widest  int               // the most files in a sample
 	dots    dottedKeys
+	splits  splitname.Mixture
 }
 
 func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) error {
@@ -128,6 +130,7 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 		}
 		clear(s.has)
 		r.key = m.key
+		r.checkSplit(ctx)
 		r.bad = false
 		s.held = nil
 		if !utf8.ValidString(m.name) {
@@ -161,6 +164,18 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 		return s.rows.Skip(ctx, r.mode, err)
 	}
 	return nil
+}
+
+// checkSplit warns at the first sample whose key shows that the archive has both training and held-out data.
+func (r *tarReader) checkSplit(ctx context.Context) {
+	if r.splits.Found() {
+		return
+	}
+	if r.splits.Add(r.key); r.splits.Found() {
+		format.Warn(ctx, fmt.Sprintf("%s: %q and %q are read together, although they may be different splits; "+
+			"to read only the training data, extract the archive, or select rows by the column __key__",
+			r.Name, r.splits.Train, r.splits.HeldOut))
+	}
 }
 
 const (

@@ -1,0 +1,164 @@
+"""Files that would give other rows than users expect cause a warning or an error that says what to do."""
+
+import gzip
+import io
+import json
+import shutil
+
+import numpy as np
+import pytest
+
+from shardfeed import Dataset, Loader, Stream
+from warned import does_not_warn, warns_once
+
+pa = pytest.importorskip("pyarrow")
+pq = pytest.importorskip("pyarrow.parquet")
+Image = pytest.importorskip("PIL.Image")
+
+
+def put(folder, *names, content=None):
+    """Create files. By default, they contain an image."""
+    image = io.BytesIO()
+    Image.new("RGB", (4, 4)).save(image, "png")
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(content or image.getvalue())
+    return folder
+
+
+def archive(path, *names):
+    folder = put(path.parent / ".unpacked", *names)
+    shutil.make_archive(str(path.with_suffix("")), path.suffix[1:], folder)
+    shutil.rmtree(folder)
+    return path
+
+
+def first_batch(data, rows=1, **options):
+    with Loader(data, rows, shuffle=False, num_workers=0, as_="numpy", **options) as loader:
+        return next(iter(loader))
+
+
+def test_default_train_split_with_a_test_set(tmp_path):
+    put(tmp_path, "trainset.csv", content=b"id,y\n1,0\n")
+    with does_not_warn():
+        assert len(Dataset(tmp_path, split="train")) == 1
+    put(tmp_path, "testset.csv", content=b"id,y\n2,0\n3,1\n")
+    with warns_once("testset.csv", "open one of them"):
+        assert len(Dataset(tmp_path, split="train")) == 3
+    with pytest.warns(UserWarning, match="testset.csv"):
+        first_batch(Stream(tmp_path, split="train"))
+
+
+def test_splits_that_only_lists_name(tmp_path):
+    put(tmp_path, "photos/0.png", "photos/1.png")
+    put(tmp_path, "lists/train.txt", "lists/val.txt", content=b"0\n")
+    with pytest.warns(UserWarning, match="lists/train.txt and lists/val.txt suggest several splits"):
+        assert len(Dataset(tmp_path, split="train")) == 2
+
+
+def test_splits_inside_a_tar_archive(tmp_path):
+    with warns_once("pets/train", "pets/val", "__key__"):
+        assert len(Dataset(archive(tmp_path / "a.tar", "pets/train/0.png", "pets/val/0.png"), split="train")) == 2
+    with does_not_warn():
+        assert len(Dataset(archive(tmp_path / "b.tar", "train/bus/0.png", "train/test_tube/0.png"))) == 2
+
+
+def test_zip_archives_with_other_class_numbers(tmp_path):
+    for split, classes in {"train": "abc", "val": "ac", "test": "ab"}.items():
+        archive(tmp_path / f"{split}.zip", *(f"{name}/0.png" for name in classes))
+    for path, split in (tmp_path, "val"), (tmp_path / "val.zip", None):
+        with warns_once('label 1 is the class "c", but it is "b" in', "train.zip"):
+            assert Dataset(path, split=split).column("label").tolist() == [0, 1]
+    with does_not_warn():
+        assert Dataset(tmp_path, split="train").column("label").tolist() == [0, 1, 2]
+        assert Dataset(tmp_path, split="test").column("label").tolist() == [0, 1]
+
+
+@pytest.mark.parametrize("column", ["audio", "mask"])
+def test_a_missing_file_is_one_bad_row_if_its_column_is_requested(tmp_path, column):
+    if column == "audio":
+        put(tmp_path, "0.wav", "2.wav", content=b"RIFF\x24\0\0\0WAVE" + bytes(32))
+        rows = [{"file_name": f"{row}.wav", "id": row} for row in range(3)]
+    else:
+        put(tmp_path, "0.png", "1.png", "2.png", "m0.png", "m2.png")
+        rows = [{"file_name": f"{row}.png", "mask_file_name": f"m{row}.png", "id": row} for row in range(3)]
+    (tmp_path / "metadata.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    for _ in range(2):  # the second time, both come from the cache
+        with pytest.warns(UserWarning, match=f'set skip_bad and add "{column}"'):
+            assert [row["id"] for row in Dataset(tmp_path, skip_bad=1)] == [0, 1, 2]
+        with pytest.warns(UserWarning, match="cannot find"):
+            data = Dataset(tmp_path, skip_bad=1, columns=[column, "id"])
+            assert [row["id"] for row in data] == data.column("id").tolist() == [0, 2]
+            assert first_batch(data.select([1]), columns=["id"])["id"].tolist() == [2]
+
+
+@pytest.mark.parametrize("layout", ["{kind}/train/{town}/0.png", "train/{town}/{kind}/0.png"])
+def test_masks_above_or_below_the_classes(tmp_path, layout):
+    put(tmp_path, *(layout.format(kind=kind, town=town) for kind in ("gtFine", "leftImg8bit") for town in "ab"))
+    with warns_once("gtFine", "mask_file_name"):
+        assert len(Dataset(tmp_path, split="train")) == 4
+
+
+def test_text_with_another_extension(tmp_path):
+    text = "Ein Hund läuft.\n".encode() * 500
+    with pytest.raises(ValueError, match="ends in .txt"):
+        len(Dataset(put(tmp_path, "a.de.gz", content=gzip.compress(text)) / "a.de.gz"))
+    with warns_once("read as audio", "ends in .txt"):
+        len(Dataset(put(tmp_path, "wiki.raw", content=text) / "wiki.raw"))
+    with does_not_warn():
+        len(Dataset(put(tmp_path, "clip.raw", content=bytes(range(256))) / "clip.raw"))
+
+
+@pytest.mark.parametrize("other", ["b.md", "b.txt.1"])
+def test_a_listed_file_that_is_not_read(tmp_path, other):
+    put(tmp_path, "a.txt", other, content=b"line\n")
+    with pytest.warns(UserWarning, match=f"{other}; their names or extensions"):
+        first_batch(Stream([tmp_path / "a.txt", tmp_path / other]))
+
+
+def test_a_loader_over_the_names_of_data_files(tmp_path):
+    names = [str(put(tmp_path, "a.csv", content=b"id\n1\n") / "a.csv")]
+    with warns_once("glob pattern"):
+        assert list(first_batch(names)) == names
+    with does_not_warn():
+        assert first_batch(names, collate_fn=len) == 1
+        assert list(first_batch(["absent.csv"])) == ["absent.csv"]
+
+
+@pytest.mark.parametrize(
+    "kind, value, differs",
+    [("boolean", "false", True), ("string", "01", True), ("string", "a", False), ("long", "1", False)],
+)
+def test_delta_partition_types(tmp_path, kind, value, differs):
+    name = f"part={value}/0.parquet"
+    pq.write_table(pa.table({"id": [1]}), put(tmp_path, name) / name)
+    schema = json.dumps({"fields": [{"name": "part", "type": kind}]})
+    log = json.dumps({"metaData": {"schemaString": schema}}) + json.dumps({"add": {"path": name}})
+    put(tmp_path, "_delta_log/0.json", content=log.encode())
+    with warns_once(f'"part" has type "{kind}"') if differs else does_not_warn():
+        assert len(Dataset(tmp_path)) == 1
+
+
+@pytest.mark.parametrize("names, differs", [(["id", "label"], True), (["id"], True), (["id", "y", "z"], False)])
+def test_iceberg_schema_changes(tmp_path, names, differs):
+    pq.write_table(pa.table({"id": [1], "y": [2]}), put(tmp_path, "data/0.parquet") / "data/0.parquet")
+    schemas = [
+        {"schema-id": version, "fields": [{"id": number, "name": name} for number, name in enumerate(columns)]}
+        for version, columns in enumerate([["id", "y"], names])
+    ]
+    table = {"current-schema-id": 1, "schemas": schemas, "snapshots": [{"summary": {"total-data-files": "1"}}]}
+    put(tmp_path, "metadata/v1.metadata.json", content=json.dumps(table).encode())
+    with warns_once('"y" was renamed, dropped') if differs else does_not_warn():
+        assert len(Dataset(tmp_path)) == 1
+
+
+def test_every_float16_value_equals_numpys(tmp_path):
+    halves = np.arange(1 << 16, dtype="uint16").view("float16")
+    wanted = halves.astype("float32")
+    pq.write_table(pa.table({"a": halves, "b": wanted}), tmp_path / "flat.parquet")
+    matrix = first_batch(tmp_path / "flat.parquet", len(halves), matrices={"x": ["a", "b"]})["x"]
+    np.testing.assert_array_equal(matrix[:, 0], wanted)
+    ragged = pa.ListArray.from_arrays([0, 2], pa.ListArray.from_arrays([0, 1, len(halves)], pa.array(halves)))
+    pq.write_table(pa.table({"a": ragged}), tmp_path / "nested.parquet")
+    [[head, rest]] = first_batch(tmp_path / "nested.parquet")["a"]
+    np.testing.assert_array_equal(head + rest, wanted)

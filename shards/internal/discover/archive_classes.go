@@ -1,0 +1,60 @@
+package discover
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// warnOfArchiveClasses warns if the chosen archives number their classes differently from the training archives.
+func (s *search) warnOfArchiveClasses(ctx context.Context, d *Found, splits splitFiles) {
+	training := splits[splits.find("train")]
+	if len(splits) == 1 { // the path itself has chosen a split, so look beside it
+		training = nil
+		for _, keyword := range []string{"train", "training"} {
+			if sibling := s.siblingPath(keyword); sibling != "" && training == nil {
+				training, _ = source.List(ctx, strings.TrimSuffix(sibling, "/")) // it need not exist
+			}
+		}
+	}
+	training = minus(format.FilesWith(training, d.Format.HasSuffix), d.Files)
+	if len(training) == 0 {
+		return
+	}
+	classes, err := archiveClasses(ctx, d.Format, d.Files)
+	if err != nil || len(classes) == 0 {
+		return // reading the archives reports the error
+	}
+	trainingClasses, err := archiveClasses(ctx, d.Format, training)
+	if err != nil {
+		format.Warn(ctx, fmt.Sprintf(unlistedTraining, s.path, err))
+		return
+	}
+	// Classes beyond those of the training split are numbered after them, as in folders.
+	for label := range min(len(classes), len(trainingClasses)) {
+		if classes[label] != trainingClasses[label] {
+			format.Warn(ctx, fmt.Sprintf("%s: label %d is the class %q, but it is %q in %s; "+
+				"to give all splits the same class numbers, unzip each into a directory that is named after its split",
+				d.Files[0].Name, label, classes[label], trainingClasses[label], training[0].Name))
+			return
+		}
+	}
+}
+
+// archiveClasses calls Format.ArchiveClasses, and stores the result for offline use.
+func archiveClasses(ctx context.Context, f *format.Format, archives []source.File) ([]string, error) {
+	ctx, _ = format.Collect(ctx) // reading the archives gives these warnings
+	key := archives[0]
+	for _, archive := range archives {
+		key.Name += fmt.Sprintf("#classes %q %d %q", archive.Name, archive.Size, archive.Version())
+	}
+	joined, err := source.Head(ctx, key, func() ([]byte, error) {
+		classes, err := f.ArchiveClasses(ctx, archives)
+		return []byte(strings.Join(classes, "/")), err
+	})
+	return slices.DeleteFunc(strings.Split(string(joined), "/"), func(name string) bool { return name == "" }), err
+}
