@@ -13,6 +13,7 @@ from typing import Any
 
 from .._base.warning import warn
 from . import Executor, Future
+from .task_pickling import pickle_module_of
 from .tasks import Outcome, WriteTask, run
 
 _PAUSE = 0.02  # the shortest wait between two polls of the tasks, in seconds
@@ -34,6 +35,7 @@ class TaskRunner:
         self._options: dict[str, object] = {}
         if any(kind.__module__ == "distributed.client" for kind in type(executor).__mro__):
             self._options["pure"] = False  # or Dask would pickle each task again, to hash it
+        self._pickle_module = pickle_module_of(executor)
         self._warned: set[str] = set()
 
     def outcomes(self, tasks: Iterable[WriteTask], meanwhile: Callable[[], None]) -> Generator[Outcome, None, None]:
@@ -45,6 +47,7 @@ class TaskRunner:
         pending: dict[WriteTask, Any] = {}
         try:
             for task in tasks:
+                task.pickle_module = self._pickle_module
                 try:
                     pending[task] = future = self._submit(run, task, **self._options)
                 except Exception as error:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import pickle
 import socket
 import sys
 import threading
@@ -18,11 +19,12 @@ from typing import Any, NamedTuple
 
 from .._base.forks import after_fork
 from .._data.blame import as_exception, is_from_signal
+from .._random import executor_random
 from .._random.threads import claiming_generators
 from .._transforms.stateful import Finding
 from .._version import __version__
 from .._workers.errors import Failure
-from . import executor_random, job
+from . import job, task_pickling
 from .images import ImageFormat
 from .probes import ProbeRecord, check_own, is_repeatable
 from .program import Overtaken
@@ -73,6 +75,13 @@ class WriteTask:
     def __init__(self, settings: Settings, number: int, data: object, span: range, name: str) -> None:
         self.settings, self.number, self.data, self.span, self.name = settings, number, data, span, name
         self.attempt = uuid.uuid4().hex  # makes the task unique, so that an executor can't return a cached result
+        self.pickle_module = "pickle"  # see task_pickling.py
+
+    def __getstate__(self) -> dict[str, Any] | bytes:
+        return task_pickling.dumps_if_needed(vars(self), self.pickle_module) or vars(self)
+
+    def __setstate__(self, state: dict[str, Any] | bytes) -> None:
+        vars(self).update(pickle.loads(state) if isinstance(state, bytes) else state)
 
     def do(self, outcome: Outcome) -> None:
         settings = self.settings

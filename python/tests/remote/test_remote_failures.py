@@ -196,7 +196,7 @@ def test_worker_with_other_code(cluster, tmp_path, monkeypatch, folder, module, 
         path = tmp_path / str(last) / folder
         path.mkdir(parents=True)
         (path / f"{module}.py").write_text(f"__version__ = '{last}'\ndef sample(row): return min(row, {last})")
-    cluster.add(1, f"import sys; sys.path.insert(0, '{tmp_path}/14/{folder}')")
+    cluster.add(1, f"import sys; sys.path.insert(0, '{tmp_path}/14/{folder}'); import {module}")
     monkeypatch.syspath_prepend(path)
     with pytest.warns(UserWarning, match=f"{text} of {module}"):
         read(make(Calls(importlib.import_module(module).sample), cluster.address, shuffle=False))

@@ -14,6 +14,7 @@ import tarfile
 import threading
 import warnings
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -708,3 +709,15 @@ def test_spawned_workers_in_another_folder_and_submitit():
     Path("program.py").write_text(PROGRAM)
     subprocess.run([sys.executable, "program.py", corpus(2, 3)], check=True)
     assert content("spawn")[2] == content("submitit")[2] == [{"n": 2 * n} for n in range(6)]
+
+
+def noise_from(draw, row):
+    return {"noise": draw(0, 1)}
+
+
+@pytest.mark.parametrize("draw", [random.uniform, np.random.normal])
+def test_a_stored_function_of_a_global_generator_is_seeded_in_tasks(draw):
+    rows, transform = [{"id": row} for row in range(40)], partial(noise_from, draw)
+    shardfeed.write("local", rows, transform=transform, num_workers=0)
+    shardfeed.write("tasks", rows, transform=transform, executor=Serial(), tasks=4)
+    assert list(shardfeed.Dataset("tasks")) == list(shardfeed.Dataset("local"))

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import ctypes
 import gc
 import io
 import multiprocessing
+import os
 import pickle
 import threading
 from collections.abc import Callable
@@ -12,6 +14,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+import dask
 from torch.utils.data._utils import worker
 
 from ..._pace.usage import Stopwatch
@@ -25,6 +28,7 @@ from .messages import Broken, Job, Profile, Reply
 from .pickling import dump_result, load_code
 
 _CHECK_SECONDS = 1  # how often to check whether a running call is still wanted
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # parameters of glibc's mallopt
 _forking = threading.Lock()
 
 
@@ -57,6 +61,9 @@ class Builder:
     def start(self, context: WorkerContext) -> Callable[[_Call], object]:
         self._context = context._replace(next_tasks=list)
         self._stopwatch = Stopwatch()
+        # A Dataset over Dask arrays would otherwise use the inherited worker, whose threads did not survive the fork.
+        dask.config.set(scheduler="synchronous")
+        _reuse_freed_memory()
         if self._inherited is not None:
             self._start_reader(*self._inherited)
         return self._run
@@ -126,6 +133,15 @@ class Builder:
         """Build the batch of a pickled task, only to compare it."""
         assert self._read is not None
         return profile_of(self._read(pickle.loads(task)))
+
+
+def _reuse_freed_memory() -> None:
+    """Undo a setting of Dask's nanny that makes glibc map each large array anew, at the cost of many page faults."""
+    libc = ctypes.CDLL(None)
+    if "MALLOC_TRIM_THRESHOLD_" in os.environ and hasattr(libc, "mallopt"):
+        # Without that variable, glibc raises its thresholds up to these values by itself.
+        libc.mallopt(_M_MMAP_THRESHOLD, 32 << 20)
+        libc.mallopt(_M_TRIM_THRESHOLD, 64 << 20)
 
 
 class Child:

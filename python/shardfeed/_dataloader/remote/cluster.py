@@ -11,7 +11,8 @@ import asyncio
 from collections.abc import Collection
 from typing import Any
 
-from .link import Link
+from .link import KEY_PREFIX, Link
+from .messages import Health, RelaySettings
 
 
 def shares_of(threads: list[int], rank: int, world_size: int) -> list[int]:
@@ -29,11 +30,11 @@ def shares_of(threads: list[int], rank: int, world_size: int) -> list[int]:
 class Cluster:
     """The Links to a cluster's current workers."""
 
-    def __init__(self, client: Any, is_direct: bool, rank: int, world_size: int) -> None:
+    def __init__(self, client: Any, is_direct: bool, settings: RelaySettings) -> None:
         self.links: dict[str, Link] = {}
         self._client = client
         self._is_direct = is_direct
-        self._rank, self._world_size = rank, world_size
+        self._settings = settings
         self._changed = asyncio.Event()
 
     async def refresh(self) -> list[Link]:
@@ -41,14 +42,22 @@ class Cluster:
         if self._client.status != "running":
             raise ConnectionError("the connection was closed")
         threads = dict(sorted((await self._client.nthreads()).items()))
+        unpaused = await self._client.scheduler.ncores_running()
+        task_keys = await self._client.processing()
         for address in self.links.keys() - threads.keys():
             self.links.pop(address).gone.set_result(None)
+            del self._settings.health[address]
         joined = []
-        for address, share in zip(threads, shares_of(list(threads.values()), self._rank, self._world_size)):
+        for address, share in zip(threads, shares_of(list(threads.values()), *self._settings.ranks)):
             if address not in self.links:
-                self.links[address] = Link(self._client, address, threads[address], self._is_direct)
+                health = self._settings.health.setdefault(address, Health())
+                self.links[address] = Link(self._client, address, threads[address], self._is_direct, health)
                 joined.append(self.links[address])
-            self.links[address].share = share
+            link, keys = self.links[address], task_keys.get(address, ())
+            link.share = share
+            link.all_tasks = len(keys)
+            foreign_tasks = sum(not str(key).startswith(KEY_PREFIX) for key in keys)
+            link.is_available = address in unpaused and foreign_tasks < link.threads
         self.notify()
         return joined
 
@@ -57,26 +66,33 @@ class Cluster:
         self._changed.set()
         self._changed.clear()
 
-    async def free_link(self) -> Link:
-        """Wait for a worker that can take a batch."""
+    async def free_link(self, failed: Collection[Link]) -> Link | None:
+        """Wait for a worker that can take a batch. Return None if the batch has `failed` on all of them."""
         while True:
-            candidates = self._responsive(avoid=()) or _preferring_own(self.links.values())
+            untried = [link for link in self.links.values() if link not in failed]
+            if failed and not untried:
+                return None
+            unfailed = [link for link in untried if not link.health.has_failed]
+            candidates = self._usable(avoid=failed) or _preferring_own(unfailed or untried)
             if free := [link for link in candidates if link.has_capacity()]:
-                return min(free, key=_load)
+                return min(free, key=self._preference)
             await self._changed.wait()
 
     def spare_link(self, avoid: Collection[Link]) -> Link | None:
-        """Return a worker for an overdue batch, or None. `avoid` has the workers that are already building it."""
-        with_idle_thread = [link for link in self.links.values() if link.running < link.share]
-        return min(self._responsive(avoid) or with_idle_thread, key=_load, default=None)
+        """Return a worker for an overdue batch, or None. `avoid` has the workers that have already got it."""
+        idle = [link for link in self.links.values() if link.running < link.share and not link.health.has_failed]
+        return min(self._usable(avoid) or idle, key=self._preference, default=None)
 
-    def _responsive(self, avoid: Collection[Link]) -> list[Link]:
-        return _preferring_own([link for link in self.links.values() if link.is_responsive and link not in avoid])
+    def _usable(self, avoid: Collection[Link]) -> list[Link]:
+        healthy = [link for link in self.links.values() if link.health.is_responsive and not link.health.has_failed]
+        return _preferring_own([link for link in healthy if link.is_available and link not in avoid])
+
+    def _preference(self, link: Link) -> tuple[float, bool, float, int]:
+        """Return a key by which the best worker sorts first. Each loader breaks the last tie in its own way."""
+        own_load = link.running / max(1, link.share)
+        lacks_dataset = link.onboarding is None
+        return own_load, lacks_dataset, link.all_tasks / link.threads, hash(self._settings.job.loader + link.address)
 
 
 def _preferring_own(links: Collection[Link]) -> list[Link]:
     return [link for link in links if link.share] or list(links)
-
-
-def _load(link: Link) -> float:
-    return link.running / max(1, link.share)

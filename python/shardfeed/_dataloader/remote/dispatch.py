@@ -8,11 +8,12 @@ import time
 from collections import deque
 from typing import Any, NamedTuple
 
+import dask
 import distributed
 
 from .cluster import Cluster
 from .link import Link, Lost, new_key
-from .messages import Broken, RelaySettings, Reply
+from .messages import Broken, Finding, RelaySettings, Reply
 from .onboarding import Onboarding
 
 _CONNECT_SECONDS = 15
@@ -60,8 +61,12 @@ class Dispatcher:
             return self.failure
         attempts: dict[asyncio.Task[Reply], _Attempt] = {}
         losses = 0
-        while attempts or losses < _MAX_LOSSES:
-            link = self._link_if_overdue(list(attempts.values())) if attempts else await self._cluster.free_link()
+        errors: dict[Link, str] = {}
+        while attempts or losses + len(errors) < _MAX_LOSSES:
+            if attempts:
+                link = self._link_if_overdue(list(attempts.values()), failed=list(errors))
+            elif (link := await self._cluster.free_link(failed=errors)) is None:
+                break
             if link is not None:
                 attempts[self._start(link, task)] = _Attempt(link, time.monotonic())
             finished, _ = await asyncio.wait(attempts, timeout=_POLL_SECONDS, return_when=asyncio.FIRST_COMPLETED)
@@ -70,17 +75,30 @@ class Dispatcher:
                 error = each.exception()
                 if error is None:  # other attempts continue, so that their end shows that their workers respond again
                     self._recent_seconds.append(time.monotonic() - began)
+                    self._avoid_workers({other: text for other, text in errors.items() if other is not link})
                     return each.result()
-                if not isinstance(error, Lost):
-                    return Broken(f"It failed on the Dask worker {link.name}. {_text_of(error)}")
-                losses += 1
+                if isinstance(error, Lost):
+                    losses += 1
+                else:
+                    errors[link] = _text_of(error)
+        if errors:
+            link, text = errors.popitem()
+            return Broken(f"It failed on the Dask worker {link.name}. {text}")
         return Broken(f"The batch was lost with its Dask worker {losses} times. Check the workers' logs and memory.")
+
+    def _avoid_workers(self, errors: dict[Link, str]) -> None:
+        """Stop using workers that have failed to build a batch, now that another one has built it."""
+        for link, text in errors.items():
+            if not link.health.has_failed:
+                link.health.has_failed = True
+                warning = f"DataLoader will avoid the Dask worker {link.name}, which failed to build a batch. {text}"
+                self._onboarding.findings.append(Finding("", warning))
 
     def _start(self, link: Link, task: bytes) -> asyncio.Task[Reply]:
         def finish(attempt: asyncio.Task[Reply]) -> None:
             self._running.remove(attempt)
             link.running -= 1
-            link.is_responsive = True
+            link.health.is_responsive = True
             self._cluster.notify()
 
         link.running += 1
@@ -89,7 +107,7 @@ class Dispatcher:
         self._running.add(attempt)
         return attempt
 
-    def _link_if_overdue(self, attempts: list[_Attempt]) -> Link | None:
+    def _link_if_overdue(self, attempts: list[_Attempt], failed: list[Link]) -> Link | None:
         """Return the worker for a further attempt, if one is due. Each attempt gets twice the time of the last."""
         allowed: float = _FIRST_OVERDUE_SECONDS
         if self._recent_seconds:
@@ -97,11 +115,13 @@ class Dispatcher:
         latest = attempts[-1]
         if time.monotonic() - latest.began < allowed * 2 ** (len(attempts) - 1):
             return None
-        latest.link.is_responsive = False
-        return self._cluster.spare_link(avoid=[attempt.link for attempt in attempts])
+        latest.link.health.is_responsive = False
+        spare = self._cluster.spare_link(avoid=[attempt.link for attempt in attempts] + failed)
+        return None if spare in failed else spare
 
     async def _connect(self) -> None:
         address, security, is_direct = self._settings.executor
+        is_direct = is_direct and dask.config.get("distributed.client.direct-to-workers", None) is not False
         try:
             client: Any = await _Client(  # type: ignore[no-untyped-call]
                 address, security=security, timeout=_CONNECT_SECONDS, asynchronous=True, set_as_default=False
@@ -111,7 +131,7 @@ class Dispatcher:
         except Exception as error:
             self._fail(error)
             return
-        self._cluster = Cluster(client, is_direct, *self._settings.ranks)
+        self._cluster = Cluster(client, is_direct, self._settings)
         self._watching = asyncio.create_task(self._watch())
 
     async def _watch(self) -> None:
@@ -122,7 +142,8 @@ class Dispatcher:
                 had_workers = bool(cluster.links)
                 for link in await cluster.refresh():
                     if had_workers and link.share:  # training need not wait while the new worker starts
-                        link.is_responsive = False
+                        link.health.is_responsive = False
+                    if not link.health.is_responsive:  # it becomes responsive when this completes
                         self._onboarding.begin(link)
                 self._settings.threads[0] = sum(link.threads for link in cluster.links.values())
                 await asyncio.sleep(_POLL_SECONDS)

@@ -6,6 +6,8 @@ import sys
 from importlib.util import find_spec
 from typing import Any, NamedTuple
 
+from ..._random import executor_random
+
 
 class Executor(NamedTuple):
     """The settings with which the relay connects to a Dask cluster."""
@@ -33,6 +35,7 @@ def remote_workers(num_workers: Any, executor: object) -> RemoteWorkers:
         )
     workers = RemoteWorkers(num_workers)
     workers.executor = _parse_executor(executor)
+    executor_random.reserve()  # the scheduler may run in this process
     return workers
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import os
+import resource
 import socket
 import threading
 import time
@@ -57,6 +58,7 @@ def store(job: Job, names: list[str], pieces: dict[str, bytes]) -> list[str]:
     """Keep some pieces of the PickledSpec that consists of `names`, and return the names of the missing ones."""
     with _lock:
         if not _loaders:
+            _allow_more_open_files()
             threading.Thread(target=_sweep, name="shardfeed sweeper", daemon=True).start()
         for other in _loaders.values():  # earlier iterations and other ranks usually have most of the pieces
             pieces.update(other.pieces)
@@ -67,6 +69,13 @@ def store(job: Job, names: list[str], pieces: dict[str, bytes]) -> list[str]:
         loader.iteration = "" if missing else job.iteration
         loader.used_at = time.monotonic()
     return missing
+
+
+def _allow_more_open_files() -> None:
+    """Raise the soft limit, because each child needs several file descriptors."""
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with suppress(OSError, ValueError):  # macOS rejects an unlimited number
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
 
 
 def run(job: Job, method: Callable[..., object], task: bytes) -> object:

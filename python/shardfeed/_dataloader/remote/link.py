@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import pickle
 import time
 import uuid
@@ -13,6 +12,9 @@ from typing import Any
 from distributed import KilledWorker
 from distributed.worker import get_data_from_worker
 
+from .messages import Health
+
+KEY_PREFIX = "shardfeed-"
 _DETOUR_SECONDS = 600  # how long results pass through the scheduler after a direct connection has failed
 _BUSY_SECONDS = 0.05  # the pause before asking again if a worker has too many transfers
 
@@ -33,24 +35,26 @@ class _Call:
 
 def new_key() -> str:
     """Return a name for a Dask task."""
-    return f"shardfeed-{uuid.uuid4().hex}"
+    return KEY_PREFIX + uuid.uuid4().hex
 
 
 class Link:
     """One Dask worker, as the relay sees it."""
 
-    def __init__(self, client: Any, address: str, threads: int, is_direct: bool) -> None:
+    def __init__(self, client: Any, address: str, threads: int, is_direct: bool, health: Health) -> None:
         self.address = address
         self.threads = threads
         self.name = address  # for messages; the host name is added once it is known
         self.identity = ""  # identifies the worker's process, once it is known
         self.share = 0  # how many of the threads belong to this rank
         self.running = 0  # this loader's unfinished batches
-        self.is_responsive = True  # False while the worker is joining, and from an overdue batch until its next answer
+        self.health = health
+        self.all_tasks = 0  # the unfinished tasks of all clients, according to the scheduler
+        self.is_available = True  # False if Dask has paused the worker, or other kinds of task occupy all its threads
         self.onboarding: asyncio.Task[None] | None = None
         self.gone: asyncio.Future[None] = asyncio.Future()  # completes when the worker has left the cluster
         self._client = client
-        self._detour_until = -math.inf if is_direct else math.inf
+        self._is_direct = is_direct
 
     def has_capacity(self) -> bool:
         """Report whether the worker should get another batch."""
@@ -88,9 +92,9 @@ class Link:
 
     async def _fetch(self, key: str) -> Any:
         """Request one result. Client.gather merges concurrent requests, so one frozen worker would block them all."""
-        if time.monotonic() > self._detour_until:
+        if self._is_direct and time.monotonic() > self.health.detour_until:
             try:
                 return await get_data_from_worker(self._client.rpc, [key], self.address)
             except OSError:  # a firewall may allow only the scheduler to reach the worker
-                self._detour_until = time.monotonic() + _DETOUR_SECONDS
+                self.health.detour_until = time.monotonic() + _DETOUR_SECONDS
         return await self._client.scheduler.gather(keys=[key])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -39,17 +40,27 @@ class Reply:
         return sum(part.nbytes for part in self.parts)
 
 
+@dataclass
+class Health:
+    """What a loader has learned about a Dask worker. Its later iterations start with this knowledge."""
+
+    is_responsive: bool = True  # False while the worker is joining, and from an overdue batch until its next answer
+    has_failed: bool = False  # whether it could not build a batch that another worker then built
+    detour_until: float = -math.inf  # until this monotonic time, its results pass through the scheduler
+
+
 class Delivery(NamedTuple):
     """The relay's answer to a task."""
 
     reply: Reply
     findings: list[Finding]  # those since the previous Delivery
+    health: dict[str, Health]  # by address, for the workers that have a problem
 
 
 class Finding(NamedTuple):
     """The outcome of comparing a Dask worker with the training machine."""
 
-    worker: str  # the identity of the worker's process
+    worker: str  # the identity of the worker's process, or "" for a warning that does not come from a comparison
     warning: str  # empty if there is no difference
 
 
@@ -70,4 +81,5 @@ class RelaySettings(NamedTuple):
     ranks: tuple[int, int]  # the rank and the world size, by which the cluster's threads are divided
     environment: dict[str, str]  # the training process's library versions and source hashes
     compared: set[str]  # the identities of the workers that earlier iterations have compared
+    health: dict[str, Health]  # by address; the relay updates its own copy
     threads: memoryview  # one shared integer, in which the relay publishes the number of the cluster's threads

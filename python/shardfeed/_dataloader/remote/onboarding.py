@@ -64,7 +64,7 @@ class Onboarding:
             link.onboarding = None  # the worker's next batch tries again
             raise
         finally:
-            link.is_responsive = True
+            link.health.is_responsive = True
 
     async def _identify(self, link: Link) -> None:
         advice = f"Install {RELEASE}, and PyTorch, on every Dask worker."

@@ -18,7 +18,7 @@ import numpy
 import torch
 
 from ..._base.hints import Array
-from ..._random import twisters
+from ..._random.pickling import reductions_by_id
 from ..._workers import tensor_pickling
 from ..._workers.shared_memory import LARGE
 from ..reading.reader_spec import ReaderSpec
@@ -49,7 +49,7 @@ def load_code(file: BinaryIO) -> tuple[ReaderSpec, int]:
     directory, module_path, dtype = pickle.load(file)
     with suppress(OSError):  # a Dataset with absolute paths does not need the directory
         os.chdir(directory)
-    sys.path += [entry for entry in module_path if entry not in sys.path]
+    sys.path[:] = module_path + [entry for entry in sys.path if entry not in module_path]
     torch.set_default_dtype(dtype)
     _, spec, num_workers = pickle.load(file)
     _map.cache_clear()  # the files may be replaced before the next iteration
@@ -61,11 +61,11 @@ class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         super().__init__(file, 5)
         self._is_persistent = is_persistent
         self._deleted_maps = _deleted_maps()
-        self._generator_names = {id(generator): name for name, generator in _global_generators().items()}
+        self._generator_reductions = reductions_by_id()
 
     def reducer_override(self, value: Any) -> Any:
-        if id(value) in self._generator_names:
-            return _generator_named, (self._generator_names[id(value)],)
+        if id(value) in self._generator_reductions:
+            return self._generator_reductions[id(value)]
         whole = _named_map_of(value) if type(value) in (numpy.memmap, numpy.ndarray) else None
         if whole is not None and not any(whole.ctypes.data in addresses for addresses in self._deleted_maps):
             whole.flush()  # lets other machines see what the program has written
@@ -78,23 +78,6 @@ class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         if is_shared and self._is_persistent:
             raise TypeError("changes to a tensor in shared memory would not reach persistent workers on other machines")
         return super().reducer_override(value)
-
-
-def _global_generators() -> dict[str, object]:
-    """Return the generators that the loader seeds. They are pickled by name, because a copy would not be seeded.
-
-    Functions such as random.uniform and numpy.random.rand are bound methods, so they refer to these objects.
-    """
-    return {
-        "random": twisters.RANDOM,
-        "numpy": twisters.NUMPY,
-        "numpy's bit generator": twisters.NUMPY._bit_generator,
-        "torch": torch.default_generator,
-    }
-
-
-def _generator_named(name: str) -> object:
-    return _global_generators()[name]
 
 
 def _deleted_maps() -> list[range]:

@@ -18,13 +18,14 @@ from torch.utils.data import DistributedSampler
 
 from ..._pace.pacer import Pacer, Settings
 from ..._pace.usage import Cost
+from ..._random import executor_random
 from ..._workers.pool import Pool
 from ..reading.reader_spec import ReaderSpec, Result
 from ..state.identity import ByIdentity
 from ..state.sampler_stack import SamplerStack, TorchLoader
 from ..tracking.position import Position
 from .comparison import environment
-from .messages import Broken, Delivery, Finding, Job, RelaySettings
+from .messages import Broken, Delivery, Finding, Health, Job, RelaySettings
 from .pickling import load_result
 from .relay import Greeting, Relay
 
@@ -43,6 +44,7 @@ class _History:
 
     environment: dict[str, str] = field(default_factory=environment)
     compared: set[str] = field(default_factory=set)  # see RelaySettings
+    health: dict[str, Health] = field(default_factory=dict)
     close_by_name: dict[str, weakref.finalize[Any, Any]] = field(default_factory=dict)  # the latest Pool.close
 
     def name_for(self, pool: Pool) -> str:
@@ -59,6 +61,7 @@ class RelayPool(Pool):
     """A Pool whose take returns only what the user's code has produced. For any other outcome, wait raises."""
 
     def __init__(self, loader: TorchLoader, spec: ReaderSpec, position: Position) -> None:
+        executor_random.reserve()  # a scheduler in this process may have imported more modules by now
         pacer = position.times.pacer
         # Start the relay as a single worker that sees all tasks in flight, but report to the loader's own pacer.
         relay_pacer = Pacer()
@@ -81,6 +84,7 @@ class RelayPool(Pool):
             ranks=_ranks_of(loader, spec),
             environment=self._history.environment,
             compared=self._history.compared,
+            health=self._history.health,
             threads=self._threads,
         )
         try:
@@ -143,6 +147,7 @@ class RelayPool(Pool):
         if not isinstance(answer, Delivery):
             return answer, cost
         self._findings += answer.findings
+        self._history.health = answer.health
         self._totals["threads"] = self._threads[0]
         self._totals["bytes_received"] += sum(part.nbytes for part in answer.reply.parts)
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import sys
 import threading
 import warnings
 from collections.abc import Callable
@@ -18,7 +19,7 @@ from ..._workers.context import MUST_EXIT, WorkerContext
 from ..._workers.shared_memory import LARGE
 from ..reading.reader_spec import ReaderTask
 from .dispatch import Dispatcher
-from .messages import Broken, Delivery, RelaySettings, Reply
+from .messages import Broken, Delivery, Health, RelaySettings, Reply
 from .onboarding import Onboarding
 from .pickling import PickledSpec
 
@@ -48,6 +49,8 @@ class Relay:
         self._context = context
         # If the program has used Dask, this executor believes that it has a thread, which the fork has not copied.
         distributed.utils._offload_executor = futures.ThreadPoolExecutor(1)
+        if gateway := sys.modules.get("dask_gateway.comm"):  # the same goes for its resolver
+            gateway.GatewayConnector.client.resolver.executor = futures.ThreadPoolExecutor(1)
         # Failures are either retried or raised in the training process.
         warnings.simplefilter("ignore")
         logging.disable(logging.ERROR)
@@ -97,7 +100,9 @@ class Relay:
         shared = Reply([self._share(part) for part in reply.parts], reply.cost, {})
         reply.parts.clear()  # frees the memory now, even if a reference cycle of Dask or asyncio has the reply
         findings = self._onboarding.findings
-        return Delivery(shared, [findings.popleft() for _ in range(len(findings))])
+        healthy = Health()
+        health = {address: each for address, each in self._settings.health.copy().items() if each != healthy}
+        return Delivery(shared, [findings.popleft() for _ in range(len(findings))], health)
 
     def _share(self, part: Array) -> Array:
         """Copy a large buffer to shared memory. The copy is writable, which Dask's buffer may not be."""

@@ -1,7 +1,7 @@
 """Keep an executor's own threads away from the global random generator.
 
-write seeds that generator for each row, so that a transform's random numbers are reproducible. If a thread of Dask drew
-a number in between, the transform would get other numbers. So Dask's modules get a private copy of random.
+Transforms and samplers rely on that generator for reproducible random numbers. If a thread of Dask's worker or
+scheduler drew a number in between, they would get other numbers. So Dask's modules get a private copy of random.
 """
 
 from __future__ import annotations

@@ -1,0 +1,39 @@
+"""Pickle a task whose code refers to a global random number generator. The executor itself pickles all other tasks."""
+
+from __future__ import annotations
+
+import io
+import pickle
+from importlib import import_module
+from typing import Any
+
+from .._random.pickling import reductions_by_id
+
+_USE_CLOUDPICKLE = {"distributed", "joblib", "loky", "submitit"}
+
+
+def pickle_module_of(executor: object) -> str:
+    """Return the name of the module that pickles functions as this executor does."""
+    packages = {kind.__module__.partition(".")[0] for kind in type(executor).__mro__}
+    return "cloudpickle" if packages & _USE_CLOUDPICKLE else "pickle"
+
+
+def dumps_if_needed(value: object, module: str) -> bytes | None:
+    """Return a pickle that names the global generators, or None if the value has none or cannot be pickled."""
+    reductions = reductions_by_id()
+    found = []
+    file = io.BytesIO()
+    try:
+        base: Any = import_module(module).Pickler
+
+        class Pickler(base):  # type: ignore[misc]
+            def reducer_override(self, part: object) -> object:
+                if id(part) in reductions:
+                    found.append(part)
+                    return reductions[id(part)]
+                return NotImplemented if base is pickle.Pickler else super().reducer_override(part)
+
+        Pickler(file, pickle.HIGHEST_PROTOCOL).dump(value)
+    except Exception:  # the executor may know how to pickle it, and otherwise reports the error
+        return None
+    return file.getvalue() if found else None
