@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import pickle
+from concurrent import futures
 from importlib import import_module
 from typing import Any
 
@@ -13,13 +14,16 @@ _USE_CLOUDPICKLE = {"distributed", "joblib", "loky", "submitit"}
 
 
 def pickle_module_of(executor: object) -> str:
-    """Return the name of the module that pickles functions as this executor does."""
-    packages = {kind.__module__.partition(".")[0] for kind in type(executor).__mro__}
-    return "cloudpickle" if packages & _USE_CLOUDPICKLE else "pickle"
+    """Return the name of the module that pickles functions as this executor does, or "" if that is unknown."""
+    if any(kind.__module__.partition(".")[0] in _USE_CLOUDPICKLE for kind in type(executor).__mro__):
+        return "cloudpickle"
+    return "pickle" if isinstance(executor, futures.ProcessPoolExecutor) else ""
 
 
 def dumps_if_needed(value: object, module: str) -> bytes | None:
     """Return a pickle that names the global generators, or None if the value has none or cannot be pickled."""
+    if not module:
+        return None
     reductions = reductions_by_id()
     found = []
     file = io.BytesIO()

@@ -75,7 +75,7 @@ class WriteTask:
     def __init__(self, settings: Settings, number: int, data: object, span: range, name: str) -> None:
         self.settings, self.number, self.data, self.span, self.name = settings, number, data, span, name
         self.attempt = uuid.uuid4().hex  # makes the task unique, so that an executor can't return a cached result
-        self.pickle_module = "pickle"  # see task_pickling.py
+        self.pickle_module = ""  # see task_pickling.py
 
     def __getstate__(self) -> dict[str, Any] | bytes:
         return task_pickling.dumps_if_needed(vars(self), self.pickle_module) or vars(self)

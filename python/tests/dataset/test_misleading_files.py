@@ -60,7 +60,11 @@ def test_splits_inside_a_tar_archive(tmp_path):
     with warns_once("pets/train", "pets/val", "__key__"):
         assert len(Dataset(archive(tmp_path / "a.tar", "pets/train/0.png", "pets/val/0.png"), split="train")) == 2
     with does_not_warn():
-        assert len(Dataset(archive(tmp_path / "b.tar", "train/bus/0.png", "train/test_tube/0.png"))) == 2
+        assert len(Dataset(archive(tmp_path / "b.tar", "train/0.png", "test_tube/0.png"))) == 2
+    for number, folder in enumerate(["seg_train", "seg_test"]):
+        archive(tmp_path / f"shards/{number}.tar", f"{folder}/0.png")
+    with warns_once("seg_train", "seg_test"):
+        assert len(Dataset(tmp_path / "shards", split="train")) == 2
 
 
 def test_zip_archives_with_other_class_numbers(tmp_path):

@@ -15,6 +15,7 @@ torch = pytest.importorskip("torch")
 distributed = pytest.importorskip("distributed")
 
 import remote_helpers
+import shardfeed
 from dask_cluster import HOST
 from remote_helpers import Calls, Noisy, as_local, eventually, make, named, our_warnings, read
 
@@ -109,3 +110,14 @@ def test_a_frozen_worker_is_remembered(cluster, monkeypatch):
         patch.setattr("shardfeed._dataloader.remote.dispatch._MIN_OVERDUE_SECONDS", 3)
         first = read(loader, at={16: lambda: os.kill(victim, signal.SIGSTOP)})
     assert first + read(loader) == read(make(range(160)), 2)
+
+
+def test_write_seeds_a_stored_random_function(cluster, tmp_path):
+    def noise(row, draw=random.uniform):
+        return {"noise": draw(0, 1)}
+
+    cluster.add()
+    rows = [{"id": row} for row in range(40)]
+    shardfeed.write(tmp_path / "local", rows, transform=noise, num_workers=0)
+    shardfeed.write(tmp_path / "tasks", rows, transform=noise, executor=cluster.client(), tasks=4)
+    assert list(shardfeed.Dataset(tmp_path / "tasks")) == list(shardfeed.Dataset(tmp_path / "local"))

@@ -719,5 +719,6 @@ def noise_from(draw, row):
 def test_a_stored_function_of_a_global_generator_is_seeded_in_tasks(draw):
     rows, transform = [{"id": row} for row in range(40)], partial(noise_from, draw)
     shardfeed.write("local", rows, transform=transform, num_workers=0)
-    shardfeed.write("tasks", rows, transform=transform, executor=Serial(), tasks=4)
+    with pool() as workers:
+        shardfeed.write("tasks", rows, transform=transform, executor=workers, tasks=4)
     assert list(shardfeed.Dataset("tasks")) == list(shardfeed.Dataset("local"))

@@ -91,8 +91,10 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (sp
 		return nil, err
 	}
 	expectsOnlyTraining := keywords[s.Split] == "train" || s.Split == "" && s.dir
-	if len(guess.names) == 0 && expectsOnlyTraining && !s.warnOfCompounds(ctx, rels) {
-		s.warnOfSplitNames(ctx, files)
+	if len(guess.names) == 0 && expectsOnlyTraining {
+		if warned := s.warnOfCompounds(ctx, rels); !warned {
+			s.warnOfSplitNames(ctx, files)
+		}
 	}
 	if s.Split != "" && s.Split != allSplits {
 		guess.rule = s.withUserSplits(guess)
@@ -248,14 +250,15 @@ func (s *search) warnOfCompounds(ctx context.Context, rels []string) (warned boo
 func (s *search) warnOfSplitNames(ctx context.Context, files []source.File) {
 	var mixture splitname.Mixture
 	for _, f := range files {
-		if rel := s.rel(f); mayHaveKeyword(rel) && isData(f) {
-			mixture.Add(rel)
+		if !mayHaveKeyword(s.rel(f)) || !isData(f) {
+			continue
 		}
-	}
-	if mixture.Found() {
-		format.Warn(ctx, fmt.Sprintf("%s: all rows are read as training data, although %s and %s suggest several splits; "+
-			"move the training files into a directory named train, or set Options.Split to %q to read every file",
-			s.path, mixture.Train, mixture.HeldOut, EveryFile))
+		if training, heldOut, found := mixture.Add(s.rel(f)); found {
+			format.Warn(ctx, fmt.Sprintf("%s: all rows are read as training data, although %s and %s suggest several splits; "+
+				"move the training files into a directory named train, or set Options.Split to %q to read every file",
+				s.path, training, heldOut, EveryFile))
+			return
+		}
 	}
 }
 

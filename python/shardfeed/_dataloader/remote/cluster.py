@@ -66,21 +66,21 @@ class Cluster:
         self._changed.set()
         self._changed.clear()
 
-    async def free_link(self, failed: Collection[Link]) -> Link | None:
-        """Wait for a worker that can take a batch. Return None if the batch has `failed` on all of them."""
+    async def free_link(self, tried: Collection[Link]) -> Link | None:
+        """Wait for a worker that can take a batch. Return None if it has failed on all available ones."""
         while True:
-            untried = [link for link in self.links.values() if link not in failed]
-            if failed and not untried:
+            untried = [link for link in self.links.values() if link not in tried]
+            if tried and not any(link.is_available for link in untried):
                 return None
-            unfailed = [link for link in untried if not link.health.has_failed]
-            candidates = self._usable(avoid=failed) or _preferring_own(unfailed or untried)
+            reliable = [link for link in untried if link.is_available and not link.health.has_failed]
+            candidates = self._usable(avoid=tried) or _preferring_own(reliable or untried)
             if free := [link for link in candidates if link.has_capacity()]:
                 return min(free, key=self._preference)
             await self._changed.wait()
 
     def spare_link(self, avoid: Collection[Link]) -> Link | None:
         """Return a worker for an overdue batch, or None. `avoid` has the workers that have already got it."""
-        idle = [link for link in self.links.values() if link.running < link.share and not link.health.has_failed]
+        idle = [link for link in self.links.values() if link.running < link.share]
         return min(self._usable(avoid) or idle, key=self._preference, default=None)
 
     def _usable(self, avoid: Collection[Link]) -> list[Link]:

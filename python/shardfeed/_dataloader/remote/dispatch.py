@@ -18,7 +18,7 @@ from .onboarding import Onboarding
 
 _CONNECT_SECONDS = 15
 _POLL_SECONDS = 0.5  # how often to look for changed workers and for overdue batches
-_MAX_LOSSES = 5  # keeps a batch that kills its Dask worker from killing the whole cluster
+_MAX_FAILURES = 5  # keeps a batch that kills its Dask worker from killing the whole cluster
 # A batch is overdue after a multiple of the median time of recent batches, but not before a minimum.
 _OVERDUE_FACTOR = 4
 _MIN_OVERDUE_SECONDS = 5
@@ -62,10 +62,10 @@ class Dispatcher:
         attempts: dict[asyncio.Task[Reply], _Attempt] = {}
         losses = 0
         errors: dict[Link, str] = {}
-        while attempts or losses + len(errors) < _MAX_LOSSES:
+        while attempts or losses + len(errors) < _MAX_FAILURES:
             if attempts:
                 link = self._link_if_overdue(list(attempts.values()), failed=list(errors))
-            elif (link := await self._cluster.free_link(failed=errors)) is None:
+            elif (link := await self._cluster.free_link(tried=errors)) is None:
                 break
             if link is not None:
                 attempts[self._start(link, task)] = _Attempt(link, time.monotonic())
@@ -76,6 +76,7 @@ class Dispatcher:
                 if error is None:  # other attempts continue, so that their end shows that their workers respond again
                     self._recent_seconds.append(time.monotonic() - began)
                     self._avoid_workers({other: text for other, text in errors.items() if other is not link})
+                    link.health.has_failed = False
                     return each.result()
                 if isinstance(error, Lost):
                     losses += 1

@@ -56,8 +56,12 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
+	unsplit := new(splitname.Mixture)
 	return format.EachFile(func(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
 		t := &tarFile{File: in, columns: columns, mode: set.Mode}
+		if !splitname.HasAny(in.Below()) {
+			t.unsplit = unsplit
+		}
 		t.refs.Store(set.Refs)
 		return []format.Part{{Name: in.Name, Rows: -1, File: in.File, Read: t.read}}, nil
 	})(ctx, set)
@@ -68,8 +72,9 @@ type tarFile struct {
 	*format.File
 	columns  *tarColumns
 	mode     format.Mode
-	refs     atomic.Bool // whether large files may stay in it
-	unsorted atomic.Bool // whether the files of some sample are apart
+	unsplit  *splitname.Mixture // shared by the archives whose own names have no split, and nil for others
+	refs     atomic.Bool        // whether large files may stay in it
+	unsorted atomic.Bool        // whether the files of some sample are apart
 }
 
 // tarReader makes rows of the files of an archive.
@@ -84,7 +89,9 @@ type tarReader struct {
 	before  map[string]uint64 // a bit for each column of earlier samples, by key
 	widest  int               // the most files in a sample
 	dots    dottedKeys
-	splits  splitname.Mixture
+	splits  splitname.Mixture // of this archive
+
+	hasMixedSplits bool // whether checkSplit has warned
 }
 
 func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) error {
@@ -166,15 +173,17 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 	return nil
 }
 
-// checkSplit warns at the first sample whose key shows that the archive has both training and held-out data.
+// checkSplit warns at the first sample whose key shows that the archives have both training and held-out data.
 func (r *tarReader) checkSplit(ctx context.Context) {
-	if r.splits.Found() {
-		return
+	training, heldOut, found := r.splits.Add(r.key)
+	if !found && r.unsplit != nil {
+		training, heldOut, found = r.unsplit.Add(r.key)
 	}
-	if r.splits.Add(r.key); r.splits.Found() {
+	if found && !r.hasMixedSplits {
+		r.hasMixedSplits = true
 		format.Warn(ctx, fmt.Sprintf("%s: %q and %q are read together, although they may be different splits; "+
 			"to read only the training data, extract the archive, or select rows by the column __key__",
-			r.Name, r.splits.Train, r.splits.HeldOut))
+			r.Name, training, heldOut))
 	}
 }
 
