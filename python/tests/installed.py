@@ -54,7 +54,8 @@ def import_modules():
                 "datasets",
             ):  # only an object of datasets leads to it
                 continue
-            if ".remote" in module.name and missing in ("distributed", "cloudpickle"):  # the extra "dask" has them
+            is_in_dask_extra = missing in ("dask", "distributed", "cloudpickle")
+            if ".remote" in module.name and is_in_dask_extra:
                 continue
             if HAS_TORCH or missing not in ("torch", "pyarrow"):
                 raise
