@@ -116,10 +116,10 @@ def test_dataset_is_not_searched_without_growth(many_rows, monkeypatch):
 def test_killed_worker_and_memory_limit_name_the_container(many_rows, monkeypatch):
     dataset = Chats(many_rows)
     dataset.fatal_row = len(many_rows) - 1
-    with pytest.raises(RuntimeError, match=r"SIGKILL.* Chats\.rows .* shardfeed\.shared"):
+    with pytest.raises(RuntimeError, match=r"SIGKILL.*\n.* Chats\.rows .* shardfeed\.shared"):
         list(DataLoader(dataset, 100, num_workers=1))
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", "30MB")
-    with pytest.warns(UserWarning, match=r"memory limit.* Chats\.rows"):
+    with pytest.warns(UserWarning, match=r"(?s)memory limit.* Chats\.rows"):
         list(DataLoader(Chats(many_rows), len(many_rows), num_workers="auto"))
 
 
