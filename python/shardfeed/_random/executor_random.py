@@ -1,7 +1,7 @@
 """Keep an executor's own threads away from the global random generator.
 
 Transforms and samplers rely on that generator for reproducible random numbers. If a thread of Dask's worker or
-scheduler drew a number in between, they would get other numbers. So Dask's modules get a private copy of random.
+scheduler drew a number in between, their results would change. So Dask's modules get a private copy of random.
 """
 
 from __future__ import annotations

@@ -192,7 +192,7 @@ def _stable_hash(key: object) -> int:
         return zlib.crc32(key)
     if isinstance(key, tuple):
         return zlib.crc32(array("q", map(_stable_hash, key)))
-    # Equal numbers have equal hashes, whatever their types. The tuple scatters evenly spaced ones over the buckets.
+    # Equal numbers have equal hashes, whatever their types. Hashing a tuple spreads keys such as 0, 8, 16 evenly.
     return hash((key,))
 
 

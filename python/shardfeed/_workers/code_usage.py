@@ -23,7 +23,7 @@ _MUTATING_METHODS = frozenset(
 
 
 class CodeUsage:
-    """Describes the given methods of some classes, some plain functions, and whatever these appear to call."""
+    """Records the names that the given methods and functions use, including in the code that they appear to call."""
 
     def __init__(self, classes: Iterable[type], methods: Iterable[str], functions: Iterable[FunctionType] = ()) -> None:
         self.mentioned = set(methods)  # the names and string constants in the code

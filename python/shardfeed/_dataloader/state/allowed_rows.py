@@ -40,7 +40,7 @@ def allowed_rows(loader: TorchLoader) -> AllowedRows:
 def _bitmap_of(sampler: Any, length: int) -> bytes | None:
     """Extend known_rows to the samplers of other libraries. Changing it would change a Loader's replacements."""
     has_own_set_epoch = any("set_epoch" in vars(cls) and "__iter__" not in vars(cls) for cls in type(sampler).__mro__)
-    if has_own_set_epoch:  # this subclass may choose other rows for each epoch
+    if has_own_set_epoch:  # this subclass may choose different rows in each epoch
         return None
     if iterates_as(sampler, _RANDOM_SAMPLERS):
         return known_rows(range(len(sampler.data_source)), length)

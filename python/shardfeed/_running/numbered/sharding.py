@@ -80,7 +80,7 @@ def _has_store() -> bool:
 
 
 def _contents(dataset: UserDataset) -> list[str]:
-    """Return a sample of the values that a Dataset reads. The same indices are other rows if ranks differ in these."""
+    """Return a sample of the values that a Dataset reads. It distinguishes ranks that have different data."""
     attributes = Attributes({"dataset": dataset})
     read = CodeUsage(attributes.classes(), READING_METHODS, attributes.functions).mentioned
     return sorted(
