@@ -13,9 +13,17 @@ type imageLibrary struct {
 }
 
 var imageLibraries = []imageLibrary{
-	{"libjpeg-turbo", "JPEG", images.Library},
+	{"libjpeg-turbo", turboFiles(images.FastBaseline()), images.Library},
 	{"libdeflate", "PNG", images.PNGLibrary},
 	{"libwebp", "WebP", images.WebPLibrary},
+}
+
+// turboFiles returns the kinds of files that libjpeg-turbo decodes faster than the built-in decoders.
+func turboFiles(fastBaseline bool) string {
+	if fastBaseline {
+		return "progressive or CMYK JPEG (baseline JPEG does not need it)"
+	}
+	return "JPEG"
 }
 
 // LibraryAdvice returns advice to install the optional decoding libraries that are missing on this machine, or

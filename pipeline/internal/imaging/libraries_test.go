@@ -17,3 +17,11 @@ func TestLibraryAdvice(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestTurboFiles(t *testing.T) {
+	for fastBaseline, want := range map[bool]string{false: "JPEG", true: "progressive or CMYK JPEG (baseline JPEG does not need it)"} {
+		if got := turboFiles(fastBaseline); got != want {
+			t.Errorf("turboFiles(%t) = %q, want %q", fastBaseline, got, want)
+		}
+	}
+}

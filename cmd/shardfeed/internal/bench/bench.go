@@ -45,7 +45,8 @@ func Command() *cobra.Command {
 With --data, bench measures your dataset. It reports the time to the first
 batch, the throughput with several worker and prefetch settings, and the
 bottleneck. --time limits the whole run (default 50s). You can also use --json,
---against, --plot and --seed.
+--against, --plot and --seed. If the dataset has splits, bench measures the
+train split unless you set --split.
 
 Without --data, bench measures each stage of loading and training on generated
 data, and compares it with a reference on the same machine. For example, copying
@@ -77,16 +78,12 @@ bench/peers/setup in a clone of shardfeed. In this mode, --list, --clean,
   shardfeed bench --draw today.jsonl --plot pictures
   shardfeed bench --recipes --plot pictures`,
 		Annotations: map[string]string{ // see cli.WithFlags
-			"Config.BatchSize": "--batch-size",
-			"Config.Workers":   "--workers",
-			"Config.Prefetch":  "--prefetch",
-			"Config.Order":     "--order",
-			"Config.Images":    "the image flags",
-			"Images.Height":    "--image-size",
-			"Images.Crop":      "--image-crop",
-			"Images.Flip":      "--image-flip",
+			"Config.Images": "the image flags",
+			"Images.Height": "--image-size",
+			"Images.Crop":   "--image-crop",
+			"Images.Flip":   "--image-flip",
 		},
-		Args: cobra.NoArgs,
+		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
 	}
 	f := cmd.Flags()

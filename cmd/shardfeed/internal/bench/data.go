@@ -120,6 +120,11 @@ func (o *options) runData(cmd *cobra.Command) error {
 		opts.Time = o.Time
 	}
 	report, err := bench.Measure(cmd.Context(), pipeline.Files(d.path, shards.Options{}).Open, cfg, opts)
+	if slices.Contains(d.input.Splits(d.path, err), "train") {
+		opts.Progress("measuring the train split; use --split to choose another")
+		cfg.Split = "train"
+		report, err = bench.Measure(cmd.Context(), pipeline.Files(d.path, shards.Options{}).Open, cfg, opts)
+	}
 	clearLine()
 	if _, bad := errors.AsType[*batch.SampleError](err); bad && cfg.SkipBad == 0 && !fault.IsPassing(err) {
 		err = fmt.Errorf("%w (set --skip-bad to skip bad rows)", err)

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -26,30 +27,71 @@ func Warn(cmd *cobra.Command, message string) {
 // WithFlags returns the message of a library as a user of cmd should see it: with flags
 // in place of Go's names of options, and without the secrets in URLs.
 //
-// A field of shards.Options becomes the flag of the same name, if cmd has it: Options.SkipBad
+// An option becomes the flag of the same name, if cmd has it: Options.SkipBad
 // becomes --skip-bad. For other options, cmd.Annotations maps the Go name to its replacement.
+// Advice to set an option that has neither is removed.
 func WithFlags(cmd *cobra.Command, message string) string {
 	var arguments []string
 	for _, arg := range os.Args[1:] {
 		arguments = append(arguments, strings.TrimPrefix(arg, "--data="))
 	}
 	message = redactURLs(message, arguments)
-	// Config.Images has no flag of its own, and the flags of its fields say the same.
-	message = strings.ReplaceAll(message, "remove Config.Images, Images.", "remove Images.")
+	message = strings.NewReplacer(rewordings...).Replace(message)
 	// Package convert has its own Options.Split, which is the flag --split.
 	ofShards := !strings.HasPrefix(message, "convert: ")
-	return fault.Respell(message, arguments, func(owner, field string) string {
-		name := fault.Words(field, "-")
-		switch {
-		case owner != "Options":
-			return cmd.Annotations[owner+"."+field]
-		case ofShards && cmd.Flags().Lookup("data-"+name) != nil:
-			return "--data-" + name
-		case cmd.Flags().Lookup(name) != nil:
-			return "--" + name
+	return dropGoAdvice(fault.Respell(message, arguments, func(owner, field string) string {
+		option, name := owner+"."+field, fault.Words(field, "-")
+		if ofShards && cmd.Flags().Lookup("data-"+name) != nil {
+			name = "data-" + name
 		}
-		return ""
-	})
+		switch {
+		case cmd.Annotations[option] != "":
+			return cmd.Annotations[option]
+		case !slices.Contains(optionOwners, owner):
+			return ""
+		case cmd.Flags().Lookup(name) != nil && owner != "Images":
+			return "--" + name
+		case cmd.Hidden: // the message is for the Python package
+			return ""
+		}
+		return noFlag + option
+	}))
+}
+
+// optionOwners are the types whose fields the libraries name in messages.
+var optionOwners = []string{"Options", "Config", "Images", "Streaming", "Run"}
+
+// rewordings are pairs of old and new text, for advice that cannot be translated word by word.
+var rewordings = []string{
+	"remove Config.Images, Images.", "remove Images.",
+	`use crop="whole" in Config.Images`, "set Images.Crop to whole",
+	`set mode="labels" for the column in Config.Images`, "exclude the column with Options.Columns",
+	"set Config.AutoWorkers", "increase Config.Workers",
+	" and, for a database, by SetMaxOpenConns", "",
+	" If the data source cannot handle that many concurrent reads, set Options.MaxWorkers.", "",
+	"to resume with these changes, set Config.AllowChanges", "restore the original data, or start a new run",
+	"set Config.CPU instead of Config.GPU", "use --device cpu",
+	"(enable DropLast and set Tail to sampler.Drop)", "with --drop-last",
+}
+
+// noFlag marks an option that has no flag. Unicode reserves this code point for internal use.
+const noFlag = "\ufdd0"
+
+// dropGoAdvice removes the advice that contains noFlag. Advice follows a semicolon, and its
+// alternatives are separated by ", or". The description of the problem is always kept.
+func dropGoAdvice(message string) string {
+	lines := strings.Split(message, "\n")
+	for i, line := range lines {
+		clauses := strings.Split(line, "; ")
+		lines[i] = strings.ReplaceAll(clauses[0], noFlag, "")
+		for _, advice := range clauses[1:] {
+			usable := slices.DeleteFunc(strings.Split(advice, ", or "), func(s string) bool { return strings.Contains(s, noFlag) })
+			if len(usable) > 0 {
+				lines[i] += "; " + strings.Join(usable, ", or ")
+			}
+		}
+	}
+	return strings.Join(lines, "\n")
 }
 
 // redactURLs removes passwords and signatures from the URLs in a message. The arguments

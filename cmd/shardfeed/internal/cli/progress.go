@@ -84,7 +84,7 @@ func ShowProgress(cmd *cobra.Command, opts *shards.Options) (done func()) {
 		defer mu.Unlock()
 		f()
 	}
-	opts.Skipped = func(err error) { Say("skipping %v", err) }
+	opts.Skipped = func(err error) { Say("skipping %s", WithFlags(cmd, err.Error())) }
 	if opts.Warn == nil {
 		opts.Warn = func(message string) {
 			locked(func() {

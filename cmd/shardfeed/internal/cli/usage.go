@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -50,4 +52,39 @@ func PrintUsage(cmd *cobra.Command) error {
 	})
 	printGroup()
 	return nil
+}
+
+// NoArgs rejects positional arguments. It suggests --data if cmd has that flag and it is unset.
+func NoArgs(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	if data := cmd.Flags().Lookup("data"); data != nil && !data.Changed {
+		return Usagef("unexpected argument %q; to specify a dataset, use --data %[1]q", args[0])
+	}
+	return Usagef("unexpected argument %q; %s accepts only flags", args[0], cmd.CommandPath())
+}
+
+// flagSynonyms maps the flags of torchrun and of typical training scripts to their closest equivalents.
+var flagSynonyms = map[string]string{
+	"nproc-per-node": "nproc",
+	"rdzv-endpoint":  "rdzv",
+	"batch-size":     "global-batch",
+	"learning-rate":  "lr",
+	"num-workers":    "workers",
+}
+
+// SuggestFlag adds the flag that the user probably meant to an error about an unknown flag.
+func SuggestFlag(cmd *cobra.Command, err error) error {
+	unknown, ok := errors.AsType[*pflag.NotExistError](err)
+	if !ok {
+		return err
+	}
+	dashed := strings.ReplaceAll(unknown.GetSpecifiedName(), "_", "-")
+	for _, name := range []string{dashed, flagSynonyms[dashed]} {
+		if cmd.Flags().Lookup(name) != nil {
+			return fmt.Errorf("%w; did you mean --%s?", err, name)
+		}
+	}
+	return err
 }

@@ -52,7 +52,7 @@ gpu, nccl, cublas, openblas, turbojpeg, deflate or webp.`,
   shardfeed doctor --gpus
   shardfeed doctor --need gpu,nccl --json
   mpirun -n 2 shardfeed doctor --ranks`,
-		Args: cobra.NoArgs,
+		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.probe != "" {
 				return probe.Answer(os.Stdout, o.probe)

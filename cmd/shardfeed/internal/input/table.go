@@ -3,11 +3,18 @@ package input
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -46,4 +53,21 @@ func RowError(table *shards.Table, path string, row int, err error) error {
 		return fmt.Errorf("%s: row %d (%s): %w", path, row, file, err)
 	}
 	return fmt.Errorf("%s: row %d: %w", path, row, err)
+}
+
+// Splits returns the sorted names of the splits at path, if err reports that one must be chosen.
+func (f *Flags) Splits(path string, err error) []string {
+	if found, ok := errors.AsType[*shards.SplitError](err); ok {
+		return slices.Sorted(maps.Keys(found.Splits))
+	}
+	if f.Split != "" || fault.KindOf(err) != fault.BadOption {
+		return nil
+	}
+	// The error for a DatasetDict saved by Hugging Face datasets is not a SplitError.
+	var dict struct{ Splits []string }
+	text, err := os.ReadFile(filepath.Join(path, "dataset_dict.json"))
+	if err != nil || json.Unmarshal(text, &dict) != nil {
+		return nil
+	}
+	return slices.Sorted(slices.Values(dict.Splits))
 }

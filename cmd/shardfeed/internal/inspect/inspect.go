@@ -5,12 +5,15 @@ package inspect
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -33,7 +36,7 @@ func newInspect() *cobra.Command {
 		Short: "Show the columns and first rows of a dataset",
 		Long: `Show the columns and first rows of a dataset. PATH is a file, directory, glob
 pattern or URL. Formats other than Arrow are decoded first and cached for later
-runs.
+runs. If the dataset has splits, inspect lists them; choose one with --split.
 
 With --digest, inspect prints the SHA-256 of each column's values in row order.
 Numbers are hashed in little-endian byte order, strings and bytes as they are,
@@ -79,6 +82,10 @@ type inspectedColumn struct {
 func (o *inspectOptions) run(ctx context.Context, path string) error {
 	var unread []string
 	table, err := o.input.Open(ctx, path, shards.Options{Columns: o.columns, Nulls: true, Unread: func(file string) { unread = append(unread, file) }})
+	needsRows := o.digest || o.sheet != "" || o.columns != nil
+	if splits := o.input.Splits(path, err); splits != nil && !needsRows {
+		return o.printSplits(splits)
+	}
 	if err != nil {
 		return err
 	}
@@ -113,6 +120,16 @@ func (o *inspectOptions) run(ctx context.Context, path string) error {
 		return err
 	}
 	return printUnread(os.Stdout, unread)
+}
+
+// printSplits lists the splits without opening them, which could download and decode the whole dataset.
+func (o *inspectOptions) printSplits(names []string) error {
+	if o.json {
+		return json.NewEncoder(os.Stdout).Encode(map[string][]string{"splits": names})
+	}
+	_, err := fmt.Printf("%s: %s\n\nAdd --split NAME to show the columns and first rows of a split.\n",
+		cli.Count(len(names), "split"), printable.Text(strings.Join(names, ", ")))
+	return err
 }
 
 // describeColumn returns the type and shape of a column as people see them: text

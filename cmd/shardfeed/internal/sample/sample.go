@@ -80,7 +80,7 @@ reads, compared with the other orders.`,
   shardfeed sample --data data/train --global 128 --where 340:17
   shardfeed sample --data data/train --global 128 --world 4 --when 4711
   shardfeed sample --n 4000000 --shards 1000 --order lanes --lanes 64 --report`,
-		Args: cobra.NoArgs,
+		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			o.cmd = cmd
 			if err := o.prepare(); err != nil {

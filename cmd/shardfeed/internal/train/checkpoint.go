@@ -58,6 +58,9 @@ func dataVersionOf(dir string) int {
 func (o *options) savedOptions() map[string]string {
 	options := maps.Clone(o.values)
 	options["data"] = redact.Path(o.data)
+	if !o.dropLast { // the key is stored only by runs that use the flag
+		delete(options, "drop-last")
+	}
 	if o.dataVersion > 1 {
 		options[dataVersionOption] = strconv.Itoa(o.dataVersion)
 	}

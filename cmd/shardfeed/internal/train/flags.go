@@ -23,6 +23,7 @@ type options struct {
 	order, tail string
 	lanes       int
 	globalBatch int
+	dropLast    bool
 	seed        uint64
 
 	model               string
@@ -83,6 +84,7 @@ func (o *options) dataFlags(f *pflag.FlagSet) {
 	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the last samples of an epoch do not divide evenly among the ranks: "+
 		"pad, drop, or uneven (some ranks get fewer)")
+	f.BoolVar(&o.dropLast, "drop-last", false, "drop the last training batch of each epoch if it is incomplete")
 	cli.OutputVar(f, &o.cache, "cache", "directory for the converted MNIST dataset (default shardfeed in the user's cache directory)")
 }
 

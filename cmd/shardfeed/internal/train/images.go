@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer"
@@ -43,6 +44,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	testCfg.BatchSize = testBatch
 	testCfg.Tail = sampler.Uneven
 	cfg.GlobalBatch, cfg.Seed = o.globalBatch, o.seed
+	cfg.DropLast = o.dropLast
 	cfg.Order = o.order
 	if o.lanes > 0 {
 		cfg.Order = fmt.Sprintf("%s:%d", o.order, o.lanes)
@@ -60,6 +62,11 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	}
 	if train, err = o.openImages(ctx, o.sets.train, cfg); err != nil {
 		return nil, nil, err
+	}
+	if o.dropLast && train.Steps() == 0 {
+		err = fmt.Errorf("--drop-last would drop all %d training samples, which do not fill one batch of %d; "+
+			"reduce --global-batch, or omit --drop-last", train.Len(), o.globalBatch)
+		return nil, nil, errors.Join(err, train.Close())
 	}
 	if test, err = o.openImages(ctx, o.sets.test, testCfg); err != nil {
 		return nil, nil, errors.Join(err, train.Close())
@@ -83,7 +90,7 @@ func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Con
 			i.mu.Unlock()
 			err = i.explain(ctx, bad)
 		}
-		cli.Say("skipping %v", err)
+		cli.Say("skipping %s", cli.WithFlags(o.cmd, err.Error()))
 	}
 	cfg.Images = set.decoding
 	if !i.upright && cfg.Images.Width > 0 {
@@ -143,12 +150,14 @@ func renumber[T uint8 | int32 | int64](labels []T, numbers []int) error {
 	return nil
 }
 
-// explain adds the row of the image to an error, and what to do if the images have several
-// sizes.
+// explain adds the row of the image to an error, and the flag that helps.
 func (i *images) explain(ctx context.Context, bad *batch.SampleError) error {
 	err, row := bad.Err, bad.Sample
 	if i.selected != nil {
 		row = i.selected[row]
+	}
+	if i.skipBad == 0 {
+		err = suggestSkipBad(err)
 	}
 	if want := i.decoding; want.Crop == "none" {
 		size, sizeErr := imageSizeAt(ctx, i.Table(), row, i.upright)
@@ -187,6 +196,15 @@ func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, 
 		return tooManyBad(o.input.SkipBad, fmt.Errorf("%d samples could not be read in total, counting all training processes", n))
 	}
 	return nil
+}
+
+// suggestSkipBad adds advice to the error of an unreadable image, unless the failure is temporary
+// or the error already names an option.
+func suggestSkipBad(err error) error {
+	if fault.IsPassing(err) || fault.KindOf(err) == fault.BadOption {
+		return err
+	}
+	return fmt.Errorf("%w; use --skip-bad N to skip up to N unreadable images", err)
 }
 
 func tooManyBad(limit int, err error) error {

@@ -67,8 +67,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	if err != nil {
 		return err
 	}
-	order := train.Sampler()
-	updates := begin.TotalUpdates(order, o.epochs, o.accumulate)
+	updates := begin.TotalUpdates(train.Sampler(), o.epochs, o.accumulate)
 	samples := samplesLog{dir: o.samplesLog, rank: world.Rank}
 	defer cli.Closing(&err, samples.Close)
 	if world.Rank == 0 && o.samplesLog != "" {
@@ -104,10 +103,10 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		Stop:       p.stop,
 		Log:        logger(world),
 		OnStep: func(s loop.Step) error {
-			if s.Index == order.Steps()/2 {
+			if s.Index == train.Steps()/2 {
 				o.failpoint("mid-epoch")
 			}
-			if s.Index == order.Steps()-1 {
+			if s.Index == train.Steps()-1 {
 				o.failpoint("checkpoint")
 			}
 			if s.Updated {
@@ -118,7 +117,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 			if err := samples.write(s.Step); err != nil {
 				return err
 			}
-			if s.Index == order.Steps()-1 {
+			if s.Index == train.Steps()-1 {
 				return verified.wait()
 			}
 			return nil

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
@@ -66,7 +67,8 @@ func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []data
 		return train, nil, nil
 	}
 	err = o.openUnsplit(ctx)
-	if err == nil {
+	// An unreadable column matters only if train needs it, which describe checks.
+	if err == nil || chosen == "" && strings.Contains(err.Error(), "Options.Columns") {
 		return train, nil, nil
 	}
 	found, ok := errors.AsType[*shards.SplitError](err)
@@ -217,6 +219,10 @@ type imageSet struct {
 func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err error) {
 	path := data.path
 	table, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: quiet})
+	if err != nil && strings.Contains(err.Error(), "has no column") {
+		return s, fmt.Errorf(`%w; train requires columns named "image" and "label": `+
+			"save each split with these names, or use an image directory with one subdirectory per class", err)
+	}
 	if err != nil {
 		return s, err
 	}
@@ -240,7 +246,7 @@ func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err
 			if size, err = imageSizeAt(ctx, table, row, o.dataVersion > 1); err == nil {
 				break
 			}
-			err = input.RowError(table, path, row, err)
+			err = input.RowError(table, path, row, suggestSkipBad(err))
 		}
 	}
 	s.shape, s.decoding = []int{3, size.Y, size.X}, pipeline.Images{Height: size.Y, Width: size.X, Crop: crop, Planar: true}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/device"
+	"github.com/shardfeed/shardfeed/internal/base/printable"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
@@ -32,6 +33,8 @@ type summary struct {
 	Device    string   `json:"device"`             // of rank 0
 	Why       string   `json:"device_reason"`
 	BLAS      string   `json:"blas"`
+
+	classes []string // names by label; nil if the dataset has none
 }
 
 // summary sums up the results of all ranks.
@@ -55,6 +58,7 @@ func (o *options) summary(ctx context.Context, r loop.Result, b device.Backend) 
 		World: b.Group.Size(), Epochs: r.Epochs, Steps: r.Updates, Skipped: r.DDP.Skipped,
 		Rate: totals[0] / totals[1], Wait: totals[2], Overlap: totals[3], Overflows: int(totals[4]),
 		Seconds: time.Since(o.began).Seconds(), Device: b.Name, Why: b.Why, BLAS: b.BLAS,
+		classes: o.sets.train.classes,
 	}
 	for class := range o.classes {
 		accuracy := math.NaN() // unknown without test rows
@@ -79,7 +83,11 @@ func (s summary) String() string {
 	}
 	text := fmt.Sprintf("test accuracy  %.2f %% of %s", 100*s.Accuracy, cli.Count(s.Samples, "image"))
 	if worst >= 0 {
-		text += fmt.Sprintf(" (lowest: class %d, %.2f %%)", worst, 100*s.PerClass[worst])
+		name := fmt.Sprint(worst)
+		if worst < len(s.classes) {
+			name = cli.Truncate(printable.Text(s.classes[worst]), cli.ScreenWidth-len(text)-len(" (lowest: class , 100.00 %)"))
+		}
+		text += fmt.Sprintf(" (lowest: class %s, %.2f %%)", name, 100*s.PerClass[worst])
 	}
 	text += fmt.Sprintf("\ntest loss      %.4f\n", s.Loss)
 	text += fmt.Sprintf("training       %s, %s, %s on %s, %.1f s\n", cli.Count(s.Epochs, "epoch"), cli.Count(s.Steps, "step"), cli.Count(s.World, "rank"), s.Device, s.Seconds)

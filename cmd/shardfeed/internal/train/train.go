@@ -64,7 +64,15 @@ over the environment, and the environment over the file.`,
   shardfeed train --checkpoint runs/a --checkpoint-every 100 --steps 250
   shardfeed train --checkpoint runs/a --checkpoint-every 100 --resume
   shardfeed train --data shards --classes 100`,
-		Args: cobra.NoArgs,
+		Annotations: map[string]string{ // see cli.WithFlags
+			"Images.Height":  "--image-size",
+			"Images.Width":   "--image-size",
+			"Run.Data":       "the training data",
+			"Run.Test":       "the test data",
+			"Run.MaxUpdates": "--steps",
+			"Run.SaveEvery":  "--checkpoint-every",
+		},
+		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return o.run(cmd.Context(), cmd.Flags())
 		},
@@ -261,7 +269,8 @@ func (o *options) runComparison(ctx context.Context) error {
 		return err
 	}
 	order := train.Sampler()
-	if err := errors.Join(train.Close(), test.Close()); err != nil {
+	begin, err := loop.FindStartOf("", train)
+	if err := errors.Join(err, train.Close(), test.Close()); err != nil {
 		return err
 	}
 	for _, e := range o.entries {
@@ -276,7 +285,7 @@ func (o *options) runComparison(ctx context.Context) error {
 			return fmt.Errorf("--compare entry %v: %w", e, err)
 		}
 	}
-	steps := loop.Start{}.TotalUpdates(order, o.epochs, o.accumulate)
+	steps := begin.TotalUpdates(order, o.epochs, o.accumulate)
 	if o.steps > 0 {
 		steps = min(steps, o.steps)
 	}
