@@ -19,7 +19,8 @@ import (
 // format), and columns without a field. A field may be:
 //
 //   - a number or a bool. The value must be exactly representable, except that a float64 is rounded to a
-//     float32. An integer with a tag such as `parquet:"price,decimal(2:18)"` receives the unscaled value
+//     float32, and that a float field rounds any number from JSON or CSV, as strconv.ParseFloat does.
+//     An integer with a tag such as `parquet:"price,decimal(2:18)"` receives the unscaled value
 //     of a decimal, up to 15 digits.
 //   - a string or a []byte, for text. If a CSV column contains only numbers or null markers such as NA,
 //     set its type to "string" in shards.Options.Types.

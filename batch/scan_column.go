@@ -22,6 +22,7 @@ type columnScanner struct {
 	columnKind    string           // logical type from Batch.Kinds, such as "string" or "json"; "" if unknown
 	hasFillOption bool             // Options.Fill or FillText has a replacement for the column's nulls
 	encodings     traits.Encodings // which values were decimals or binary in the file
+	fileFormats   traits.Format    // all formats that the column came from
 	numbers       numberFormat     // converts the column's numbers to Go numbers, times or decimals
 
 	passesEmptyCell bool // a null is passed to the field's Unmarshal method as an empty CSV cell
@@ -37,10 +38,11 @@ func (f *finder) leafScanner(m member, column string) (*scanner, error) {
 	encodings := b.Traits.Encodings[column].WithFormat(traits.Unknown) // without the format
 	s := &scanner{member: m, finder: f, format: f.formatOf(column)}
 	s.columnScanner = columnScanner{
-		position:   b.Layout.index(column),
-		values:     b.Column(column),
-		columnKind: b.Kinds[column],
-		encodings:  encodings,
+		position:    b.Layout.index(column),
+		values:      b.Column(column),
+		columnKind:  b.Kinds[column],
+		encodings:   encodings,
+		fileFormats: b.Traits.FormatOf(column),
 	}
 	s.numbers = numberFormat{
 		typ:      s.values.Type,

@@ -20,6 +20,7 @@ type numberFormat struct {
 	unit     time.Duration   // the unit of a time or duration column, otherwise 0
 	scale    int             // number of decimal places, if the field is tagged decimal
 	encoding traits.Encoding // "" for ordinary numbers; traits.Decimal if all files stored them as decimals
+	wasText  bool            // whether the current row was parsed from JSON or CSV
 }
 
 // isPlainFor reports whether type t receives the numbers unchanged, without a time or decimal conversion.
@@ -41,6 +42,9 @@ func (f *numberFormat) isPlainFor(t reflect.Type) bool {
 func (f *numberFormat) set(dst reflect.Value, data []byte) error {
 	for dst.Kind() == reflect.Pointer {
 		dst = pointToNew(dst)
+	}
+	if f.wasText && dst.CanFloat() && setRounded(dst, f.typ, data) {
+		return nil
 	}
 	if f.isPlainFor(dst.Type()) {
 		return setNumber(dst, f.typ, data)
@@ -158,6 +162,33 @@ func setNumber(dst reflect.Value, t Type, data []byte) error {
 		return setFloat(dst, float64(*(*float32)(value)))
 	}
 	return setFloat(dst, *(*float64)(value))
+}
+
+// setRounded stores a value of type t in a float, rounded as strconv.ParseFloat rounds the value's text.
+// It reports false for the values that setNumber must handle: those that are out of range or need no rounding.
+func setRounded(dst reflect.Value, t Type, data []byte) bool {
+	switch value := unsafe.Pointer(&data[0]); {
+	case t == Int64:
+		setRoundedInteger(dst, *(*int64)(value))
+	case t == Uint64:
+		setRoundedInteger(dst, *(*uint64)(value))
+	case t == Float64 && dst.Kind() == reflect.Float32:
+		x, ok := traits.TextFloat32(*(*float64)(value))
+		dst.SetFloat(float64(x))
+		return ok
+	default:
+		return false
+	}
+	return true
+}
+
+// setRoundedInteger sets a float to the value that is nearest to n.
+func setRoundedInteger[T int64 | uint64](dst reflect.Value, n T) {
+	if dst.Kind() == reflect.Float32 {
+		dst.SetFloat(float64(float32(n))) // converting to float64 first would round twice
+	} else {
+		dst.SetFloat(float64(n))
+	}
 }
 
 // setInteger stores n in a number or a bool. It fails if dst cannot represent n exactly.

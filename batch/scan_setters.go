@@ -49,7 +49,12 @@ func (s *scanner) bytesSetter() setter {
 		return s.setFromNumbers // reads the byte string as a list of numbers
 	}
 	if isPlainNumber(item) && depth == 0 {
-		return nil // text is never parsed as a number
+		// A CSV column is read as text if no numeric type represents all its values exactly, as with 1e20 written in full.
+		isPlainFloat := numberTypes[t.Kind()] > Uint64 && !isSQLScanner(t)
+		if isPlainFloat && s.fileFormats == traits.CSV {
+			return s.setFromFloatText
+		}
+		return nil // other text is never parsed as a number
 	}
 	if acceptsText(t) {
 		return s.setFromText
@@ -113,8 +118,31 @@ func (s *scanner) setFromText(dst reflect.Value, row int) error {
 	return setTextOrNull(dst, string(s.rowOf(row).Data))
 }
 
+// setFromFloatText is the setter that parses a row's text as a float.
+func (s *scanner) setFromFloatText(dst reflect.Value, row int) error {
+	for dst.Kind() == reflect.Pointer {
+		dst = pointToNew(dst)
+	}
+	return parseNumber(dst, string(s.rowOf(row).Data))
+}
+
+// isFromTextFile reports whether a row is known to come from a JSON or CSV file.
+func (s *scanner) isFromTextFile(row int) bool {
+	if s.fileFormats.IsText() {
+		return true
+	}
+	b := s.finder.batch
+	if len(b.Sources) != s.values.Rows {
+		return false
+	}
+	source, formats := b.Sources[row], b.Traits.SourceFormats
+	isKnownSource := source >= 0 && source < len(formats)
+	return isKnownSource && formats[source].IsText()
+}
+
 // setFromNumbers is the setter that copies a row's number or list of numbers.
 func (s *scanner) setFromNumbers(dst reflect.Value, row int) error {
+	s.numbers.wasText = s.isFromTextFile(row)
 	if len(s.values.Shape) == 0 {
 		return s.numbers.set(dst, s.rowOf(row).Data)
 	}

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -101,6 +102,11 @@ func (m *columnMatcher) mergeColumn(t *table, i int, want shards.Column) error {
 	}
 	common, ok := r.reconcileColumn(t, c, commonIndex)
 	if !ok {
+		if advice := cmp.Or(r.floatAdvice(t, c, want), r.floatAdvice(m.reference, want, c)); advice != "" {
+			err := fault.Option("Options.Types", fmt.Errorf(columnsDiffer+"%s",
+				t.number, t.name, describeColumn(c), m.reference.number, m.reference.name, describeColumn(want), advice))
+			return columnMismatch{error: err, column: c.Name}
+		}
 		return m.mismatchWithReference(c.Name, t, describeColumn(c), describeColumn(want))
 	}
 	r.Columns[commonIndex] = common
@@ -156,6 +162,8 @@ func (m *columnMatcher) mismatchWithReference(column string, t *table, got, want
 	return columnMismatch{error: m.errorComparing(t, got, m.reference, want), column: column}
 }
 
+const columnsDiffer = "pipeline: the columns of the sources differ: source %d (%s) has %s, but source %d (%s) has %s; "
+
 // errorComparing returns an error that says "a has aHas, but b has bHas".
 func (m *columnMatcher) errorComparing(a *table, aHas string, b *table, bHas string) error {
 	advice := "select matching columns with Options.Columns, or convert one of the sources"
@@ -164,8 +172,7 @@ func (m *columnMatcher) errorComparing(a *table, aHas string, b *table, bHas str
 	} else if hasColumn(m.reference.effectiveColumns(), inputIDs) { // tokenized data, which the user may pack later
 		advice += "; if you intend to pack the sources, pack each one before combining them"
 	}
-	return fault.Optionf("pipeline: the columns of the sources differ: source %d (%s) has %s, but source %d (%s) has %s; "+advice,
-		a.number, a.name, aHas, b.number, b.name, bHas)
+	return fault.Optionf(columnsDiffer+advice, a.number, a.name, aHas, b.number, b.name, bHas)
 }
 
 // bothSetAndDifferent reports whether two lists, such as class names or field paths, are both non-nil and differ.

@@ -16,6 +16,10 @@ import (
 
 // Files opens the files at path as a set. The caller must close that set, or the last one that it derives from it.
 func Files(path string, opts shards.Options, use Use) (*Set, error) {
+	return openForFloats(opts, use, func(opts shards.Options) (*Set, error) { return openFileSet(path, opts, use) })
+}
+
+func openFileSet(path string, opts shards.Options, use Use) (*Set, error) {
 	// Options.Lists names the columns to read as variable-length lists, even if their rows are equally long.
 	if use == Copied || use == Bucketed {
 		opts.Lists = withPadded(opts)

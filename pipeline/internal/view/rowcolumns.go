@@ -21,6 +21,7 @@ func (r *Reader) describeRows() error {
 	if err := r.matchUnpackedColumns(); err != nil {
 		return err
 	}
+	r.warnOfUnconvertedFloats()
 	if err := r.checkSameBucketing(); err != nil {
 		return err
 	}

@@ -27,6 +27,16 @@ func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 	if use == Direct {
 		use = Copied // a stream cannot build the final batches itself, so a Reader copies its rows
 	}
+	if cfg.Transform != nil { // a transform chooses its own types
+		return openStreamSet(cfg, length, use)
+	}
+	return openForFloats(cfg.Options, use, func(opts shards.Options) (*Set, error) {
+		cfg.Options = opts
+		return openStreamSet(cfg, length, use)
+	})
+}
+
+func openStreamSet(cfg stream.Config, length int, use Use) (*Set, error) {
 	t := newFileTable(cfg.Path, cfg.Options, use)
 	cfg.Options = streamFileOptions(cfg, use)
 	var err error

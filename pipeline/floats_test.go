@@ -1,0 +1,181 @@
+package pipeline_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// floatFields has a float in each kind of field. CSV files contain only X.
+type floatFields[F any] struct {
+	X       F
+	Pointer *F
+	Slice   []F
+	Array   [2]F
+	Nested  struct{ X F }
+	Structs []struct{ X F }
+}
+
+func floatFieldsJSON(number string) string {
+	return strings.ReplaceAll(`{"X":#,"Pointer":#,"Slice":[#,1],"Array":[2,#],"Nested":{"X":#},"Structs":[{"X":#}]}`, "#", number)
+}
+
+// floatSource writes one row for each number. kind is "jsonl" or "csv", with the prefix "stream." for a Stream.
+func floatSource(t *testing.T, kind, typ string, numbers ...string) pipeline.Dataset {
+	text, columns := "X\n"+strings.Join(numbers, "\n")+"\n", []string{"X"}
+	if strings.HasSuffix(kind, "jsonl") {
+		text, columns = "", []string{"X", "Pointer", "Slice", "Array"} // nested columns need no types
+		for _, number := range numbers {
+			text += floatFieldsJSON(number) + "\n"
+		}
+	}
+	path := filepath.Join(t.TempDir(), "rows."+kind)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	opts := shards.Options{Types: map[string]string{}}
+	for _, column := range columns {
+		if typ != "" {
+			opts.Types[column] = typ
+		}
+	}
+	if strings.HasPrefix(kind, "stream.") {
+		return pipeline.Stream(path, pipeline.Streaming{Options: opts, Length: len(numbers)})
+	}
+	return pipeline.Files(path, opts)
+}
+
+// scanFloats returns the rows of an epoch, the type of column X, and the warnings about options without an effect.
+func scanFloats[T any](t *testing.T, d pipeline.Dataset) (all []T, typ batch.Type, warnings []string, _ error) {
+	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	cfg := pipeline.Config{BatchSize: 2, Order: "sequential"}
+	cfg.Warn = func(message string) {
+		if strings.Contains(message, "no effect") {
+			warnings = append(warnings, message)
+		}
+	}
+	p, err := d.Open(t.Context(), cfg)
+	if err != nil {
+		return nil, 0, nil, err
+	}
+	defer p.Close()
+	for b, err := range p.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			return nil, 0, nil, err
+		}
+		rows, err := batch.Scan[T](b)
+		if err != nil {
+			return nil, 0, nil, err
+		}
+		all, typ = append(all, rows...), b.Column("X").Type
+	}
+	return all, typ, warnings, nil
+}
+
+// checkFloats compares the rows of d, in any order, with those that encoding/json decodes. It returns the type of X.
+func checkFloats[F any](t *testing.T, kind string, d pipeline.Dataset, numbers []string) batch.Type {
+	if strings.HasSuffix(kind, "csv") {
+		return checkFloatRows[struct{ X *F }](t, d, numbers)
+	}
+	return checkFloatRows[floatFields[F]](t, d, numbers)
+}
+
+func checkFloatRows[T any](t *testing.T, d pipeline.Dataset, numbers []string) batch.Type {
+	got, typ, warnings, err := scanFloats[T](t, d)
+	if err != nil || warnings != nil {
+		t.Fatalf("got error %v and warnings %q", err, warnings)
+	}
+	for _, number := range numbers {
+		var want T
+		if err := json.Unmarshal([]byte(floatFieldsJSON(number)), &want); err != nil {
+			t.Fatal(err)
+		}
+		if !slices.ContainsFunc(got, func(row T) bool { return reflect.DeepEqual(row, want) }) {
+			t.Errorf("the row for %s is missing from %+v", number, got)
+		}
+	}
+	return typ
+}
+
+var floatSourceKinds = []string{"jsonl", "csv", "stream.jsonl", "stream.csv"}
+
+func TestScanRoundsTextFloats(t *testing.T) {
+	for name, numbers := range map[string][]string{
+		"whole":           {"512", "-123456790"},
+		"int64":           {strconv.FormatInt(1<<60+1<<36+1, 10), "9223372036854775807"},
+		"uint64":          {strconv.FormatUint(1<<63+1<<39+1, 10), "1"},
+		"beyond 64 bits":  {strconv.FormatFloat(math.MaxFloat32, 'f', -1, 32), "100000000000000000000"},
+		"with a fraction": {"0.5", "1234567890123456800"},
+		"rounded twice":   {"7.038531e-26", "16777217"},
+		"limits":          {"3.4028235e+38", "1e-45"},
+	} {
+		for _, kind := range floatSourceKinds {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				d := floatSource(t, kind, "", numbers...)
+				checkFloats[float32](t, kind, d, numbers)
+				checkFloats[float64](t, kind, d, numbers)
+			})
+		}
+	}
+}
+
+func TestTypesCombinesTextFloats(t *testing.T) {
+	numbers := []string{"1", "123456790", "0.1", "7.038531e-26"}
+	for _, kind := range floatSourceKinds {
+		for _, typ := range []string{"float32", "float64"} {
+			t.Run(kind+"/"+typ, func(t *testing.T) {
+				whole, fractions := floatSource(t, kind, typ, numbers[:2]...), floatSource(t, kind, typ, numbers[2:]...)
+				sets := []pipeline.Dataset{pipeline.Mix([]pipeline.Dataset{fractions, whole}, []float64{1, 1}, 16)}
+				if !strings.HasPrefix(kind, "stream.") {
+					sets = append(sets, pipeline.Concat(whole, whole, fractions))
+				}
+				for _, d := range sets {
+					if got := checkFloats[float32](t, kind, d, numbers); got.String() != typ {
+						t.Errorf("the column has type %v, want %s", got, typ)
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestTextFloatsKeepACommonType(t *testing.T) {
+	whole := floatSource(t, "jsonl", "float64", "1", "2")
+	_, typ, warnings, err := scanFloats[struct{ X int }](t, pipeline.Concat(whole, whole))
+	if typ != batch.Int64 || warnings == nil {
+		t.Errorf("got type %v, warnings %q and error %v; want int64 and a warning", typ, warnings, err)
+	}
+}
+
+func TestErrorsOfTextFloats(t *testing.T) {
+	// NumPy files count as Arrow: their integers are typed.
+	npy := filepath.Join(t.TempDir(), "X.npy")
+	header := fmt.Sprintf("\x93NUMPY\x01\x00\x76\x00%-117s\n", "{'descr': '<i8', 'fortran_order': False, 'shape': (1,), }")
+	if err := os.WriteFile(npy, []byte(header+"\x01\x00\x00\x01\x00\x00\x00\x00"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	typed := pipeline.Files(npy, shards.Options{Types: map[string]string{"X": "float64"}})
+	for want, d := range map[string]pipeline.Dataset{
+		`to "float64" in Options.Types`:  pipeline.Concat(floatSource(t, "jsonl", "", "1"), floatSource(t, "jsonl", "", "0.5")),
+		"out of range for float32":       pipeline.Concat(floatSource(t, "csv", "float32", "1"), floatSource(t, "csv", "float32", "1e39")),
+		"1e+39 cannot be represented":    floatSource(t, "jsonl", "", "1e39"),
+		`"many": invalid syntax`:         floatSource(t, "csv", "", "1", "many"),
+		"16777217 cannot be represented": pipeline.Concat(floatSource(t, "csv", "", "123456790"), typed),
+		"convert one of the sources":     pipeline.Concat(floatSource(t, "csv", "float64", "0.5"), typed),
+	} {
+		if _, _, _, err := scanFloats[struct{ X float32 }](t, d); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got error %v, want %q", err, want)
+		}
+	}
+}
