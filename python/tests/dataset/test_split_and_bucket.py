@@ -204,7 +204,8 @@ def peaks_of_children():
 
 
 def test_memory_of_a_selection(tmp_path):
-    rows = 4_000_000
+    # The peak of a reader process varies by tens of megabytes, so the selection must be much larger than that.
+    rows = 16_000_000
     shardfeed.write(tmp_path / "d", {"x": np.zeros(rows, "uint8")})
     data, mask, peaks = Dataset(tmp_path / "d"), np.arange(rows) % 100 > 0, []
     tracemalloc.start()
