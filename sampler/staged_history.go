@@ -3,6 +3,7 @@ package sampler
 import (
 	"crypto/sha256"
 	"fmt"
+	"math"
 )
 
 // A stage is a validated [Stage]: a mixture, and the period in which it applies.
@@ -17,8 +18,8 @@ type stage struct {
 	alone              bool     // the only source was read directly, without a mixture; possible only in the first stage
 }
 
-// maxTime limits times, so that arithmetic on them cannot overflow an int.
-const maxTime = 1 << 61
+// maxTime limits times, so that arithmetic on them cannot overflow an int. It is 2^61 on 64-bit systems.
+const maxTime = math.MaxInt/4 + 1
 
 // newHistory validates the stages of a run and converts them. current is the mixture of the last one.
 func newHistory(stages []Stage, current *mixture) (history []stage, err error) {

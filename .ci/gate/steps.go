@@ -157,6 +157,7 @@ func (p *plan) lintGo() {
 	// The tag changes only these packages.
 	p.addBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source/...", inputs: compiled})
 	p.addBuilt(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", compiled))
+	p.addBuilt(step{name: "core-32-bit", command: "GOARCH=386 CGO_ENABLED=0 go build ./sampler ./batch ./loader ./pinned", inputs: compiled})
 	// It has no record, since the database grows.
 	p.addBuilt(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
 }
