@@ -29,9 +29,10 @@ func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, repor
 // The function others yields the candidates to replace a bad sample, and the first readable one is used, so a
 // resumed run reads the same data. For a sampler.Distributed d, pass d.Allowed().After.
 //
-// read must identify a bad sample by returning a *[SampleError]. report is called once for each
-// bad sample, never concurrently. If report returns an error, the read fails with that error; use this
-// to limit the number of replacements.
+// read must identify a bad sample by returning a *[SampleError]. It should combine the errors of all bad samples
+// with [errors.Join], or each of them costs another read. report is called once for each bad sample, never
+// concurrently. If report returns an error, the read fails with that error; use this to limit the number of
+// replacements.
 //
 // After a failure, read is called again with the repaired step. [Collate] and images.Decoder then reuse the
 // samples that they have already loaded or decoded, if the failure was their own.
@@ -70,6 +71,12 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 					"batch: %w; SampleError.Sample must be one of Step.Samples", bad.Sample, err)
 			}
 			found := []*SampleError{bad}
+			for _, joined := range partial.Split[SampleError](err)[1:] {
+				// Any other kind of failure is left to the next attempt.
+				if other := badSampleIn(ctx, joined, n); other != nil && slices.Contains(step.Samples, other.Sample) {
+					found = append(found, other)
+				}
+			}
 			// A wrapper around read may have nested the original SampleError in its own.
 			for nested := bad; nested != nil; nested, _ = errors.AsType[*SampleError](nested.Err) {
 				attempt := partial.Take[SampleError](nested)

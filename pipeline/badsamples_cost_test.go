@@ -3,6 +3,7 @@ package pipeline_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"image"
 	"image/jpeg"
@@ -10,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -137,4 +139,108 @@ func firstEpochCPU(b *testing.B, dir string, cfg pipeline.Config) time.Duration 
 		}
 	}
 	return pace.CPUTime() - before
+}
+
+// rejections returns a SampleError for each sample that is bad.
+func rejections(samples []int, isBad func(int) bool) (errs []error) {
+	for _, sample := range samples {
+		if isBad(sample) {
+			errs = append(errs, &batch.SampleError{Sample: sample, Err: errDamagedRow})
+		}
+	}
+	return errs
+}
+
+// validatedRows is a dataset of 40 numbers, whose Read first validates the samples.
+type validatedRows func(samples []int) error
+
+func (validatedRows) Len() int { return 40 }
+
+func (validate validatedRows) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	if err := validate(step.Samples); err != nil {
+		return nil, err
+	}
+	return batch.From(step, batch.Values("n", step.Samples))
+}
+
+// Joined errors give the same batch as one error at a time, with fewer failed calls.
+func TestJoinedSampleErrorsAreHandledInOneAttempt(t *testing.T) {
+	isBad := func(sample int) bool { return sample%5 == 2 }
+	valid := pipeline.Own("valid", validatedRows(func([]int) error { return nil }))
+	path := filepath.Join(t.TempDir(), "rows.csv")
+	if err := os.WriteFile(path, []byte("n\n"+strings.Repeat("1\n", 400)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, setUp := range map[string]func(validatedRows, *pipeline.Config) pipeline.Dataset{
+		"Read": func(rows validatedRows, _ *pipeline.Config) pipeline.Dataset { return pipeline.Own("rows", rows) },
+		"renumbered Read": func(rows validatedRows, cfg *pipeline.Config) pipeline.Dataset {
+			cfg.DropBad = true
+			return pipeline.Concat(valid, pipeline.Own("rows", rows))
+		},
+		"Transform": func(validate validatedRows, cfg *pipeline.Config) pipeline.Dataset {
+			cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) { return b, validate(b.Samples) }
+			return valid
+		},
+		"Stream": func(validate validatedRows, _ *pipeline.Config) pipeline.Dataset {
+			transform := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+				return []batch.Column{batch.Values("n", rows.Samples)}, validate(rows.Samples)
+			}
+			return pipeline.Stream(path, pipeline.Streaming{Transform: transform, Length: 80})
+		},
+	} {
+		load := func(errorsPerCall int) (result string, failedCalls int64) {
+			var failures atomic.Int64
+			cfg := pipeline.Config{BatchSize: 80, Order: "sequential"}
+			cfg.SkipBad, cfg.Skipped = 1000, func(error) {}
+			p, err := setUp(func(samples []int) error {
+				errs := rejections(samples, isBad)
+				if errs == nil {
+					return nil
+				}
+				failures.Add(1)
+				return fmt.Errorf("validation: %w", errors.Join(errs[:min(len(errs), errorsPerCall)]...))
+			}, &cfg).Open(t.Context(), cfg)
+			if err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			defer p.Close()
+			for b, err := range p.Epoch(t.Context(), 0, 0) {
+				if err != nil {
+					t.Fatalf("%s: %v", name, err)
+				}
+				result += fmt.Sprint(batch.Append([]int{}, b.Column("n")), len(b.Dropped))
+			}
+			return result, failures.Load()
+		}
+		want, slowCalls := load(1)
+		if got, failedCalls := load(1000); got != want || failedCalls >= slowCalls/2 {
+			t.Errorf("%s: got %s after %d failed calls, want %s after fewer than %d", name, got, failedCalls, want, slowCalls/2)
+		}
+	}
+}
+
+// BenchmarkRejectingTransform reports the CPU time of a first epoch in which a Transform rejects 5% of the images,
+// relative to one in which it rejects none.
+func BenchmarkRejectingTransform(b *testing.B) {
+	const n = 4096
+	dir := jpegFolder(b, n, 64, 64, nil)
+	for _, drop := range []bool{false, true} {
+		b.Run(fmt.Sprintf("DropBad=%t", drop), func(b *testing.B) {
+			cfg := pipeline.Config{BatchSize: 256, DropBad: drop, Images: pipeline.Images{Height: 64, Width: 64}}
+			cfg.SkipBad, cfg.Cache = n, b.TempDir()
+			epochCPU := func(bad []int) time.Duration {
+				isBad := func(sample int) bool { return slices.Contains(bad, sample) }
+				cfg.Transform = func(_ context.Context, images *batch.Batch) (*batch.Batch, error) {
+					return images, errors.Join(rejections(images.Samples, isBad)...)
+				}
+				return firstEpochCPU(b, dir, cfg)
+			}
+			var clean, rejecting time.Duration
+			for b.Loop() {
+				clean += epochCPU(nil)
+				rejecting += epochCPU(rand.New(rand.NewPCG(1, 2)).Perm(n)[:n/20])
+			}
+			b.ReportMetric(float64(rejecting)/float64(clean), "rejecting/clean")
+		})
+	}
 }

@@ -121,7 +121,7 @@ type Config struct {
 	Images Images
 	// Transform modifies each batch before the training loop receives it. It is called concurrently. It returns
 	// b or a new batch, and must not release either. To mark a sample as bad, it returns a *batch.SampleError
-	// with a number from b.Samples.
+	// with a number from b.Samples. The batch is then loaded again, so report all its bad samples at once, with errors.Join.
 	//
 	// Transform may drop, repeat and reorder rows. The result keeps the position of b, and the sources and nulls
 	// of its samples. Padding rows must stay at the end; otherwise they are treated as data, with a warning. A

@@ -17,6 +17,7 @@ type Data interface {
 	// Read returns a batch with the samples of the step, such as one from batch.From. Several
 	// goroutines call it at once. The pipeline sets the batch's position and padding, and releases
 	// it. To mark a sample as bad, Read returns a *batch.SampleError with a number from step.Samples.
+	// The step is then read again, so report all its bad samples at once, with errors.Join.
 	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 }
 

@@ -23,7 +23,8 @@ type Streaming struct {
 
 	// Transform, if not nil, converts input rows to any number of output rows, for example to tokenize text. It
 	// must return the same columns each time, or nil to drop all the rows. Create the columns with batch.Values
-	// and batch.Ragged. Transform is called concurrently.
+	// and batch.Ragged. Transform is called concurrently. To mark rows as bad, it returns a *batch.SampleError
+	// for each of them, combined with errors.Join.
 	//
 	// Transform must be deterministic, so use [Rows.Rand] for random numbers. Open calls it on a few rows to
 	// determine the columns. To support Config.Origins, it should call [Rows.SetInputs].

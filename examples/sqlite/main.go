@@ -9,6 +9,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -32,6 +33,7 @@ func (r reviews) Len() int { return r.rows }
 func (r reviews) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	n := len(step.Samples)
 	texts, liked, tokens := make([]string, n), make([]bool, n), make([][]int, n)
+	var bad []error
 	for i, id := range step.Samples {
 		var list []byte
 		row := r.db.QueryRowContext(ctx, "SELECT text, liked, tokens FROM reviews WHERE id = ?", id)
@@ -39,8 +41,11 @@ func (r reviews) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 			return nil, err
 		}
 		if err := json.Unmarshal(list, &tokens[i]); err != nil {
-			return nil, &batch.SampleError{Sample: id, Err: err}
+			bad = append(bad, &batch.SampleError{Sample: id, Err: err})
 		}
+	}
+	if bad != nil {
+		return nil, errors.Join(bad...)
 	}
 	return batch.From(step, batch.Strings("text", texts), batch.Values("liked", liked), batch.Ragged("tokens", tokens))
 }

@@ -8,6 +8,7 @@
 package partial
 
 import (
+	"errors"
 	"runtime"
 	"slices"
 	"sync"
@@ -62,7 +63,14 @@ func Take[E any](err error) Attempt {
 
 // Map returns convert(err). If err has an Attempt for the samples inner, Map converts the other failures too,
 // and attaches them to the result as an Attempt for the samples outer.
+// If err joins several bad samples, Map converts each part, and joins the results.
 func Map[E any](err error, inner, outer []int, convert func(error) error) error {
+	if parts := Split[E](err); len(parts) > 1 {
+		for i, part := range parts {
+			parts[i] = Map[E](part, inner, outer, convert)
+		}
+		return errors.Join(parts...)
+	}
 	a := Take[E](err)
 	if !a.Describes(inner) {
 		a.Others = nil
@@ -72,6 +80,35 @@ func Map[E any](err error, inner, outer []int, convert func(error) error) error 
 	}
 	a.Samples = outer
 	return Attach[E](convert(err), a)
+}
+
+// Split undoes errors.Join, so that each returned error contains at most one *E. It keeps any other joined errors.
+// An error with fewer than two *E is returned whole, and nil has no parts.
+func Split[E any](err error) []error {
+	parts, _ := split[E](err)
+	return parts
+}
+
+// split implements Split, and also counts the errors of type *E.
+func split[E any](err error) (parts []error, count int) {
+	switch e := any(err).(type) {
+	case nil:
+		return nil, 0
+	case *E: // any errors nested in it are causes, which may use another numbering
+		count = 1
+	case interface{ Unwrap() error }:
+		parts, count = split[E](e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, inner := range e.Unwrap() {
+			innerParts, innerCount := split[E](inner)
+			parts = append(parts, innerParts...)
+			count += innerCount
+		}
+	}
+	if count < 2 {
+		return []error{err}, count
+	}
+	return parts, count
 }
 
 // Store holds the good samples of steps between two attempts. The zero Store is empty, and safe for concurrent use.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 )
 
 // This file calls the user's transform, and validates its output. The input rows come from a window, a chunk
@@ -89,8 +90,8 @@ func (r *result) bytes() int {
 	return size
 }
 
-// transform reads some rows of a window, and transforms them. If the transform rejects a row with a
-// batch.SampleError, and Options.SkipBad allows it, the call is repeated without that row.
+// transform reads some rows of a window, and transforms them. If the transform rejects rows with a
+// batch.SampleError each, and Options.SkipBad allows it, the call is repeated without those rows.
 func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result, error) {
 	for len(rows) > 0 {
 		input, err := s.readInput(ctx, w, rows)
@@ -102,22 +103,39 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 			return &result{columns: columnsOf(input.Batch), nulls: input.Nulls, origins: input.origins}, nil
 		}
 		r, err := s.callSafely(ctx, input)
-		bad, isBad := errors.AsType[*batch.SampleError](err)
+		_, isBad := errors.AsType[*batch.SampleError](err)
 		canSkip := isBad && !fault.IsPassing(err) // a "passing" error is transient, and so not the row's fault
 		if !canSkip || ctx.Err() != nil {
 			return r, err // this includes the usual case, success
 		}
+		skipped, err := s.skipRejected(input, err)
+		if err != nil {
+			return nil, err
+		}
+		rows = slices.DeleteFunc(slices.Clone(rows), func(row int) bool { return skipped[w.originOf(row)] })
+	}
+	return new(result), nil // no rows are left
+}
+
+// skipRejected counts the rows that the transform's error identifies against Options.SkipBad, and returns them.
+func (s *Stream) skipRejected(input *TransformBatch, rejection error) (map[origin]bool, error) {
+	skipped := map[origin]bool{}
+	for _, failure := range partial.Split[batch.SampleError](rejection) {
+		bad, ok := errors.AsType[*batch.SampleError](failure)
+		if !ok {
+			continue // the repeated call reports this failure
+		}
 		i := slices.IndexFunc(input.origins, func(o origin) bool { return o.sample() == bad.Sample })
 		if i < 0 {
 			return nil, fmt.Errorf("%w; cannot skip the bad row because the transform's error does not identify "+
-				"one of its input rows; set SampleError.Sample to a value from Rows.Samples", fault.Opaque(err))
+				"one of its input rows; set SampleError.Sample to a value from Rows.Samples", fault.Opaque(failure))
 		}
 		if err := input.Skip(i, fmt.Errorf("transform %s failed: %w", s.Name, bad.Err)); err != nil {
 			return nil, err
 		}
-		rows = slices.DeleteFunc(slices.Clone(rows), func(row int) bool { return w.originOf(row) == input.origins[i] })
+		skipped[input.origins[i]] = true
 	}
-	return new(result), nil // no rows are left
+	return skipped, nil
 }
 
 // columnsOf returns views of all columns of a batch.
