@@ -52,7 +52,7 @@ func View[T Element](c Column) []T {
 		stored = Uint16
 	}
 	if stored != want {
-		panic(fmt.Sprintf("batch: cannot view column %v as type %v", c.Field, want))
+		panic(fmt.Sprintf("batch: cannot view column %v as type %v; use batch.Append to convert its values", c.Field, want))
 	}
 	if len(c.Data) == 0 {
 		return nil

@@ -191,3 +191,9 @@ func (l Layout) index(name string) int {
 	}
 	panic(fmt.Sprintf("batch: column %q not found; available columns: %v", name, l.fields))
 }
+
+// IsBool reports whether the named column has [Column.Bool] set. It also works for a batch in GPU memory.
+func (l *Layout) IsBool(name string) bool {
+	i := slices.IndexFunc(l.fields, func(f Field) bool { return f.Name == name })
+	return i >= 0 && l.spans[i].isBool
+}

@@ -103,6 +103,7 @@ func inheritTraits(out, in *batch.Batch) {
 	if !out.Traits.FromStructs { // batch.FromStructs encodes values anew, so the input's format does not apply to them
 		out.Traits.Format = in.Traits.CombinedFormat()
 		out.Traits.SourceFormats = in.Traits.SourceFormats
+		out.Traits.Booleans = in.Traits.Booleans
 	}
 	hasColumnTraits := len(in.Traits.Units)+len(in.Traits.Encodings) > 0
 	hasData := in.Slab != nil // without the input's memory, the columns cannot be compared
@@ -111,6 +112,7 @@ func inheritTraits(out, in *batch.Batch) {
 	}
 	inherited := traits.New() // will replace out.Traits, if any column has something to inherit
 	inherited.Unnumbered = out.Traits.Unnumbered
+	inherited.Booleans = out.Traits.Booleans
 	inherited.Format = out.Traits.Format
 	inherited.SourceFormats = out.Traits.SourceFormats
 	for _, f := range in.Layout.Fields() {

@@ -110,13 +110,15 @@ func trainingMembers(path, matrix string, opts Options) (members []string, found
 	return nil, false
 }
 
-// membersOf returns traits.Traits.Members.
-func membersOf(rows mapped.Reader) map[string][]string {
-	members := map[string][]string{}
+// setColumnTraits records the members of each matrix, and which columns contain booleans.
+func (t *Table) setColumnTraits(rows mapped.Reader) {
+	t.traits.Members = map[string][]string{}
 	for _, c := range rows.Columns() {
 		if c.Members != nil {
-			members[c.Name] = c.Members
+			t.traits.Members[c.Name] = c.Members
+		}
+		if c.Kind == "bool" || c.HasBoolMember {
+			t.traits.Booleans = append(t.traits.Booleans, c.Name)
 		}
 	}
-	return members
 }

@@ -37,7 +37,7 @@ func OpenPart(part format.Part, opts Options) (*Table, error) {
 		maxLength:  opts.MaxLength,
 		histograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
 	}
-	t.traits.Members = membersOf(rows)
+	t.setColumnTraits(rows)
 	t.setRows(rows)
 	return t, nil
 }

@@ -99,7 +99,7 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 	}
 	s.byClass = s.inner.Format.Folder && len(found.Classes) > 1
 	if s.inner.Head != nil {
-		s.model.traits.Members = membersOf(s.inner.Head)
+		s.model.setColumnTraits(s.inner.Head)
 		if s.inner.Format.JSON != nil {
 			s.model.traits.Moves = movesOf(s.inner.Head.Columns(), s.inner.Types(), opts)
 		}

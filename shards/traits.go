@@ -86,7 +86,7 @@ func (t *Table) setTraits(path string, found *discover.Found, opts Options) erro
 	}
 	types, others, err := cache.TypesOf(rows)
 	t.traits = opts.traitsOf(formatNameOf(found), types, others)
-	t.traits.Members = membersOf(rows)
+	t.setColumnTraits(rows)
 	t.checkMatrix(path, types, opts.withDefaults())
 	if t.traits.Tag == "json" && opts.Nulls && len(opts.Columns)+len(opts.Matrices) == 0 {
 		t.traits.HasKey = keysOfHead(path, t.wholeOptions(opts))

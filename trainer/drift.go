@@ -67,8 +67,9 @@ func (d *DDP[B]) appendDigest(digest []byte) ([]byte, error) {
 	}
 	for i, at := range d.ranges {
 		sum := uint32(0)
-		for from := at.From; from < at.To && d.roles[i] != Buffer; from += block {
-			part := d.value.Slice(from, min(from+block, at.To))
+		value := d.currentValue(i)
+		for from := 0; from < value.Len() && d.roles[i] != Buffer; from += block {
+			part := value.Slice(from, min(from+block, value.Len()))
 			values := part.Host
 			if part.device != nil {
 				values = scratch[:part.Len()]

@@ -19,7 +19,7 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 			"so it omits the pending gradients computed since the last optimizer update; "+
 			"call DDP.Flush on all ranks before saving", "steps", d.pending)
 	}
-	tensors, err := d.tensors("", d.value)
+	tensors, err := d.paramTensors()
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 				"but the model has %d trainable values",
 				name, n, d.grad.Len())
 		}
-		more, err := d.tensors(statePrefix+name+".", state[name])
+		more, err := d.stateTensors(statePrefix+name+".", state[name])
 		if err != nil {
 			return nil, err
 		}
@@ -51,22 +51,54 @@ func (d *DDP[B]) trains(param int) bool {
 	return d.roles[param] == Trained && d.params[param].Role == Trained
 }
 
-// tensors returns the tensors of all parameters in all, or of the trained ones
-// if all is a state of the optimizer.
-func (d *DDP[B]) tensors(prefix string, all Floats) (tensors []Tensor, err error) {
+// currentValue returns the memory that the model now uses for a parameter. If the layer is shared with a DDP that
+// was created later, that memory is not part of d.value.
+func (d *DDP[B]) currentValue(param int) Floats {
+	at := d.ranges[param]
+	if value := d.params[param].Value; value.Len() == at.To-at.From {
+		return value
+	}
+	return d.value.Slice(at.From, at.To) // the program has cleared the parameter for a later stage
+}
+
+// paramTensors copies the values of all parameters. Buffers have their values from before any pending steps.
+func (d *DDP[B]) paramTensors() (tensors []Tensor, err error) {
+	firstBuffer := d.value.Len() - len(d.before)
 	for i, at := range d.ranges {
-		if prefix != "" && !d.trains(i) {
-			continue
-		}
-		t := Tensor{Name: prefix + at.Name, Shape: at.Shape, Data: make([]float32, at.To-at.From)}
+		value := d.currentValue(i)
 		if d.roles[i] == Buffer && d.pending > 0 {
-			copy(t.Data, d.before[at.From-(all.Len()-len(d.before)):])
-		} else if err := all.Slice(at.From, at.To).Read(t.Data); err != nil {
-			return nil, fmt.Errorf("trainer: failed to read tensor %s: %w", t.Name, err)
+			value = Floats{Host: d.before[at.From-firstBuffer : at.To-firstBuffer]}
+		}
+		t, err := readTensor(at.Name, at.Shape, value)
+		if err != nil {
+			return nil, err
 		}
 		tensors = append(tensors, t)
 	}
 	return tensors, nil
+}
+
+// stateTensors splits one state of the optimizer, such as its momentum, into a tensor for each trained parameter.
+func (d *DDP[B]) stateTensors(prefix string, state Floats) (tensors []Tensor, err error) {
+	for i, at := range d.ranges {
+		if !d.trains(i) {
+			continue
+		}
+		t, err := readTensor(prefix+at.Name, at.Shape, state.Slice(at.From, at.To))
+		if err != nil {
+			return nil, err
+		}
+		tensors = append(tensors, t)
+	}
+	return tensors, nil
+}
+
+func readTensor(name string, shape []int, values Floats) (Tensor, error) {
+	t := Tensor{Name: name, Shape: shape, Data: make([]float32, values.Len())}
+	if err := values.Read(t.Data); err != nil {
+		return Tensor{}, fmt.Errorf("trainer: failed to read tensor %s: %w", name, err)
+	}
+	return t, nil
 }
 
 // Restore continues from the tensors that Save returned after the given number
@@ -80,8 +112,10 @@ func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) err
 	if err := errors.Join(err, differ); err != nil {
 		return err
 	}
-	if err := d.value.Write(value); err != nil {
-		return fmt.Errorf("trainer: failed to restore the parameters: %w", err)
+	for i, at := range d.ranges {
+		if err := d.currentValue(i).Write(value[at.From:at.To]); err != nil {
+			return fmt.Errorf("trainer: failed to restore the parameters: %w", err)
+		}
 	}
 	if err := d.restoreOptimizer(state); err != nil {
 		return fmt.Errorf("trainer: failed to restore the optimizer state: %w", err)

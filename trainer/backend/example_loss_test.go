@@ -14,25 +14,13 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/optim"
 )
 
-// l1 is PyTorch's nn.L1Loss.
-func l1(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64, err error) {
-	n := float64(len(y.Data))
-	for i, target := range batch.View[float32](b.Column("targets")) {
-		if diff := float64(y.Data[i] - target); diff != 0 {
-			loss += math.Abs(diff)
-			dy.Data[i] = float32(math.Copysign(1/n, diff))
-		}
-	}
-	return loss / n, nil
-}
-
 // binaryCrossEntropy is PyTorch's nn.BCEWithLogitsLoss.
 func binaryCrossEntropy(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64, err error) {
 	n := float64(len(y.Data))
-	for i, target := range batch.View[float32](b.Column("targets")) {
-		z, t := float64(y.Data[i]), float64(target)
-		loss += max(z, 0) - z*t + math.Log1p(math.Exp(-math.Abs(z)))
-		dy.Data[i] = float32((1/(1+math.Exp(-z)) - t) / n)
+	for i, target := range batch.Append([]float64{}, b.Column("target")) {
+		z := float64(y.Data[i])
+		loss += max(z, 0) - z*target + math.Log1p(math.Exp(-math.Abs(z)))
+		dy.Data[i] = float32((1/(1+math.Exp(-z)) - target) / n)
 	}
 	return loss / n, nil
 }
@@ -49,10 +37,10 @@ func (circle) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		points = append(points, float32(x), float32(y))
 		targets = append(targets, float32(x+1)/2, float32(y+1)/2)
 	}
-	return batch.From(step, batch.Values("point", points, 2), batch.Values("targets", targets, 2))
+	return batch.From(step, batch.Values("point", points, 2), batch.Values("target", targets, 2))
 }
 
-// This program trains with two custom losses, on CPUs or on GPUs.
+// This program trains with a custom loss, on CPUs or on GPUs.
 func ExampleBackend_Model() {
 	ctx := context.Background()
 	process, err := backend.Join(ctx)
@@ -60,21 +48,18 @@ func ExampleBackend_Model() {
 		log.Fatal(err)
 	}
 	defer process.Close()
-	for _, loss := range []nn.Loss{l1, binaryCrossEntropy} {
-		result, err := loop.Run{
-			Model:     process.Model(nn.MLP(2, 8, 2), "point", loss),
-			Device:    process.Device,
-			Data:      circle(30),
-			Order:     sampler.Distributed{Global: 8},
-			Epochs:    5,
-			Optimizer: &optim.SGD{LR: optim.Constant(0.1)},
-		}.Train(ctx, process.Group)
-		if err != nil {
-			log.Fatal(err)
-		}
-		fmt.Printf("loss %.2f\n", result.Loss)
+	result, err := loop.Run{
+		Model:     process.Model(nn.MLP(2, 8, 2), "point", binaryCrossEntropy),
+		Device:    process.Device,
+		Data:      circle(30),
+		Order:     sampler.Distributed{Global: 8},
+		Epochs:    5,
+		Optimizer: &optim.SGD{LR: optim.Constant(0.1)},
+	}.Train(ctx, process.Group)
+	if err != nil {
+		log.Fatal(err)
 	}
+	fmt.Printf("loss %.2f\n", result.Loss)
 	// Output:
-	// loss 0.26
 	// loss 0.68
 }

@@ -166,6 +166,9 @@ func (hostEvaluate) Evaluate(_ context.Context, b *batch.Batch, score *nn.Score)
 
 func TestModelErrors(t *testing.T) {
 	failing := func(nn.Matrix, *batch.Batch, nn.Matrix) (float64, error) { return 0, errors.New("bad target") }
+	panicking := func(_ nn.Matrix, b *batch.Batch, _ nn.Matrix) (float64, error) {
+		return float64(batch.View[int8](b.Column("target"))[0]), nil
+	}
 	good := func(b *backend.Backend) loop.Model { return b.Model(nn.MLP(2, 2), "point", l1) }
 	for _, c := range []struct {
 		want    string
@@ -174,6 +177,8 @@ func TestModelErrors(t *testing.T) {
 	}{
 		{"no loss function", false, func(b *backend.Backend) loop.Model { return b.Model(nn.MLP(2, 2), "point", nil) }},
 		{"loss function: bad target", false, func(b *backend.Backend) loop.Model { return b.Model(nn.MLP(2, 2), "point", failing) }},
+		{"loss function: panic: batch: cannot view column target float32[2] as type int8; use batch.Append", true,
+			func(b *backend.Backend) loop.Model { return b.Model(nn.MLP(2, 2), "point", panicking) }},
 		{"input argument", false, func(b *backend.Backend) loop.Model { return b.Model(nn.MLP(2, 2), "", l1) }},
 		{"fc1", false, func(b *backend.Backend) loop.Model { return b.Model(nn.MLP(3, 2), "point", l1) }},
 		{"hostLayer", true, func(b *backend.Backend) loop.Model { return b.Model(append(nn.MLP(2, 2), new(hostLayer)), "point", l1) }},

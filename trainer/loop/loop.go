@@ -119,10 +119,12 @@ type Run struct {
 	Log *slog.Logger
 
 	// OnStep, if not nil, is called on every rank after each step, and OnEpoch
-	// after each epoch and its evaluation. An error ends the run.
+	// after each epoch and its evaluation. An error ends the run, but the evaluation
+	// still counts for the best checkpoint. For early stopping, return [ErrStopped] from
+	// OnEpoch on any rank. Train then returns it on all ranks.
 	//
 	// A resumed run calls OnEpoch for the epoch before its checkpoint only if that
-	// call was not made, failed on rank 0, or was interrupted by a kill. It also
+	// call was not made, returned an error on rank 0, or was interrupted by a kill. It also
 	// calls it for an epoch that has no step left after a change at the resume, such
 	// as a shorter mixture or DropLast.
 	OnStep  func(Step) error
@@ -143,8 +145,8 @@ type Epoch struct {
 	Score nn.Score // score on Run.Test, summed over all ranks
 }
 
-// Result describes a finished run. Rows and times are those of this rank, since
-// the last resume.
+// Result describes a run, even one that ended with an error. Rows and times are those
+// of this rank, since the last resume.
 type Result struct {
 	Epoch         // the last epoch
 	Epochs    int // number of completed epochs, including those before a resume
@@ -157,6 +159,7 @@ type Result struct {
 }
 
 // ErrStopped is wrapped by the error that Train returns after [Run.Stop] is closed.
+// [Run.OnEpoch] can return it to stop the run early.
 var ErrStopped = errors.New("training was stopped on request")
 
 // Train trains to the end of the last epoch. Every rank of g calls it with an
@@ -169,10 +172,10 @@ func (r Run) Train(ctx context.Context, g trainer.Group) (result Result, err err
 	t := &training{Run: r, group: g, tested: -1}
 	defer t.close(&err)
 	if err := t.begin(ctx); err != nil {
-		return result, err
+		return t.finalResult(), err
 	}
 	err = t.run(ctx)
-	return t.result, err
+	return t.finalResult(), err
 }
 
 // Updates returns the total number of updates in the run. Use it as the length of a learning

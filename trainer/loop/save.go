@@ -124,7 +124,7 @@ func (t *training) notes() map[string]string {
 // saveResult adds the metric to the newest checkpoint, and records that nothing is
 // pending there, on rank 0.
 func (t *training) saveResult() error {
-	if !t.saving.On || t.group.Rank() != 0 {
+	if !t.savesCheckpoints() {
 		return nil
 	}
 	c := &t.newest
@@ -141,6 +141,19 @@ func (t *training) saveResult() error {
 	}
 	return t.ignoreCleanup(checkpoint.Amend(t.Checkpoint, *c, t.Keep))
 }
+
+// saveMetric is like saveResult, but leaves the end of the epoch pending, so that a resumed run calls OnEpoch again.
+func (t *training) saveMetric() error {
+	if !t.savesCheckpoints() || t.Test == nil {
+		return nil
+	}
+	t.newest.Metric, t.newest.MetricName = t.measure()
+	t.newest.Notes[endNote] = pending // checkpoints of early releases lack the note
+	return t.ignoreCleanup(checkpoint.Amend(t.Checkpoint, t.newest, t.Keep))
+}
+
+// savesCheckpoints reports whether this rank writes checkpoints.
+func (t *training) savesCheckpoints() bool { return t.saving.On && t.group.Rank() == 0 }
 
 // ignoreCleanup logs that old checkpoints couldn't be removed. The run
 // continues.

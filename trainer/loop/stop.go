@@ -21,15 +21,19 @@ func newStopper(run, ddp <-chan struct{}) stopper {
 // poll closes either if one of two channels is closed. A goroutine could do this,
 // but then the last update would depend on the scheduler.
 func (s *stopper) poll() {
-	if s.joined == nil {
-		return
+	if s.joined != nil && s.isClosed() {
+		close(s.joined)
+		s.joined = nil
 	}
+}
+
+// isClosed reports whether one of the two channels is closed.
+func (s *stopper) isClosed() bool {
 	select {
 	case <-s.run:
 	case <-s.ddp:
 	default:
-		return
+		return false
 	}
-	close(s.joined)
-	s.joined = nil
+	return true
 }

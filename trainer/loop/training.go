@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -148,43 +149,61 @@ func (t *training) resume(ctx context.Context, start Start) error {
 	return t.endEpoch(ctx, t.at.Epoch-1)
 }
 
-// run makes the remaining steps.
+// run makes the remaining steps, and the final evaluation.
 func (t *training) run(ctx context.Context) error {
-	begun, notTraining := time.Now(), time.Duration(0)
 	if t.ddp.Steps() < t.stop {
-		if data, ok := t.Data.(streamPipeline); ok {
-			data.Seek(t.at.Epoch, t.at.Step)
-		}
-		batches := t.feed(t.plan(), t.Data, nil)(ctx, t.at.Epoch, t.at.Step, t.Epochs)
-		asked := time.Now()
-		for b, err := range t.steps(batches) {
-			t.result.Wait += time.Since(asked)
-			if err == nil {
-				err = t.step(ctx, b)
-			}
-			if err != nil {
-				return fmt.Errorf("epoch %d, step %d: %w", b.Epoch, b.Index, err)
-			}
-			paused := time.Now()
-			if err := t.afterStep(ctx, b.Epoch); err != nil {
-				return err
-			}
-			asked = time.Now()
-			notTraining += asked.Sub(paused)
-			if t.ddp.Steps() == t.stop {
-				break
-			}
+		if err := t.runSteps(ctx); err != nil {
+			return err
 		}
 	}
-	t.result.Training = time.Since(begun) - notTraining
 	if err := t.evaluateEnd(ctx); err != nil {
 		return err
 	}
-	if err := t.ddp.Compare(ctx); err != nil {
-		return err
+	return t.ddp.Compare(ctx)
+}
+
+// runSteps trains until the run's last update.
+func (t *training) runSteps(ctx context.Context) error {
+	if data, ok := t.Data.(streamPipeline); ok {
+		data.Seek(t.at.Epoch, t.at.Step)
 	}
-	t.result.Loss, t.result.Epochs, t.result.Updates, t.result.DDP = t.losses.mean(), t.at.Epoch, t.ddp.Steps(), t.ddp.Stats()
+	batches := t.feed(t.plan(), t.Data, nil)(ctx, t.at.Epoch, t.at.Step, t.Epochs)
+	asked := time.Now()
+	for b, err := range t.steps(batches) {
+		t.result.Wait += time.Since(asked)
+		if err == nil {
+			err = t.step(ctx, b)
+		}
+		t.result.Training += time.Since(asked)
+		if err != nil {
+			return fmt.Errorf("epoch %d, step %d: %w", b.Epoch, b.Index, err)
+		}
+		if err := t.afterStep(ctx, b.Epoch); err != nil {
+			return err
+		}
+		if t.ddp.Steps() == t.stop {
+			break
+		}
+		asked = time.Now()
+	}
 	return nil
+}
+
+// finalResult returns the result with the run's totals, however the run has ended.
+func (t *training) finalResult() Result {
+	result := t.result
+	if t.ddp == nil {
+		return result
+	}
+	result.Epochs, result.Updates, result.DDP = t.at.Epoch, t.ddp.Steps(), t.ddp.Stats()
+	if t.at.Step > 0 && t.at.Step == t.perEpoch { // OnStep has ended the run at the last step of an epoch
+		result.Epochs++
+	}
+	isBetweenEpochs := t.at.Step == 0 && result.Updates < t.stop
+	if !isBetweenEpochs || t.losses.n > 0 { // otherwise keep the loss of the epoch that has just ended
+		result.Loss = t.losses.mean()
+	}
+	return result
 }
 
 // step trains on a batch.
@@ -295,15 +314,39 @@ func (t *training) endEpoch(ctx context.Context, epoch int) error {
 			return err
 		}
 	}
+	var callbackErr error
 	if t.OnEpoch != nil {
-		if err := t.OnEpoch(t.result.Epoch); err != nil {
+		callbackErr = t.OnEpoch(t.result.Epoch)
+	}
+	if callbackErr == nil {
+		if err := t.saveResult(); err != nil {
 			return err
 		}
+	} else if err := t.saveMetric(); err != nil {
+		return fmt.Errorf("%w (OnEpoch had ended the run: %v)", err, callbackErr)
+	}
+	if callbackErr != nil && !errors.Is(callbackErr, ErrStopped) {
+		return callbackErr
 	}
 	if t.ddp.Steps() < t.stop {
 		t.losses = mean{}
 	}
-	return t.saveResult()
+	return t.agreeOnStop(ctx, callbackErr)
+}
+
+// agreeOnStop ends the run on all ranks if any rank wants to stop after this epoch. request is the ErrStopped from
+// this rank's OnEpoch, or nil. No rank returns before rank 0 has recorded the epoch's metric.
+func (t *training) agreeOnStop(ctx context.Context, request error) error {
+	isInterrupted := t.stopper.isClosed() && t.ddp.Steps() < t.stop
+	wantsToStop, err := trainer.Gather(ctx, t.group, request != nil || isInterrupted)
+	if err != nil || !slices.Contains(wantsToStop, true) {
+		return err
+	}
+	err = t.stopEarly(ctx)
+	if request != nil && errors.Is(err, ErrStopped) {
+		return request
+	}
+	return err
 }
 
 // mean is the mean of finite numbers, or NaN if there are none.

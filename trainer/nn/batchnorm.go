@@ -33,6 +33,7 @@ type BatchNorm struct {
 
 	ownParams
 	recaller
+	gradient   gradientCall
 	x, y, dx   Matrix
 	count      float64   // values per channel in the batch, on all ranks
 	mean, m2   []float64 // by channel: mean, and sum of squared differences from it
@@ -127,6 +128,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 	}
 	l.x = x
 	l.ranIn(p)
+	l.gradient.reset(p)
 	y := p.result(&l.y, x.Rows, out)
 	l.normalized = p.Train && !l.Frozen
 	if l.normalized {
@@ -244,6 +246,7 @@ func (l *BatchNorm) Gradient(dy Matrix) {
 	if l.recall() != nil {
 		return
 	}
+	l.gradient.record(dy)
 	clear(l.both)
 	l.planes(func(c, from, to int) {
 		a, b := sums(dy.Data[from:to], l.x.Data[from:to], l.mean[c])
@@ -267,6 +270,11 @@ func (l *BatchNorm) Gradient(dy Matrix) {
 func (l *BatchNorm) Backward(p *Pass, dy Matrix) (Matrix, error) {
 	if err := l.recall(); err != nil {
 		return Matrix{}, err
+	}
+	if l.normalized { // the result depends on the sums from Gradient
+		if err := l.gradient.check(l.name(), dy); err != nil {
+			return Matrix{}, err
+		}
 	}
 	l.dx = l.dx.Resize(dy.Rows, dy.Cols)
 	total := l.both

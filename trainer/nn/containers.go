@@ -15,14 +15,15 @@ import (
 type Sequential struct {
 	Net []Layer
 
-	params  paramList
-	pass    *Pass  // of the last Forward
-	numbers []int  // Pass.Layer of each layer
-	reached int    // the last layer whose Gradient was called; len(Net) if none
-	dy      Matrix // gradient with respect to its output
-	err     error  // of Gradient
-	xs, dys copies
-	y       Matrix // the output of a prediction, if it can't be a shared buffer
+	params   paramList
+	pass     *Pass  // of the last Forward
+	numbers  []int  // Pass.Layer of each layer
+	reached  int    // the last layer whose Gradient was called; len(Net) if none
+	dy       Matrix // gradient with respect to its output
+	err      error  // of Gradient
+	gradient gradientCall
+	xs, dys  copies
+	y        Matrix // the output of a prediction, if it can't be a shared buffer
 }
 
 // Layers returns Net.
@@ -43,6 +44,7 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 	outer := p.Layer
 	defer func() { p.Layer = outer }()
 	l.pass = p
+	l.gradient.reset(p)
 	l.numbers = l.numbers[:0]
 	input := x
 	for i := range l.Net {
@@ -68,6 +70,7 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 // Gradient makes the backward pass down to the first layer with trained
 // parameters. If that fails, Backward and the model's Step return the error.
 func (l *Sequential) Gradient(dy Matrix) {
+	l.gradient.record(dy)
 	l.reached = len(l.Net)
 	l.dy = dy
 	l.err = nil
@@ -81,8 +84,11 @@ func (l *Sequential) Gradient(dy Matrix) {
 	}
 }
 
-// Backward makes the rest of the backward pass.
-func (l *Sequential) Backward(p *Pass, _ Matrix) (Matrix, error) {
+// Backward makes the rest of the backward pass. It returns an error unless Gradient was called first, with the same dy.
+func (l *Sequential) Backward(p *Pass, dy Matrix) (Matrix, error) {
+	if err := l.gradient.check("Sequential or Residual", dy); err != nil {
+		return Matrix{}, err
+	}
 	if l.err == nil {
 		l.err = l.descend(p, 0)
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 
 	"github.com/viterin/vek/vek32"
@@ -14,7 +15,8 @@ import (
 //
 // The choice depends only on the seed, the layer's index, the epoch and the
 // sample. So it doesn't depend on the number of ranks, and is the same after a
-// resume.
+// resume. Batches that do not come from a sampler therefore need distinct sample
+// numbers or epochs. Dropout logs one warning if consecutive batches repeat them.
 type Dropout struct {
 	P float64 // 0 to 1
 
@@ -23,6 +25,8 @@ type Dropout struct {
 	y, dx Matrix
 	layer int    // Pass.Layer in the last Forward
 	twins uint64 // number of earlier Dropouts with the same, inside a layer from another package
+
+	repeats maskRepeats
 }
 
 func (l *Dropout) name() string { return "Dropout" }
@@ -79,6 +83,9 @@ func (l *Dropout) Mask(p *Pass, row int, mask []float32) {
 		binary.BigEndian.PutUint64(key[8+8*i:], v)
 	}
 	sum := sha256.Sum256(key[:])
+	if isRandom := l.P > 0 && l.P < 1; isRandom {
+		l.repeats.observe(row, binary.BigEndian.Uint64(sum[:]))
+	}
 	var bits rand.PCG
 	bits.Seed(binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:]))
 	limit, scale := uint64(l.P*(1<<32)), float32(1/(1-l.P)) // a value is kept if its 32 random bits are at least limit
@@ -95,4 +102,31 @@ func (l *Dropout) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	l.dx = l.dx.Resize(dy.Rows, dy.Cols)
 	vek32.Mul_Into(l.dx.Data, dy.Data, l.mask.Data)
 	return l.dx, nil
+}
+
+// maskRepeats detects that a Dropout gives its rows the same masks as in the previous batch.
+type maskRepeats struct {
+	seeds  [suspiciousRepeats]uint64 // the mask seeds of the first rows of the previous batch
+	streak int                       // number of consecutive rows whose seed was repeated
+	warned bool
+}
+
+// suspiciousRepeats is a streak that sampling with replacement is unlikely to produce by chance.
+const suspiciousRepeats = 6
+
+func (r *maskRepeats) observe(row int, seed uint64) {
+	if r.warned || row >= len(r.seeds) {
+		return
+	}
+	if r.seeds[row] != seed {
+		r.seeds[row], r.streak = seed, 0
+		return
+	}
+	r.streak++
+	if r.streak == suspiciousRepeats {
+		r.warned = true
+		slog.Warn("nn: Dropout is repeating its masks, because consecutive batches have the same epoch and sample numbers; " +
+			"give each row its own number in Step.Samples or, without gradient accumulation, " +
+			"set b.Epoch = ddp.Steps() before each step")
+	}
 }

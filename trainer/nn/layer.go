@@ -36,8 +36,9 @@ type Pass struct {
 	Epoch   int
 	Samples []int // sample index of each row; nil means the rows are numbered from 0
 
-	inner int    // number of layers inside others that have run
-	trace *trace // nil unless a model of this package runs the pass
+	recomputing bool   // this pass repeats a prediction, because a backward pass needs its activations
+	inner       int    // number of layers inside others that have run
+	trace       *trace // nil unless a model of this package runs the pass
 }
 
 // Layer is a differentiable function with parameters. The matrices that its

@@ -22,6 +22,7 @@ type passes struct {
 	seed        uint64
 	holder      claim.Holder
 	survey      survey
+	booleans    columns.BooleanCheck
 	x           Matrix // the input, if it is converted
 	output      shape  // of the last forward pass
 	xs, dys     copies
@@ -120,7 +121,7 @@ func columnOf(b *batch.Batch, name, field string) (batch.Column, error) {
 
 // run returns the outputs of the net for a column of b, without padding.
 func (m *passes) run(ctx context.Context, net []Layer, b *batch.Batch, column batch.Column, train bool) (Matrix, error) {
-	x, err := m.input(column, b.Rows())
+	x, err := m.input(b, column)
 	if err != nil {
 		return Matrix{}, err
 	}
@@ -147,9 +148,9 @@ func (m *passes) empty(ctx context.Context, net []Layer, ready func(param int)) 
 	return m.backward(net, Matrix{Cols: y.Cols}, ready)
 }
 
-// input returns the first rows of a column, for the first layer.
-func (m *passes) input(column batch.Column, rows int) (Matrix, error) {
-	width := column.Values()
+// input returns a column of b without its padding, for the first layer.
+func (m *passes) input(b *batch.Batch, column batch.Column) (Matrix, error) {
+	rows, width := b.Rows(), column.Values()
 	switch {
 	case !columns.Numeric(column.Field):
 		return Matrix{}, fmt.Errorf("nn: invalid input column %v: must have a fixed shape and an integer, "+
@@ -157,6 +158,7 @@ func (m *passes) input(column batch.Column, rows int) (Matrix, error) {
 	case column.Type == batch.Float32:
 		return Matrix{Rows: rows, Cols: width, Data: batch.View[float32](column)[:rows*width]}, nil
 	case column.Type == batch.Uint8:
+		m.booleans.BeforeScaling(b, column.Name)
 		m.x = m.x.Resize(rows, width)
 		for i, p := range column.Data[:len(m.x.Data)] {
 			m.x.Data[i] = pixelValue[p]

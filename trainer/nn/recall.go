@@ -32,6 +32,7 @@ func (p *prediction) repeat() error {
 	defer m.end()
 	m.pass = p.pass
 	m.pass.Context = ctx
+	m.pass.recomputing = true
 	_, err := m.forward(p.net, p.x, p.in)
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"maps"
 	"reflect"
+	"slices"
 	"time"
 )
 
@@ -35,6 +36,7 @@ type Traits struct {
 	Filled     map[string]bool          // the names in Options.Fill, which may include "*"
 	FilledText map[string]bool          // the same for Options.FillText
 	Members    map[string][]string      // the columns of each matrix
+	Booleans   []string                 // the columns, including matrices, that contained booleans when they were read
 	Moves      *Moves                   // nil unless a stream delivers its columns in another order than the stored one
 	// Delivery is set on the batches that a pipeline with streams yields.
 	Delivery *Delivery
@@ -101,6 +103,7 @@ func (e Encodings) Merge(other Encodings) Encodings {
 func (t Traits) Merge(other Traits) Traits {
 	both := New()
 	both.Format = t.Format.Merge(other.Format)
+	both.Booleans = slices.Compact(slices.Sorted(slices.Values(slices.Concat(t.Booleans, other.Booleans))))
 	if t.Tag == other.Tag {
 		both.Tag = t.Tag
 	}

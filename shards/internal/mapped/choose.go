@@ -136,7 +136,8 @@ func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names [
 			if err != nil {
 				return err
 			}
-			t.about[i] = schema.Column{Field: field, Kind: string(ipcfile.Number), Members: matrices[name]}
+			hasBool := slices.ContainsFunc(members[i], func(member int) bool { return columns[member].Kind == ipcfile.Bool })
+			t.about[i] = schema.Column{Field: field, Kind: string(ipcfile.Number), Members: matrices[name], HasBoolMember: hasBool}
 		}
 		t.fields = append(t.fields, t.about[i].Field)
 	}

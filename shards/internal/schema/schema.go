@@ -12,9 +12,10 @@ import (
 // Column describes a column of a table: see shards.Column.
 type Column struct {
 	batch.Field
-	Kind    string
-	Classes []string
-	Members []string // the columns of the files, if it is a matrix
+	Kind          string
+	Classes       []string
+	Members       []string // the columns of the files, if it is a matrix
+	HasBoolMember bool     // one of Members contains booleans
 }
 
 // isList reports whether the rows are lists of different lengths, and not text or bytes.

@@ -286,7 +286,7 @@ func (c *Classifier) run(b *batch.Batch, labeled bool, scale float64) (result, e
 			return result{}, fmt.Errorf("gpu: invalid label column %v: must have one integer per row", labels.Field)
 		}
 	}
-	x := c.net.image(images, b.Rows())
+	x := c.net.image(b, images)
 	return c.net.judge(c.net.forward(x, images.Shape), labels, scale)
 }
 

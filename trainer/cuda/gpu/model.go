@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"runtime/debug"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
@@ -94,7 +96,7 @@ func (m *Model) run(b *batch.Batch) (nn.Matrix, error) {
 		return nn.Matrix{}, err
 	}
 	n := m.body.net
-	y := n.forward(n.image(input, b.Rows()), input.Shape)
+	y := n.forward(n.image(b, input), input.Shape)
 	host := n.hostMemory(&n.answer, 4*y.len())
 	n.add(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), host, y.addr) })
 	return nn.Matrix{Rows: y.rows, Cols: y.cols, Data: view[float32](host)}, nil
@@ -116,6 +118,11 @@ func (m *Model) lossAndGradient(b *batch.Batch, scale float64) (loss float64, dy
 	if !n.await() { // this also ends the previous step's copy from dy
 		return 0, dy, n.err
 	}
+	defer func() {
+		if p := recover(); p != nil { // gpupanic.Catch would blame the GPU, but the loss function runs on the host
+			err = fmt.Errorf("loss function: panic: %v\n\n%s", p, debug.Stack())
+		}
+	}()
 	loss, err = hostloss.Call(b, slab, dy.Data, scale, func(b *batch.Batch) (float64, error) { return m.loss(y, b, dy) })
 	return loss, dy, err
 }

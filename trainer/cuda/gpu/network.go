@@ -30,6 +30,8 @@ type network struct {
 	work    []task
 	err     error
 
+	booleans columns.BooleanCheck
+
 	// The backward pass.
 	pending []*trainer.Param // those that it hasn't reached
 	first   int              // the index of the first trained parameter
@@ -265,14 +267,15 @@ func columnOf(b *batch.Batch, name, field string) (column, error) {
 	return column{f, b.Addr + uintptr(offset)}, nil
 }
 
-// image returns the first rows of c, for the first layer.
-func (n *network) image(c column, rows int) matrix {
-	x := matrix{rows, c.Values(), c.addr}
+// image returns the column c of b without its padding, for the first layer.
+func (n *network) image(b *batch.Batch, c column) matrix {
+	x := matrix{b.Rows(), c.Values(), c.addr}
 	switch {
 	case !columns.Numeric(c.Field):
 		n.fail(fmt.Errorf("gpu: invalid image column %v: must have a fixed shape and an integer, float32 or float64 type",
 			c.Field))
 	case c.Type == batch.Uint8:
+		n.booleans.BeforeScaling(b, c.Name)
 		x = n.matrix(&n.pixels, x.rows, x.cols)
 		n.launch("pixels", x.len(), x.addr, c.addr)
 	case c.Type != batch.Float32:

@@ -4,6 +4,8 @@ package columns
 
 import (
 	"fmt"
+	"log/slog"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
@@ -44,4 +46,20 @@ func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width
 		}
 	}
 	return nil
+}
+
+// BooleanCheck warns once if a model scales booleans as if they were pixels. Saved weights depend on that scale,
+// so it cannot be corrected.
+type BooleanCheck struct{ warned bool }
+
+// BeforeScaling must be called when a model divides the named uint8 column of b by 255.
+func (c *BooleanCheck) BeforeScaling(b *batch.Batch, name string) {
+	hasBooleans := b.Kinds[name] == "bool" || b.Layout.IsBool(name) || slices.Contains(b.Traits.Booleans, name)
+	if c.warned || !hasBooleans {
+		return
+	}
+	c.warned = true
+	slog.Warn("nn: the input column contains booleans, which are stored as uint8 and scaled like pixels, so true becomes 1/255; "+
+		"for a new model, convert the column c to float32, for example in pipeline.Config.Transform: "+
+		"batch.Values(c.Name, batch.Append([]float32{}, c), c.Shape...)", "column", name)
 }

@@ -197,7 +197,8 @@ func train(ctx context.Context, group trainer.Group, model backend.Classifier, o
 		return nil, 0, err
 	}
 	best = math.MaxInt64
-	for range steps {
+	for epoch := range steps {
+		b.Epoch = epoch // so that Dropout draws new masks
 		start := time.Now()
 		loss, err := ddp.Step(ctx, b)
 		if err != nil {
