@@ -70,13 +70,7 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 				return result, fmt.Errorf("batch: the read function reported an error for sample %d, which is not in the "+
 					"batch: %w; SampleError.Sample must be one of Step.Samples", bad.Sample, err)
 			}
-			found := []*SampleError{bad}
-			for _, joined := range partial.Split[SampleError](err)[1:] {
-				// Any other kind of failure is left to the next attempt.
-				if other := badSampleIn(ctx, joined, n); other != nil && slices.Contains(step.Samples, other.Sample) {
-					found = append(found, other)
-				}
-			}
+			failures := partial.Split[SampleError](err)
 			// A wrapper around read may have nested the original SampleError in its own.
 			for nested := bad; nested != nil; nested, _ = errors.AsType[*SampleError](nested.Err) {
 				attempt := partial.Take[SampleError](nested)
@@ -85,10 +79,10 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 					defer discard()
 				}
 				if hasSameNumbering := nested == bad && attempt.Describes(step.Samples); hasSameNumbering {
-					found = append(found, badSamplesIn(ctx, attempt.Others, n)...)
+					failures = append(failures, attempt.Others...)
 				}
 			}
-			for _, bad := range found {
+			for _, bad := range badSamplesIn(ctx, bad, failures, step, n) {
 				if err := r.markBad(bad, step.Epoch); err != nil {
 					return result, err
 				}
@@ -97,14 +91,20 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 	}
 }
 
-// badSamplesIn returns the bad samples up to the first failure of another kind, which is left to the next attempt.
-func badSamplesIn(ctx context.Context, failures []error, n int) (found []*SampleError) {
+// badSamplesIn returns first, and the step's other bad samples in failures. It stops at a failure of another kind,
+// which is left to the next attempt.
+func badSamplesIn(ctx context.Context, first *SampleError, failures []error, step Step, n int) []*SampleError {
+	found := []*SampleError{first}
 	for _, err := range failures {
 		bad := badSampleIn(ctx, err, n)
-		if bad == nil {
+		if bad == nil || !slices.Contains(step.Samples, bad.Sample) {
 			break
 		}
-		found = append(found, bad)
+		if bad.Sample == first.Sample {
+			found[0] = bad // first may wrap the joined errors of all samples
+		} else {
+			found = append(found, bad)
+		}
 	}
 	return found
 }

@@ -50,7 +50,7 @@ func (s *scanner) bytesSetter() setter {
 	}
 	if isPlainNumber(item) && depth == 0 {
 		// A CSV column is read as text if no numeric type represents all its values exactly, as with 1e20 written in full.
-		isPlainFloat := numberTypes[t.Kind()] > Uint64 && !isSQLScanner(t)
+		isPlainFloat := (t.Kind() == reflect.Float32 || t.Kind() == reflect.Float64) && !isSQLScanner(t)
 		if isPlainFloat && s.fileFormats == traits.CSV {
 			return s.setFromFloatText
 		}

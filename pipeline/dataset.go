@@ -89,7 +89,7 @@ func (d Dataset) Weighted(weights []float64, length int) Dataset {
 // dataset of each row.
 //
 // If a JSON or CSV column has only whole numbers in one dataset and fractions in another, set its type to
-// "float64" or "float32" in Options.Types. The same applies to [Mix].
+// "float64" in Options.Types. The same applies to [Mix].
 func Concat(sets ...Dataset) Dataset { return compose(sets, view.Copied, view.Concat) }
 
 // Mix draws length samples in each epoch from several datasets, by weight, as sampler.Mixture does. A length of

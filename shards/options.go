@@ -127,7 +127,7 @@ type Options struct {
 	Marker string
 	// Types sets the types of CSV columns by name: bool, int64, float64 or string.
 	// The types of other columns are inferred from all their values. If a numeric JSON or CSV column has
-	// different types in the sources of pipeline.Concat or pipeline.Mix, set it to float64 or float32.
+	// different types in the sources of pipeline.Concat or pipeline.Mix, set it to float64.
 	//
 	// In any format, the type category converts values to int64 codes (see [Table.Categories]). Codes follow the
 	// sorted order of the names. A test or validation split uses the codes of the training split next to it.

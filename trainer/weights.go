@@ -15,11 +15,12 @@ import (
 // model. For example, "fc" skips fc.weight and fc.bias. Skipped parameters keep their
 // current values; if they have none, New initializes them.
 //
-// Load ignores optimizer state. If any other tensor is unknown, missing or has the wrong
+// Load ignores optimizer state, and the "_orig_mod." that torch.compile adds to names.
+// If any other tensor is unknown, missing or has the wrong
 // shape, Load returns an error and leaves the model unchanged.
 func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	params := m.Params()
-	given, err := weightsOf(params, tensors, except)
+	given, err := weightsOf(params, withUncompiledNames(tensors, params), except)
 	if err != nil {
 		return err
 	}
@@ -41,6 +42,22 @@ func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 		}
 	}
 	return nil
+}
+
+// withUncompiledNames removes the component that torch.compile inserts into the tensor names of each compiled
+// module, unless the model's own names contain it.
+func withUncompiledNames(tensors []Tensor, params []*Param) []Tensor {
+	const component = "._orig_mod."
+	isCompiled := func(name string) bool { return strings.Contains("."+name, component) }
+	if slices.ContainsFunc(params, func(p *Param) bool { return isCompiled(p.Name) }) {
+		return tensors
+	}
+	tensors = slices.Clone(tensors)
+	for i, t := range tensors {
+		name := strings.TrimPrefix(t.Name, "_orig_mod.module.") // a compiled DistributedDataParallel
+		tensors[i].Name = strings.ReplaceAll("."+name, component, ".")[1:]
+	}
+	return tensors
 }
 
 // allocateOnHost gives memory to the parameters in fresh, and lets the model

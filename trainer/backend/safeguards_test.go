@@ -49,6 +49,9 @@ func zeros[T bool | uint8 | float32](step batch.Step) (*batch.Batch, error) {
 }
 
 func TestRepeatedDropoutMasksWarnOnce(t *testing.T) {
+	eachTwice := func(step batch.Step) (*batch.Batch, error) {
+		return zeros[float32](batch.Step{Samples: []int{step.Index / 2}})
+	}
 	unnumbered := func(step batch.Step) (*batch.Batch, error) {
 		return zeros[float32](batch.Step{Samples: make([]int, len(step.Samples))})
 	}
@@ -62,6 +65,7 @@ func TestRepeatedDropoutMasksWarnOnce(t *testing.T) {
 		"unnumbered rows":     {unnumbered, 1, 0.5, 1},
 		"a new epoch in each": {unnumbered, 16, 0.5, 0},
 		"numbered batches":    {zeros[float32], 4, 0.5, 0},
+		"occasional repeats":  {eachTwice, 1, 0.5, 0},
 		"no dropout":          {unnumbered, 4, 0, 0},
 	} {
 		logged := trainingLog(t, c.data, sampler.Distributed{Global: c.batchSize}, append(nn.MLP(2, 1), &nn.Dropout{P: c.p}))
@@ -139,4 +143,23 @@ func TestSaveAndRestoreFollowASharedLayer(t *testing.T) {
 		}
 		return err
 	})
+}
+
+func TestLoadAcceptsNamesFromTorchCompile(t *testing.T) {
+	for _, c := range []struct{ saved, layer string }{
+		{"_orig_mod.fc", "fc"},
+		{"_orig_mod.module.fc", "fc"},
+		{"block._orig_mod.fc", "block.fc"},
+		{"my_orig_mod.fc", "my_orig_mod.fc"},
+		{"_orig_mod.fc", "_orig_mod.fc"},
+	} {
+		model := &nn.Model{Net: []nn.Layer{&nn.Linear{Name: c.layer, In: 1, Out: 1}}}
+		err := trainer.Load(model, []trainer.Tensor{
+			{Name: c.saved + ".weight", Shape: []int{1, 1}, Data: []float32{3}},
+			{Name: c.saved + ".bias", Shape: []int{1}, Data: []float32{4}},
+		})
+		if got := model.Params()[0].Value.Host; err != nil || !slices.Equal(got, []float32{3}) {
+			t.Errorf("%+v: got the weight %v and %v, want 3", c, got, err)
+		}
+	}
 }

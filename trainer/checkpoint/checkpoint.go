@@ -84,7 +84,7 @@ const (
 // Load reads the named checkpoint in dir. It decodes the program's state into
 // state, which must be a pointer, and returns it as Checkpoint.State. Pass nil to
 // skip the state. Tensors are returned in the order in which they were saved, and
-// PyTorch's prefixes "module." and "_orig_mod." are removed from their names.
+// the prefix "module." is removed from their names.
 //
 // If dir or the checkpoint does not exist, the error wraps fs.ErrNotExist. If the
 // checkpoint is corrupt, the error lists the valid ones. Load also fails if a stored

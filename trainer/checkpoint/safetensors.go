@@ -191,7 +191,7 @@ func parseHeader(text io.Reader, size int64) ([]entry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("invalid safetensors header: %w", err)
 	}
-	if err := trimWrappers(entries); err != nil {
+	if err := trimModule(entries); err != nil {
 		return nil, err
 	}
 	slices.SortFunc(entries, func(a, b entry) int {
@@ -248,20 +248,22 @@ func (e *entry) check(size int64) error {
 	return nil
 }
 
-// trimWrappers removes what PyTorch's wrappers add to the names of parameters: DistributedDataParallel's prefix
-// "module.", and the component "_orig_mod", which torch.compile inserts at each compiled module.
-func trimWrappers(entries []entry) error {
-	originals := make(map[string]string, len(entries))
+// trimModule removes the prefix that PyTorch's DistributedDataParallel adds to
+// the names of parameters.
+func trimModule(entries []entry) error {
+	const prefix = "module."
+	if !slices.ContainsFunc(entries, func(e entry) bool { return strings.HasPrefix(e.name, prefix) }) {
+		return nil
+	}
+	seen := make(map[string]bool, len(entries))
 	for i := range entries {
 		e := &entries[i]
-		components := slices.DeleteFunc(strings.SplitAfter(e.name, "."), func(c string) bool { return c == "_orig_mod." })
-		name := strings.TrimPrefix(strings.Join(components, ""), "module.")
-		if other, ok := originals[name]; ok {
-			return fmt.Errorf("duplicate tensor name %q after removing the prefixes of DistributedDataParallel "+
-				"and torch.compile from %q and %q", name, other, e.name)
+		e.name = strings.TrimPrefix(e.name, prefix)
+		if seen[e.name] {
+			return fmt.Errorf("duplicate tensor name %q after removing the DistributedDataParallel prefix "+
+				"\"module.\" from %q", e.name, prefix+e.name)
 		}
-		originals[name] = e.name
-		e.name = name
+		seen[e.name] = true
 	}
 	return nil
 }

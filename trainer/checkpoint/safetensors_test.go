@@ -307,18 +307,3 @@ func FuzzSafetensors(f *testing.F) {
 		}
 	})
 }
-
-func TestPrefixesOfPyTorchWrappersAreRemoved(t *testing.T) {
-	for stored, want := range map[string]string{
-		"_orig_mod.fc.bias":        "fc.bias",
-		"module._orig_mod.fc.bias": "fc.bias",
-		"_orig_mod.module.fc.bias": "fc.bias",
-		"block._orig_mod.fc.bias":  "block.fc.bias",
-		"my_orig_mod.module.bias":  "my_orig_mod.module.bias",
-	} {
-		got, err := readBytes(file(`{"`+stored+`":{"dtype":"F32","shape":[0],"data_offsets":[0,0]}}`, ""))
-		if err != nil || got[0].Name != want {
-			t.Errorf("%s: got %v and %v, want the name %s", stored, got, err, want)
-		}
-	}
-}

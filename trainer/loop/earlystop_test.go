@@ -113,3 +113,16 @@ func TestResultIsCompleteAfterOnStepFails(t *testing.T) {
 		}
 	}
 }
+
+func TestStopAfterTheLastEpochIsNotAnInterruption(t *testing.T) {
+	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
+		run, stop := improvingRun(t.TempDir()), make(chan struct{})
+		run.Epochs, run.Stop = 1, stop
+		run.OnEpoch = func(loop.Epoch) error { close(stop); return nil }
+		_, err := run.Train(ctx, g)
+		return err
+	}).Wait()
+	if err != nil {
+		t.Error(err)
+	}
+}

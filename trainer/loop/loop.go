@@ -121,7 +121,8 @@ type Run struct {
 	// OnStep, if not nil, is called on every rank after each step, and OnEpoch
 	// after each epoch and its evaluation. An error ends the run, but the evaluation
 	// still counts for the best checkpoint. For early stopping, return [ErrStopped] from
-	// OnEpoch on any rank. Train then returns it on all ranks.
+	// OnEpoch on any rank. Train then returns it on all ranks, once rank 0 has recorded
+	// the evaluation. With other errors, no rank waits for that.
 	//
 	// A resumed run calls OnEpoch for the epoch before its checkpoint only if that
 	// call was not made, returned an error on rank 0, or was interrupted by a kill. It also

@@ -200,7 +200,8 @@ func (t *training) finalResult() Result {
 		result.Epochs++
 	}
 	isBetweenEpochs := t.at.Step == 0 && result.Updates < t.stop
-	if !isBetweenEpochs || t.losses.n > 0 { // otherwise keep the loss of the epoch that has just ended
+	wasReset := isBetweenEpochs && t.losses.n == 0 // result still has the loss of the epoch that has just ended
+	if !wasReset {
 		result.Loss = t.losses.mean()
 	}
 	return result

@@ -126,7 +126,7 @@ func (r *maskRepeats) observe(row int, seed uint64) {
 	if r.streak == suspiciousRepeats {
 		r.warned = true
 		slog.Warn("nn: Dropout is repeating its masks, because consecutive batches have the same epoch and sample numbers; " +
-			"give each row its own number in Step.Samples or, without gradient accumulation, " +
-			"set b.Epoch = ddp.Steps() before each step")
+			"number the rows in Step.Samples with a counter that continues across batches; for batches from " +
+			"batch.FromStructs without gradient accumulation, setting b.Epoch = ddp.Steps() also works")
 	}
 }

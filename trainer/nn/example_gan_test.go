@@ -23,9 +23,15 @@ func realOrFake(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64, err er
 	return loss / n, nil
 }
 
-// labeled returns a batch with one input value and one label in each row.
-func labeled(inputs []float32, isReal ...bool) *batch.Batch {
-	b, err := batch.From(batch.Step{Samples: make([]int, len(inputs))}, batch.Values("input", inputs, 1), batch.Values("real", isReal))
+// labeled returns a batch with one input value and one label in each row. It numbers the rows from counter,
+// because Dropout derives its masks from sample numbers.
+func labeled(counter *int, inputs []float32, isReal ...bool) *batch.Batch {
+	var step batch.Step
+	for range inputs {
+		step.Samples = append(step.Samples, *counter)
+		*counter++
+	}
+	b, err := batch.From(step, batch.Values("input", inputs, 1), batch.Values("real", isReal))
 	panicOn(err)
 	return b
 }
@@ -54,12 +60,12 @@ func Example_gan() {
 		discriminatorDDP, err := trainer.New(ctx, group, discriminator, &optim.SGD{LR: optim.Constant(0.1)}, trainer.Config{Seed: 2})
 		panicOn(err)
 
-		fmt.Println(generatorDDP.Save())
+		counter := group.Rank() << 24 // each rank has its own range of sample numbers
 		for step := range 4 {
-			noise := labeled([]float32{-1, float32(step)}, true, true) // the generator wants its outputs to pass as real
-			fakes, err := generator.Predict(ctx, noise, nil)
+			noise := labeled(&counter, []float32{-1, float32(step)}, true, true) // the generator wants its outputs to pass as real
+			fakes, err := generator.Predict(ctx, noise, nil)                     // in evaluation mode, which matters for BatchNorm and Dropout
 			panicOn(err)
-			discriminatorLoss, err := discriminatorDDP.Step(ctx, labeled(append(fakes, 3, 5), false, false, true, true))
+			discriminatorLoss, err := discriminatorDDP.Step(ctx, labeled(&counter, append(fakes, 3, 5), false, false, true, true))
 			panicOn(err)
 
 			weights, err := discriminatorDDP.Save()

@@ -24,7 +24,8 @@ func (c *gradientCall) reset(p *Pass) {
 // record must be called by Gradient.
 func (c *gradientCall) record(dy Matrix) { *c = gradientCall{true, checksumOf(dy)} }
 
-// check returns an error unless Gradient has received dy since the last Forward. An empty dy stands for any.
+// check returns an error unless Gradient has received dy since the last Forward.
+// An empty dy is not compared.
 func (c *gradientCall) check(layer string, dy Matrix) error {
 	isSameArgument := len(dy.Data) == 0 || checksumOf(dy) == c.checksum
 	if c.sinceForward && isSameArgument {

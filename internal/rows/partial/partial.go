@@ -8,7 +8,6 @@
 package partial
 
 import (
-	"errors"
 	"runtime"
 	"slices"
 	"sync"
@@ -63,17 +62,14 @@ func Take[E any](err error) Attempt {
 
 // Map returns convert(err). If err has an Attempt for the samples inner, Map converts the other failures too,
 // and attaches them to the result as an Attempt for the samples outer.
-// If err joins several bad samples, Map converts each part, and joins the results.
+// If err joins several bad samples, the Attempt lists each of them, including the first.
 func Map[E any](err error, inner, outer []int, convert func(error) error) error {
-	if parts := Split[E](err); len(parts) > 1 {
-		for i, part := range parts {
-			parts[i] = Map[E](part, inner, outer, convert)
-		}
-		return errors.Join(parts...)
-	}
 	a := Take[E](err)
 	if !a.Describes(inner) {
 		a.Others = nil
+	}
+	if parts := Split[E](err); len(parts) > 1 {
+		a.Others = parts
 	}
 	for i, other := range a.Others {
 		a.Others[i] = convert(other)

@@ -2,9 +2,6 @@ package view
 
 import (
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
@@ -18,50 +15,31 @@ import (
 // floatTypes maps the names in Options.Types to the types that a Reader can convert to.
 var floatTypes = map[string]batch.Type{"float32": batch.Float32, "float64": batch.Float64}
 
-// openForFloats calls open, and adjusts the options for the conversions that a Reader performs later.
+// openForFloats calls open. If a Reader will copy the rows, it lets that Reader convert them to the types in opts.
 func openForFloats(opts shards.Options, use Use, open func(shards.Options) (*Set, error)) (*Set, error) {
-	isAdapted := use == Copied || use == Bucketed
-	if !isAdapted || opts.Whole {
+	if isCopied := use == Copied || use == Bucketed; !isCopied || opts.Whole {
 		return open(opts)
 	}
-	types := opts.Types
-	if warn := opts.Warn; warn != nil {
-		opts.Warn = func(message string) {
-			var column string
-			_, err := fmt.Sscanf(message, "Options.Types has no effect on column %q", &column)
-			if err != nil || floatTypes[types[column]] == 0 { // otherwise, warnOfUnconvertedFloats decides
-				warn(message)
-			}
-		}
-	}
+	deferFloatWarnings(&opts)
 	s, err := open(opts)
-	// CSV files and streams cannot be parsed as float32. Parse them as float64, and always convert the result.
-	lacksFloat32 := err != nil && strings.Contains(err.Error(), `unknown type "float32"`)
-	if lacksFloat32 {
-		opts.Types = maps.Clone(types)
-		for column, name := range types {
-			if name == "float32" {
-				opts.Types[column] = "float64"
-			}
-		}
-		unknownType := err
-		if s, err = open(opts); err == nil && !s.table.fileTraits().CombinedFormat().IsText() {
-			s.Close()
-			return nil, unknownType
-		}
-	}
 	if err == nil {
-		s.table.requestedTypes = types
+		s.table.requestedTypes = opts.Types
 	}
 	return s, err
 }
 
-// resetFloats selects only the conversions of the float32 columns that openForFloats has opened as float64.
-func (t *table) resetFloats() {
-	t.floats = map[string]batch.Type{}
-	for column, name := range t.requestedTypes {
-		if name != t.opts.Types[column] {
-			t.markAsFloat(column)
+// deferFloatWarnings hides a table's warnings that it ignores a float type in Options.Types, because the Reader may
+// still convert the column. warnOfUnconvertedFloats warns later if it does not.
+func deferFloatWarnings(opts *shards.Options) {
+	warn, types := opts.Warn, opts.Types
+	if warn == nil {
+		return
+	}
+	opts.Warn = func(message string) {
+		var column string
+		_, err := fmt.Sscanf(message, rowtraits.IgnoredTypeWarning, &column)
+		if isDeferred := err == nil && floatTypes[types[column]] != 0; !isDeferred {
+			warn(message)
 		}
 	}
 }
@@ -97,7 +75,7 @@ func (r *Reader) floatAdvice(ta *table, a, b shards.Column) string {
 	if r.whole || r.set.packing != nil {
 		return ""
 	}
-	isOtherFloat := b.Type != a.Type && floatTypes[b.Type.String()] != 0
+	isOtherFloat := b.Type != a.Type && b.Type == batch.Float64
 	isConvertible := ta.hasTextNumbers(a) && len(a.Shape) == len(b.Shape)
 	if !isOtherFloat || !isConvertible {
 		return ""
@@ -110,7 +88,9 @@ func (r *Reader) warnOfUnconvertedFloats() {
 	for _, t := range r.typedTables() {
 		for _, c := range t.Columns() {
 			name := t.requestedTypes[c.Name]
-			if to := floatTypes[name]; !slices.Contains([]batch.Type{0, c.Type, t.floats[c.Name]}, to) {
+			want, isFloat := floatTypes[name]
+			isHonored := c.Type == want || t.floats[c.Name] == want
+			if isFloat && !isHonored {
 				r.set.warn(fmt.Sprintf("%s: Options.Types has no effect on column %q: it is converted to %s only if "+
 					"it is a top-level column of numbers from JSON, and its type differs between the sources", t.name, c.Name, name))
 			}

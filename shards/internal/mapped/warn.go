@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -28,7 +29,7 @@ func (t *Table) warningsOf(file *ipcfile.File) (all []string) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.opts.Types)) {
 		if have, read := types[name]; read && have != t.opts.Types[name] {
-			all = append(all, fmt.Sprintf("Options.Types has no effect on column %q of type %s: "+
+			all = append(all, fmt.Sprintf(traits.IgnoredTypeWarning+" of type %s: "+
 				"formats other than CSV only support conversion to category", name, have))
 		} else if !read && !file.Has(name) {
 			all = append(all, fmt.Sprintf("Options.Types has no effect: there is no column %q", name))

@@ -83,15 +83,33 @@ func dropGoAdvice(message string) string {
 	lines := strings.Split(message, "\n")
 	for i, line := range lines {
 		clauses := strings.Split(line, "; ")
-		lines[i] = strings.ReplaceAll(clauses[0], noFlag, "")
-		for _, advice := range clauses[1:] {
-			usable := slices.DeleteFunc(strings.Split(advice, ", or "), func(s string) bool { return strings.Contains(s, noFlag) })
-			if len(usable) > 0 {
-				lines[i] += "; " + strings.Join(usable, ", or ")
+		lines[i] = clauses[0]
+		for _, clause := range clauses[1:] {
+			isInQuotes := strings.Count(lines[i], `"`)%2 == 1
+			hasCause := strings.Contains(clause, ": ")
+			if !isInQuotes && !hasCause {
+				clause = usableAdvice(clause)
+			}
+			if clause != "" {
+				lines[i] += "; " + clause
 			}
 		}
 	}
-	return strings.Join(lines, "\n")
+	return strings.ReplaceAll(strings.Join(lines, "\n"), noFlag, "")
+}
+
+// usableAdvice returns the alternatives in advice that do not contain noFlag.
+func usableAdvice(advice string) string {
+	var usable []string
+	needsGo := false
+	for alternative := range strings.SplitSeq(advice, ", or ") {
+		continuesDropped := needsGo && strings.HasPrefix(alternative, "to ") // as in "set X to 1, or to 2"
+		needsGo = continuesDropped || strings.Contains(alternative, noFlag)
+		if !needsGo {
+			usable = append(usable, alternative)
+		}
+	}
+	return strings.Join(usable, ", or ")
 }
 
 // redactURLs removes passwords and signatures from the URLs in a message. The arguments

@@ -17,6 +17,9 @@ func TestWithFlags(t *testing.T) {
 		"bad; fix it, or set Options.Columns\nworse":   "bad; fix it\nworse",
 		"lossy; set Images.Type in Config.Images":      "lossy",
 		`bad; rename "a; Options.Pad" or Sepal.Width`:  `bad; rename "a; Options.Pad" or Sepal.Width`,
+		`bad "a; b" for Options.Types`:                 `bad "a; b" for Options.Types`,
+		"bad; set Options.Pad to 1, or to 2":           "bad",
+		"bad; set Options.Pad: the cause":              "bad; set Options.Pad: the cause",
 		"raise Options.SkipBad":                        "raise --skip-bad",
 		"set Options.Split":                            "set --data-split",
 		"convert: Options.Split is empty":              "convert: --split is empty",
@@ -29,5 +32,12 @@ func TestWithFlags(t *testing.T) {
 		if got := WithFlags(cmd, message); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestHiddenCommandsKeepGoAdviceForPython(t *testing.T) {
+	const message = "bad; set Options.Pad"
+	if got := WithFlags(&cobra.Command{Hidden: true}, message); got != message {
+		t.Errorf("got %q, want %q", got, message)
 	}
 }
