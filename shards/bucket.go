@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// warnOfUnknownTime reports whether the files are on a mount that doesn't show when they change, and warns if so.
+// warnIfModTimeUnknown reports whether the dataset is on a mount that does not provide real modification times. If
+// so, it warns that cached rows may be stale.
 func warnOfUnknownTime(ctx context.Context, found *discover.Found, warn func(string)) bool {
 	first := firstFileOf(found)
 	if !source.HasUnknownTime(ctx, first) {
@@ -23,7 +24,7 @@ func warnOfUnknownTime(ctx context.Context, found *discover.Found, warn func(str
 	return true
 }
 
-// firstFileOf returns the name of a data set's first file, which stands for the mount of all, or "".
+// firstFileName returns the name of the dataset's first file, or "" if it has no files.
 func firstFileOf(found *discover.Found) string {
 	if x := found.Index; x != nil && x.Listed() > 0 {
 		return x.Located.Dir() + x.Files.Names[0]
@@ -34,7 +35,8 @@ func firstFileOf(found *discover.Found) string {
 	return ""
 }
 
-// useBucketCopies prepares the context to read files from copies, if a bucket mount would otherwise fetch them many times.
+// useBucketCopies configures o.Context to read the dataset from local copies, if it is on a mounted bucket that would
+// otherwise download the files repeatedly. Call release when the copies are no longer needed.
 func (o *Options) useBucketCopies(path string, found *discover.Found, use purpose) (release func()) {
 	release = func() {}
 	first := firstFileOf(found)
@@ -46,7 +48,7 @@ func (o *Options) useBucketCopies(path string, found *discover.Found, use purpos
 		listed, kind = []source.File{x.File}, all.Named(x.Format)
 	}
 	hasUnknownTime := source.HasUnknownTime(o.Context, first)
-	mapsTokens := o.Tokens > 0 && hasUnknownTime // with a known time, they are decoded into the cache instead
+	mapsTokens := o.Tokens > 0 && hasUnknownTime // if modification times are known, tokens are decoded into the cache instead
 	if !mapsTokens && !readsRepeatedly(found, kind, use) {
 		return release
 	}
@@ -54,7 +56,7 @@ func (o *Options) useBucketCopies(path string, found *discover.Found, use purpos
 	if entry == nil {
 		return release
 	}
-	if use == forStream { // it needs each byte once, so it makes no copies itself
+	if use == forStream { // a stream reads each byte once, so it only uses existing copies
 		if !hasUnknownTime {
 			o.Context = source.WithCopies(o.Context, entry.Open)
 		}
@@ -73,8 +75,8 @@ func (o *Options) useBucketCopies(path string, found *discover.Found, use purpos
 	return func() { entry.Close() }
 }
 
-// readsRepeatedly reports whether the files of a data set are read more than once, or at random places.
-// kind is their format, or nil for Arrow files that are mapped as they are.
+// readsRepeatedly reports whether the dataset's files will be read more than once or at random offsets. fileFormat is
+// nil for Arrow files that are memory-mapped directly.
 func readsRepeatedly(found *discover.Found, kind *format.Format, use purpose) bool {
 	if found.Shards != nil {
 		return true
@@ -82,5 +84,5 @@ func readsRepeatedly(found *discover.Found, kind *format.Format, use purpose) bo
 	if kind == nil || kind.Folder {
 		return false
 	}
-	return kind.Refs || use == forIndex // a new index reads them once more for their checksums
+	return kind.Refs || use == forIndex // indexing reads the files again to compute their checksums
 }

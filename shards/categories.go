@@ -16,8 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// useTrainingCodes gives categories without names those of the training split, if path or
-// Options.Split names another split.
+// inheritTrainingCategories fills the empty entries of categories with the category names of the training split, so
+// that all splits use the same codes. It does nothing unless path or opts.Split selects a non-training split.
 func useTrainingCodes(categories map[string][]string, path string, opts Options) {
 	if !slices.ContainsFunc(slices.Collect(maps.Values(categories)), func(names []string) bool { return len(names) == 0 }) {
 		return
@@ -52,8 +52,9 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 	}
 }
 
-// trainingSplit returns where the training split may be, and options that read all its columns quietly. It returns
-// no paths unless path or Options.Split names another split. See trainingPaths for sure.
+// trainingSplit returns candidate paths for the dataset's training split, and options that read all of its columns
+// without warnings. paths is empty unless path or opts.Split appears to select a non-training split. isCertain
+// reports whether it definitely does.
 func trainingSplit(path string, opts Options) (paths []string, train Options, sure bool) {
 	train = opts
 	train.Warn = func(string) {}
@@ -85,18 +86,19 @@ var (
 	partNumbers   = lazy.Regexp(`-\d+-of-\d+[^./]*`)
 )
 
-// heldOutWords returns the keywords of all splits but train.
+// heldOutWords returns the keywords that identify non-training splits in file names, such as "test".
 func heldOutWords() []string {
 	words := slices.Sorted(maps.Keys(splitname.Keywords))
 	return slices.DeleteFunc(words, func(word string) bool { return splitname.Keywords[word] == "train" })
 }
 
-// trainingPaths returns the possible paths of the training split, if one of the last two names in path has
-// the word for another split. sure is true if that word is all of a name, but for its extension.
+// trainingPaths derives candidate paths for the training split by replacing a split keyword, such as "test", in the
+// last two elements of path. isCertain reports whether the keyword was an entire path element, ignoring its
+// extension.
 func trainingPaths(path string) (paths []string, sure bool) {
 	names := strings.Split(strings.TrimSuffix(filepath.ToSlash(path), "/"), "/")
 	first := max(0, len(names)-2)
-	if strings.HasPrefix(path, "hf://") { // other hosts, buckets and repositories are no splits
+	if strings.HasPrefix(path, "hf://") { // never treat a host, bucket or repository name as a split
 		first = max(first, 5)
 	} else if source.IsRemote(path) {
 		first = max(first, 3)

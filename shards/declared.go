@@ -53,7 +53,8 @@ func Declare(columns []Column, classes map[string][]string, inFiles ...func() []
 
 func isNested(c Column) bool { return c.Kind == "value" || c.Kind == "json" }
 
-// dropOtherNotes removes the notes that another source contradicts, such as the names of classes.
+// dropConflictingNotes recursively clears the metadata of t, such as class names, wherever other has different
+// metadata.
 func dropOtherNotes(t, other *coltype.Type) {
 	if t.Kind != other.Kind {
 		return
@@ -111,13 +112,14 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	return types
 }
 
-// isPipe reports whether a path names something that can't be read twice.
+// isPipe reports whether path is a pipe or another special file that cannot be read twice.
 func isPipe(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode().Type()&^fs.ModeDir != 0
 }
 
-// guess returns the type of a key. own has the indices of the key's columns in flat.
+// inferKeyType reconstructs the possibly nested type of the top-level field key from its flattened columns. indices
+// lists the positions of those columns in flat, and units maps column names to time units.
 func guess(key string, flat []Column, own []int, units map[string]time.Duration) coltype.Type {
 	root := coltype.Type{Base: coltype.Base{Name: key}}
 	if len(own) == 0 {
@@ -141,7 +143,7 @@ func guess(key string, flat []Column, own []int, units map[string]time.Duration)
 			t.Facts |= coltype.AsBytes
 		}
 		for ; t.Kind == coltype.List; t = &t.Of[0] {
-			t.Facts &^= coltype.Tensor // rows may have lists
+			t.Facts &^= coltype.Tensor // the original rows may contain lists instead of tensors
 		}
 		t.Facts |= coltype.Guessed
 		t.Unit = units[c.Name]

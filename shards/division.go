@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// This file lets the processes of Python's write divide uncounted files among them.
+// This file lets the processes of Python's shardfeed.write divide files among themselves without counting the rows
+// first.
 
 // Listing describes the files of a dataset. It is used by the Python package.
 //
@@ -61,7 +62,7 @@ func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
 		}
 	}
 	opts.Whole = true
-	opts.Checksums = false // uncounted files have none
+	opts.Checksums = false // these files have no stored checksums
 	return newStream(path, opts, forTable, cfg)
 }
 

@@ -19,36 +19,38 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// exactRows lets a copy of a table keep what its rows have and its batches lack, such as the
-// digits of decimals, time zones, and which keys an object has. It opens the same files again with
-// Options.Whole, and gives the copy an exact column for each such key: see value.Meaning.
+// exactCopier copies a table while preserving details that batches lose, such as decimal digits, time zones, and
+// which fields an object has. It reopens the files with Options.Whole, and writes an additional "exact" column with
+// the original values of each affected top-level field. See value.Meaning.
 type exactRows struct {
 	path string
-	opts Options // for the whole values, which are neither filled, padded nor truncated
-	flat Options // of the table
+	opts Options // reads the original values, without filling, padding or truncation
+	flat Options // the options of the table being copied
 
 	mu       sync.Mutex
 	known    bool
-	whole    *Table // has the keys, or is nil if there are none
+	whole    *Table // provides the original values of keys; nil if keys is empty
 	keys     []exactKey
 	meanings map[string]string
-	epoch    func(epoch, skip int) iter.Seq[batch.Step] // of the last Follow
+	epoch    func(epoch, skip int) iter.Seq[batch.Step] // the argument of the last call to Table.Follow
 }
 
-// exactKey is a key of the rows, and the columns that batches have for it.
+// exactKey describes a top-level field whose original values are stored in an extra column, because flattening it
+// into batch columns loses information.
 type exactKey struct {
 	name    string
-	columns []int
-	fills   map[string]fill // by column
+	columns []int           // the indices of the field's batch columns
+	fills   map[string]fill // the columns whose nulls are filled, by name
 }
 
-// fill says that the table fills the nulls of a flat column.
+// filledColumn identifies a batch column whose nulls are replaced through Options.Fill or FillText.
 type fill struct {
 	column int
-	named  bool // or else by "*"
+	named  bool // whether the option lists the column by name, rather than through "*"
 }
 
-// exactRowsOf returns nil if batches have all that rows have.
+// newExactCopier returns an exactCopier for t. It returns nil if none is needed, because the batches of t already
+// preserve the original values.
 func exactRowsOf(t *Table, path string, found *discover.Found, opts Options) *exactRows {
 	typed := found.Shards != nil || found.Index != nil || found.Format != nil && found.Format.RichTypes
 	nested := slices.ContainsFunc(t.columns, func(c Column) bool { return strings.Contains(c.Name, ".") })
@@ -58,17 +60,19 @@ func exactRowsOf(t *Table, path string, found *discover.Found, opts Options) *ex
 	return &exactRows{path: path, opts: t.wholeOptions(opts), flat: opts}
 }
 
-// wholeOptions returns the options for the whole values of a table that was opened with opts.
+// wholeOptions derives from opts the options for reopening the files of t with Options.Whole, which reads the
+// original values without flattening, filling, padding or truncation.
 func (t *Table) wholeOptions(opts Options) Options {
 	opts.Fill, opts.FillText, opts.Pad, opts.MaxLength = nil, nil, nil, 0
 	opts.Whole, opts.Nulls, opts.Checksums = true, true, false
 	opts.Snapshot = t.snapshot
 	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped = nil, nil, nil, nil
-	opts.Warn = func(string) {} // the table has given them
+	opts.Warn = func(string) {} // the first Open has already issued the warnings
 	return opts
 }
 
-// open finds the keys of a table, once.
+// open determines which fields of the table flat lose information in batches, and reopens the files to read their
+// original values. After one successful call, it does nothing.
 func (x *exactRows) open(ctx context.Context, flat *Table) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -81,7 +85,7 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 	}
 	defer all.Close()
 	x.keys, x.meanings = nil, map[string]string{}
-	if all.Len() != flat.Len() { // SkipBad has left out other rows
+	if all.Len() != flat.Len() { // SkipBad skipped different rows in the two tables
 		x.warnOfLoss(all)
 		x.known = true
 		return nil
@@ -106,7 +110,7 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 			}
 			isList := len(own.Shape) > 0 && (numbers || own.Kind == "number" || own.Kind == "bool")
 			isBool := numbers && t == value.Bool && own.Kind != "bool"
-			if own.Ragged() && own.Type != batch.Uint8 && numbers { // its rows are lists anyway
+			if own.Ragged() && own.Type != batch.Uint8 && numbers { // ragged rows are read back as lists anyway
 				continue
 			}
 			x.meanings[c.Name] = value.Meaning{List: isList, Bool: isBool}.String()
@@ -130,7 +134,7 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 		x.keys, opts.Columns = append(x.keys, key), append(opts.Columns, c.Name)
 	}
 	if len(x.keys) > 0 {
-		if len(x.opts.Matrices)+len(opts.Types)+len(opts.Categories) > 0 { // they name other columns
+		if len(x.opts.Matrices)+len(opts.Types)+len(opts.Categories) > 0 { // these options may refer to other columns
 			opts = x.opts
 		}
 		if x.whole, err = Open(x.path, opts); err != nil {
@@ -144,7 +148,8 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 	return x.whole.Follow(x.epoch)
 }
 
-// warnOfLoss tells the user that the copy has no exact columns, if the whole table could need some.
+// warnIfLossy warns that the copy will not preserve times, decimals and nested objects, if the given table has
+// columns that may contain them.
 func (x *exactRows) warnOfLoss(whole *Table) {
 	if !slices.ContainsFunc(whole.columns, func(c Column) bool { return c.Kind == "value" || c.Kind == "json" }) {
 		return
@@ -158,7 +163,7 @@ func (x *exactRows) warnOfLoss(whole *Table) {
 	}
 }
 
-// padsOrCuts reports whether the table may change the lengths of a column's lists.
+// padsOrTruncates reports whether the table's options may pad or truncate the lists in column c.
 func (x *exactRows) padsOrCuts(c Column) bool {
 	_, padded := x.flat.Pad[c.Name]
 	_, allPadded := x.flat.Pad["*"]
@@ -166,7 +171,8 @@ func (x *exactRows) padsOrCuts(c Column) bool {
 	return padded || isList && (allPadded || x.flat.MaxLength > 0)
 }
 
-// fillsOf returns those of some columns whose nulls the table fills.
+// filledColumns returns the columns at the given indices whose nulls are replaced through Options.Fill or FillText,
+// keyed by name.
 func (x *exactRows) fillsOf(columns []int, about []Column) map[string]fill {
 	has := func(name string) bool {
 		_, number := x.flat.Fill[name]
@@ -182,15 +188,15 @@ func (x *exactRows) fillsOf(columns []int, about []Column) map[string]fill {
 	return fills
 }
 
-// nullsOfFields returns a function that gives value.Meaning.Nulls for the flat columns of a whole one,
-// as its first rows show.
+// inferNullHandling samples the first rows of a nested column to determine how the nulls in its fields should be
+// filled. The returned function maps a field's dotted path to its value.Meaning.Nulls setting.
 func nullsOfFields(ctx context.Context, whole *Table, column int) (func(name string) string, error) {
 	nulls := map[string]string{}
 	isJSON := false
 	note := func(name string, v []byte) []byte {
 		tag, body, _, _ := value.Next(v) // a malformed value has no tag
 		if tag == value.Null && len(body) > 0 {
-			tag = value.Tag(body[0]) // what is missing
+			tag = value.Tag(body[0]) // the type of the missing value
 		}
 		switch tag {
 		case value.JSON:
@@ -216,14 +222,15 @@ func nullsOfFields(ctx context.Context, whole *Table, column int) (func(name str
 		b.Release()
 	}
 	return func(name string) string {
-		if isJSON { // its nulls have no types
+		if isJSON { // JSON nulls are untyped
 			return value.NullsStay
 		}
 		return nulls[name]
 	}, nil
 }
 
-// columnsOfKey returns the flat columns that stand for a whole one.
+// flatColumnIndices returns the indices in flat of the columns that the top-level field key was flattened into. whole
+// lists all top-level fields, so that a field named "a.b" is not mistaken for a child of "a".
 func columnsOfKey(key string, flat, whole []Column) (columns []int) {
 	for i, c := range flat {
 		within := strings.HasPrefix(c.Name, key+".") && !slices.ContainsFunc(whole, func(w Column) bool { return w.Name == c.Name })
@@ -234,8 +241,8 @@ func columnsOfKey(key string, flat, whole []Column) (columns []int) {
 	return columns
 }
 
-// firstNumberType reports whether the first rows of a whole column show that it has plain numbers,
-// and not times or decimals. It returns their type.
+// inferNumberType samples the first rows of a column, and reports whether it contains plain numbers rather than, for
+// example, times or decimals. If so, t is their type.
 func firstNumberType(ctx context.Context, whole *Table, column int) (t batch.Type, numbers bool, err error) {
 	for row := range min(whole.Len(), 64) {
 		b, err := whole.Read(ctx, batch.Step{Index: row, Samples: []int{row}})
@@ -251,7 +258,8 @@ func firstNumberType(ctx context.Context, whole *Table, column int) (t batch.Typ
 	return 0, false, nil
 }
 
-// follow is Table.Follow.
+// follow forwards the read order given to Table.Follow to the reopened table, for prefetching. If that table is not
+// open yet, the order is applied when it opens.
 func (x *exactRows) follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -271,7 +279,8 @@ func (x *exactRows) close() error {
 	return x.whole.Close()
 }
 
-// copy is Writer.Copy for a table whose rows have more than its batches.
+// copy implements Writer.Copy. Along with the batch columns for step, it writes extra columns that preserve the
+// original values.
 func (x *exactRows) copy(ctx context.Context, w *mapped.Writer, from *Table, step batch.Step) error {
 	if err := x.open(ctx, from); err != nil {
 		return err
@@ -297,7 +306,8 @@ func (x *exactRows) copy(ctx context.Context, w *mapped.Writer, from *Table, ste
 	})
 }
 
-// column returns the exact column for the whole values of some rows.
+// buildColumn returns a column that stores the original values in whole as tagged JSON. A row is left empty if it can
+// be recovered from the flattened columns in flat, which columnInfo describes.
 func (k exactKey) column(whole batch.Column, flat []batch.Column, about []Column) (c batch.Column, err error) {
 	c = batch.Column{Field: batch.Field{Name: k.name + value.ExactSuffix, Type: batch.Uint8, Shape: []int{-1}}, Rows: whole.Rows, Offsets: []int32{0}}
 	for row := range whole.Rows {
@@ -322,7 +332,8 @@ func (k exactKey) column(whole batch.Column, flat []batch.Column, about []Column
 	return c, nil
 }
 
-// filled returns a whole value whose nulls are filled as Python's rows fill them.
+// fillNulls returns the encoded value v with its null fields replaced by their fill values, matching the rows that
+// Python reads. The fill values are taken from the given row of the flattened columns in flat.
 func (k exactKey) filled(v []byte, flat []batch.Column, about []Column, row int) []byte {
 	if len(k.fills) == 0 {
 		return v
@@ -334,7 +345,7 @@ func (k exactKey) filled(v []byte, flat []batch.Column, about []Column, row int)
 		f, ok := k.fills[name]
 		switch {
 		case !ok || !null || !typed && !f.named:
-		case typed && batch.Type(v[len(v)-1]) == value.Bool: // its column may have become float64
+		case typed && batch.Type(v[len(v)-1]) == value.Bool: // the flattened column may have been converted to float64
 			own.Bool(slices.ContainsFunc(flat[f.column].Row(row).Data, func(b byte) bool { return b != 0 }))
 		case about[f.column].Kind == "json" && len(flat[f.column].Row(row).Data) == 0:
 			own.Add(value.List, nil)
@@ -346,7 +357,8 @@ func (k exactKey) filled(v []byte, flat []batch.Column, about []Column, row int)
 	return filled
 }
 
-// flatSuffices reports whether rows have a value without the exact column.
+// isRecoverable reports whether the original value v can be recovered exactly from the given row of the flattened
+// columns in flat, so that it need not be stored separately.
 func (k exactKey) flatSuffices(v []byte, flat []batch.Column, about []Column, row int) bool {
 	if null, _ := value.IsNull(v); null {
 		_, isFilled := k.fills[k.name]

@@ -28,7 +28,8 @@ func filesOf(found *discover.Found) iter.Seq2[string, int64] {
 	return relativeFiles(len(files), files[0].Below(), func(i int) (string, int64) { return files[i].Name, files[i].Size })
 }
 
-// relativeFiles yields n files with relative names. below is the first file's relative name.
+// relativeFiles yields the name and size of n files, with each name made relative to the dataset root. file returns
+// the full name and size of the i'th file. firstRelative is the relative name of file 0, which determines the root.
 func relativeFiles(n int, below string, file func(i int) (name string, size int64)) iter.Seq2[string, int64] {
 	return func(yield func(string, int64) bool) {
 		if n == 0 {
@@ -39,7 +40,7 @@ func relativeFiles(n int, below string, file func(i int) (name string, size int6
 		for i := range n {
 			name, size := file(i)
 			relative, err := filepath.Rel(firstDir, name)
-			if err != nil { // only one of them is absolute
+			if err != nil { // one path is absolute and the other is relative
 				relative = filepath.Base(name)
 			}
 			if !yield(filepath.ToSlash(filepath.Join(belowDir, relative)), size) {

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// nestedFillKeys returns the keys of Fill and FillText that name a field within a whole value.
+// nestedFillKeys returns the keys of opts.Fill and opts.FillText that refer to a nested field, such as "meta.score".
+// It returns nil unless opts.Whole is set.
 func (t *Table) nestedFillKeys(opts Options) (keys []string) {
 	if !opts.Whole {
 		return nil
@@ -24,8 +25,8 @@ func (t *Table) nestedFillKeys(opts Options) (keys []string) {
 	return keys
 }
 
-// checkNestedFill warns of misspelled nested fill keys. It streams the first rows, because reading them
-// from the table could download a whole shard.
+// checkNestedFill warns about keys of opts.Fill and opts.FillText that look like misspelled nested fields. It checks
+// the first rows through a stream, because reading them from the table could download an entire shard.
 func (t *Table) checkNestedFill(path string, opts Options) {
 	if t.nestedFillKeys(opts) == nil || isPipe(path) {
 		return
@@ -42,7 +43,8 @@ func (t *Table) checkNestedFill(path string, opts Options) {
 	}
 }
 
-// warnOfUnknownFields warns of the nested fill keys that match no field in t, the head of a stream.
+// warnUnknownFillKeys warns about each nested field that opts.Fill or opts.FillText refers to, but that does not
+// exist in t. The table t holds the first rows of a stream.
 func (t *Table) warnOfUnknownFields(path string, opts Options) {
 	keys := t.nestedFillKeys(opts)
 	if keys == nil {

@@ -86,7 +86,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 		if !source.IsRemote(path) {
 			err = o.connect()
 		}
-		source.AssumeReachable(o.Context, file) // it has answered prepareUpload
+		source.AssumeReachable(o.Context, file) // prepareUpload has already reached the server
 	}
 	defer source.Release(o.Context)
 	if err != nil {
@@ -102,7 +102,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	}
 	if source.IsRemote(file) && len(found.Files) > 0 && !strings.HasPrefix(found.Files[0].Name, bucketOf(file)) {
 		advice := "upload the data next to the index"
-		if source.IsRemote(found.Files[0].Name) { // a copy has other tags
+		if source.IsRemote(found.Files[0].Name) { // copying the files changes their ETags
 			advice = "copy the data to that bucket and index the copy"
 		}
 		o.Warn(file + ": an index in object storage can only refer to files in the same bucket; " + advice + ", or open a local copy of the index")
@@ -139,7 +139,8 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	return complete, err
 }
 
-// prepareUpload checks that an index can be written to url, and returns the local directory for its notes.
+// prepareUpload checks that an index can be written to url, and returns the local directory in which the indexing job
+// records its progress.
 func prepareUpload(url string, o Options) (dir string, err error) {
 	root, err := cachedir.Root(o.Cache)
 	if err != nil {
@@ -154,11 +155,12 @@ func prepareUpload(url string, o Options) (dir string, err error) {
 	return filepath.Join(root, "indexing", scanlog.Key(url)), indexing.CheckURL(ctx, url)
 }
 
-// bucketOf returns the start of a URL, up to the slash after its bucket.
+// bucketPrefix returns the scheme and bucket of url with a trailing slash, such as "s3://bucket/".
 func bucketOf(url string) string { return strings.Join(strings.SplitAfter(url, "/")[:3], "") }
 
-// describeShards gives local Arrow files the order and the boundaries that they have when they
-// are mapped. It returns their table, or nil, also with an error. s3fs keeps what it has fetched until that is closed.
+// configureArrowJob sets up job to index local Arrow files with the same order and shard boundaries that Open uses
+// when it memory-maps them. The caller must close any returned table, even on error. While the table is open, an s3fs
+// mount keeps the data that it has fetched.
 func describeShards(ctx context.Context, job *indexing.Job, found *discover.Found) (*mapped.Table, error) {
 	job.Format = arrow.Format
 	if err := errors.Join(found.Indexes.Missing(found.Shards)...); err != nil {
@@ -169,7 +171,7 @@ func describeShards(ctx context.Context, job *indexing.Job, found *discover.Foun
 		return nil, nil
 	} else if err != nil {
 		return nil, err
-	} else if job.Options.Retype.Any() { // then Open decodes them, too
+	} else if job.Options.Retype.Any() { // Open also decodes these files instead of mapping them
 		return t, nil
 	}
 	job.Files, job.Shards = filesNamed(found, found.Shards), t.Rows()
@@ -181,7 +183,7 @@ func describeShards(ctx context.Context, job *indexing.Job, found *discover.Foun
 			return t, fmt.Errorf("shards: cannot index hidden file %s; rename the file", name)
 		}
 		if found.Counts != nil {
-			sum, _ := strconv.ParseUint(found.Indexes.ByDir[filepath.Dir(name)].Find(name).CRC32C, 16, 32) // it was checked
+			sum, _ := strconv.ParseUint(found.Indexes.ByDir[filepath.Dir(name)].Find(name).CRC32C, 16, 32) // already validated
 			job.Sums = append(job.Sums, uint32(sum))
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// openIndex opens the data set of an index.
+// openIndex opens the dataset that the index x describes.
 func openIndex(path string, x *index.Index, opts Options, r retype.Options) (mapped.Reader, error) {
 	o, err := indexedOptions(path, x, opts, r)
 	if err != nil {
@@ -25,7 +25,8 @@ func openIndex(path string, x *index.Index, opts Options, r retype.Options) (map
 	return cache.OpenIndex(opts.Context, path, x, o)
 }
 
-// retypingOf is retyping with the categories of an index.
+// retypeOptionsForIndex returns the settings for categorical columns, combining the categories in o with those stored
+// in the index x.
 func (o Options) retypingOf(x *index.Index) retype.Options {
 	given := o.Categories
 	o.Categories = map[string][]string{}
@@ -45,7 +46,8 @@ func (o Options) retypingOf(x *index.Index) retype.Options {
 	return r
 }
 
-// indexedOptions returns the options with those that an index has stored.
+// cacheOptionsForIndex merges opts with the options stored in the index x, and returns the resulting decoding
+// options. It returns an error if they conflict.
 func indexedOptions(path string, x *index.Index, opts Options, r retype.Options) (cache.Options, error) {
 	if name, stored := opts.conflict(x); name != "" {
 		return cache.Options{}, fmt.Errorf("shards: %s: Options.%s differs from the index, which was built with %q; "+
@@ -62,7 +64,8 @@ func indexedOptions(path string, x *index.Index, opts Options, r retype.Options)
 	return o, nil
 }
 
-// conflict returns an option that asks for other rows than an index has, and its value there.
+// findIndexConflict returns the name of the first option in o that conflicts with how the index x was built, and the
+// value stored in the index. name is "" if there is no conflict.
 func (o Options) conflict(x *index.Index) (name string, stored any) {
 	s, f := x.Options, all.Named(x.Format)
 	contradicts := func(given, stored map[string]string) bool {
@@ -97,10 +100,10 @@ func (o Options) conflict(x *index.Index) (name string, stored any) {
 	return "", nil
 }
 
-// differs reports whether an option is set, and not to the stored value.
+// conflicts reports whether the option value given is set (nonzero) and differs from stored.
 func differs[T comparable](given, stored T) bool { return given != *new(T) && given != stored }
 
-// verifyIndex reads all files of an index, and compares them with it.
+// verifyIndex reads every data file listed in the index x, and checks that it matches the index.
 func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options, decode func([]byte) error, report func(Problem)) (Verified, error) {
 	o, err := indexedOptions(path, x, opts, retype.Options{})
 	if err != nil {

@@ -59,7 +59,7 @@ func join(dir string, tables []string) error {
 			from := filepath.Join(table, s.Name)
 			s.Name = mapped.ShardName(len(all.Shards))
 			to := filepath.Join(dir, s.Name)
-			if err := os.Rename(from, to); errors.Is(err, fs.ErrNotExist) { // it was moved before
+			if err := os.Rename(from, to); errors.Is(err, fs.ErrNotExist) { // already moved by another call
 				info, err := os.Stat(to)
 				if err != nil {
 					return err
@@ -91,7 +91,8 @@ func join(dir string, tables []string) error {
 	return os.Rename(filepath.Join(temp, manifest.Name), filepath.Join(dir, manifest.Name))
 }
 
-// histogramsIn returns the stored lengths of each shard of a table. They may have no columns.
+// readHistograms returns the stored sequence-length histograms for each shard in tableDir. If none are stored, it
+// returns one empty placeholder per shard.
 func histogramsIn(table string, index *manifest.Manifest) ([]histogram.Shard, error) {
 	stored, err := histogram.Read(table, len(index.Shards))
 	if stored != nil || err != nil {
@@ -103,7 +104,7 @@ func histogramsIn(table string, index *manifest.Manifest) ([]histogram.Shard, er
 	return stored, nil
 }
 
-// checkVacant returns an error if joining the tables would overwrite a file in dir.
+// checkNoOverwrite returns an error if joining the tables would overwrite a file in dir.
 func checkVacant(dir string, tables []string) error {
 	taken := func(name string) error {
 		return fmt.Errorf("joining the tables would overwrite %s: %w; move the file, or use a different output "+
@@ -122,7 +123,7 @@ func checkVacant(dir string, tables []string) error {
 			return err
 		}
 		for _, s := range index.Shards {
-			// In this order, since another process may move the shard meanwhile.
+			// Check the destination before the source, because another process may move the shard in between.
 			if to, err := os.Lstat(filepath.Join(dir, mapped.ShardName(n))); err == nil {
 				if from, err := os.Lstat(filepath.Join(table, s.Name)); err == nil && !os.SameFile(from, to) {
 					return taken(mapped.ShardName(n))

@@ -70,10 +70,11 @@ func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(s
 	}, nil
 }
 
-// histograms reads the stored lengths of a table. They are nil if it has none.
+// histogramLoader reads the stored sequence-length histograms of a table. It returns nil if there are none.
 type histograms func(context.Context) ([]histogram.Shard, error)
 
-// histogramsOf reads nothing yet. opened has the settings for remote files.
+// newHistogramLoader returns a function that reads the dataset's sequence-length histograms on demand. openCtx
+// supplies the settings for remote files; its cancellation is ignored.
 func histogramsOf(opened context.Context, found *discover.Found) histograms {
 	files, index := found.ArrowFiles(), found.Index
 	return func(caller context.Context) ([]histogram.Shard, error) {
@@ -87,7 +88,8 @@ func histogramsOf(opened context.Context, found *discover.Found) histograms {
 	}
 }
 
-// listColumn returns the index of a column that has lists of numbers or booleans.
+// listColumnIndex returns the index of the named column, or an error if the column is missing or does not contain
+// lists of numbers or booleans.
 func (t *Table) listColumn(name string) (int, error) {
 	var lists []string
 	for i, c := range t.columns {

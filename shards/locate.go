@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// locator implements Table.Locate for a row that exists.
+// locator implements Table.Locate. row must be in range.
 type locator func(row int) (file string, rowThere int, err error)
 
 // Locate returns the file that contains a row, and the zero-based position of the row in that file. Skipped bad rows
@@ -34,13 +34,14 @@ func (s *Stream) Locate(name string, row int) (file string, rowThere int) {
 	return s.inner.Locate(name, row)
 }
 
-// locatorOf returns the locator of a table. It does no work before its first call.
+// newLocator returns a function that maps a row index to its file and its position in that file. All setup is
+// deferred until the function is first called.
 func locatorOf(rows mapped.Reader) locator {
 	if l := cache.NewLocator(rows); l != nil {
 		return l.Locate
 	}
 	shards := sync.OnceValue(func() *mapped.Subtables { return mapped.NewSubtables(rows.Rows()) })
-	var names sync.Map // by shard, since Reader.File takes longer the more there are
+	var names sync.Map // caches the file name of each shard, because Reader.File slows down with many shards
 	return func(row int) (string, int, error) {
 		i := shards().At(row)
 		name, ok := names.Load(i)

@@ -39,7 +39,8 @@ func (e *LostError) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e *LostError) Unwrap() error { return e.Err }
 
-// explain returns an error of reading as a *LostError, if a lost file has caused it.
+// wrapLostError wraps the read error err in a *LostError if it was caused by a missing file. It returns other errors
+// unchanged.
 func (t *Table) explain(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -53,8 +54,9 @@ func (t *Table) explain(ctx context.Context, err error) error {
 	return err
 }
 
-// mappedLoss looks for the loss of a file that was mapped already. Such a file fails only if it
-// has to be mapped again, or if it lies on a network file system.
+// detectLostFile wraps the read error err in a *cache.LostError if the file that contains row no longer exists, and
+// otherwise returns err. Deleting a memory-mapped file causes errors only if the file must be mapped again, or is on
+// a network file system.
 func (t *Table) mappedLoss(ctx context.Context, row int, err error) error {
 	switch t.rows.(type) {
 	case *mapped.Table, *mapped.Joined, *gapped:

@@ -10,9 +10,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// checkMatrix warns if a model may have been trained on other columns, or on another order, of the matrix whose columns
-// aren't named. types are the decoded columns. They are stored in the order that earlier releases gave:
-// see format.Key.
+// checkMatrix warns if a feature matrix with automatically selected columns may not match a trained model. It
+// compares the columns with those of the training split, and their order with that of types, which lists the decoded
+// columns in the order that earlier releases used (see format.Key).
 func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 	name := opts.reading().MatrixOfOthers()
 	members := t.traits.Members[name]
@@ -29,7 +29,7 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 		stored = append(stored, c.Name)
 	}
 	if old := otherOrder(members, stored); old != nil {
-		t.version += "-keys" // so that an unfinished write doesn't go on in another order
+		t.version += "-keys" // prevents an unfinished write from resuming with a different column order
 		warn("the column order in shardfeed v0.5.0 and earlier", old)
 	}
 	trained, found := trainingMembers(path, name, opts)
@@ -43,8 +43,9 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 	}
 }
 
-// otherColumnsWarning describes a matrix with extra columns, which the training split lacks. Missing columns alone get
-// no warning: they are usually labels, and otherwise the model rejects the narrower matrix.
+// extraColumnsWarning returns the warning for a feature matrix that has columns which the training split lacks.
+// Missing columns alone cause no warning: they are usually labels, and otherwise the model rejects the narrower
+// matrix.
 func otherColumnsWarning(path, matrix string, extra, missing []string) string {
 	difference := fmt.Sprintf("has the columns %s, which are not in the first rows of the training split", shortList(extra))
 	if len(missing) > 0 {
@@ -55,7 +56,7 @@ func otherColumnsWarning(path, matrix string, extra, missing []string) string {
 	return fmt.Sprintf(text, redact.Path(path), matrix, difference)
 }
 
-// shortList formats the first few names, and counts the others.
+// abbreviateList formats up to ten names, followed by "and N more" if the list is longer.
 func shortList(names []string) string {
 	const most = 10
 	if len(names) <= most {
@@ -64,7 +65,7 @@ func shortList(names []string) string {
 	return fmt.Sprintf("%s and %d more", printable.List(names[:most]), len(names)-most)
 }
 
-// namesNotIn returns the names that others doesn't have.
+// namesNotIn returns the elements of names that are not in exclude.
 func namesNotIn(names, others []string) []string {
 	sorted := slices.Sorted(slices.Values(others))
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
@@ -73,8 +74,8 @@ func namesNotIn(names, others []string) []string {
 	})
 }
 
-// otherOrder returns the members of a matrix in the order of some columns. It returns nil if that is their own order,
-// or if one is missing.
+// reorderLike returns members in the order in which they appear in columns. It returns nil if members is already in
+// that order, or if columns lacks a member. It overwrites columns.
 func otherOrder(members, columns []string) []string {
 	sorted := slices.Sorted(slices.Values(members))
 	other := slices.DeleteFunc(columns, func(name string) bool {
@@ -87,8 +88,9 @@ func otherOrder(members, columns []string) []string {
 	return other
 }
 
-// trainingMembers returns the columns that a matrix would have in the first rows of the training split. found is false
-// unless path or Options.Split names another split, and the training split can be read.
+// trainingMatrixColumns returns the columns that the named matrix would contain in the training split, based on that
+// split's first rows. found is true only if path or opts.Split selects a non-training split and the training split
+// can be read.
 func trainingMembers(path, matrix string, opts Options) (members []string, found bool) {
 	paths, train, _ := trainingSplit(path, opts)
 	train.Types = nil
@@ -96,7 +98,7 @@ func trainingMembers(path, matrix string, opts Options) (members []string, found
 	train.Whole = false
 	for _, other := range paths {
 		stream, err := OpenStream(other, train)
-		if err != nil { // its own reader reports that
+		if err != nil { // the error is reported when the training split itself is read
 			continue
 		}
 		defer stream.Close()
@@ -110,7 +112,7 @@ func trainingMembers(path, matrix string, opts Options) (members []string, found
 	return nil, false
 }
 
-// setColumnTraits records the members of each matrix, and which columns contain booleans.
+// setColumnTraits records in t.traits which columns make up each matrix, and which columns contain booleans.
 func (t *Table) setColumnTraits(rows mapped.Reader) {
 	t.traits.Members = map[string][]string{}
 	for _, c := range rows.Columns() {

@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// movesOf returns traits.Traits.Moves for the columns of batches. types are the stored columns.
+// columnPermutation returns the mapping from the batch column order, given by columns, back to the stored column
+// order, given by types. It returns nil if the two orders are the same.
 func movesOf(columns []schema.Column, types []format.Column, opts Options) *traits.Moves {
 	stored := map[string]int{}
 	for i, c := range types {
@@ -18,7 +19,9 @@ func movesOf(columns []schema.Column, types []format.Column, opts Options) *trai
 	}
 	moves := &traits.Moves{Places: map[string]int{}}
 	var places []int
-	run, object := 0, "" // columns move only within a run: those of one name in Options.Columns, or else all but the matrices
+	// Columns are reordered only within a group. A group consists of the columns selected by one name in
+	// Options.Columns or, without that option, of all columns except matrices.
+	run, object := 0, ""
 	for _, c := range columns {
 		if c.Members != nil || len(opts.Columns) > 0 && (!strings.HasPrefix(c.Name, object+".") || slices.Contains(opts.Columns, c.Name)) {
 			run++
@@ -31,7 +34,7 @@ func movesOf(columns []schema.Column, types []format.Column, opts Options) *trai
 		if c.Members == nil || len(opts.Matrices[c.Name]) > 0 {
 			continue
 		}
-		var owners []int // the stored column of each byte
+		var owners []int // for each byte of a matrix row, the index of the stored column that it comes from
 		for _, member := range c.Members {
 			for range types[stored[member]].Values() * c.Type.Size() {
 				moves.Bytes = append(moves.Bytes, len(owners))

@@ -85,7 +85,7 @@ func Open(path string, opts Options) (*Table, error) {
 	if lazy, ok := lazyOf(rows); ok {
 		t.footprint = lazy
 	}
-	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // it keeps the list of files
+	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // only if needed, because the loader retains the file list
 		t.histograms = histogramsOf(opts.Context, found)
 	}
 	t.remote = isRemote(found)
@@ -105,15 +105,15 @@ func Open(path string, opts Options) (*Table, error) {
 	return t, nil
 }
 
-// isRemote reports whether the files have to be downloaded.
+// isRemote reports whether the dataset's files have to be downloaded.
 func isRemote(found *discover.Found) bool {
 	return len(found.Files) > 0 && source.IsRemote(found.Files[0].Name) || found.Index != nil && source.IsRemote(found.Index.Located.Dir())
 }
 
-// find finds the files at path, and completes the options.
+// findFiles discovers the data files at path for opening as a Table. It also fills in the defaults of opts.
 func find(path string, opts *Options) (*discover.Found, error) { return findFor(path, opts, forTable) }
 
-// purpose says what files are found for.
+// openMode specifies whether a dataset is opened as a Table, for indexing, or as a Stream.
 type purpose int
 
 const (
@@ -136,7 +136,7 @@ func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 			return nil, err
 		}
 	} else {
-		root, _ := cachedir.Root(opts.Cache) // files that are read in place need none
+		root, _ := cachedir.Root(opts.Cache) // files that are read in place need no cache directory
 		opts.Context = source.With(opts.Context, root, opts.Warn)
 	}
 	finding := opts.finding()
@@ -148,7 +148,7 @@ func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 	if err == nil && found.Index != nil && !source.IsRemote(path) && source.IsRemote(found.Index.Files.Base) {
 		err = opts.connect()
 	}
-	if err == nil && use != forStream { // a stream counts them itself
+	if err == nil && use != forStream { // a stream counts missing files itself
 		err = opts.skipLost(found.Lost)
 	}
 	if split, ok := errors.AsType[*discover.SplitError](err); ok {
@@ -157,7 +157,8 @@ func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 	return found, err
 }
 
-// skipLost reports each lost file as one bad row.
+// skipLostFiles reports each missing file as one skipped row. It returns an error if more than o.SkipBad files are
+// missing.
 func (o *Options) skipLost(lost []discover.Lost) error {
 	if len(lost) == 0 {
 		return nil
@@ -174,17 +175,18 @@ func (o *Options) skipLost(lost []discover.Lost) error {
 	return nil
 }
 
-// connect prepares the context for remote files.
+// prepareRemoteAccess creates the cache directory and configures o.Context for reading remote files.
 func (o *Options) connect() error {
 	root, err := cachedir.Root(o.Cache)
 	if err == nil {
-		_ = cachedir.Create(root) // so that it gets its tag; decoding reports the error
+		_ = cachedir.Create(root) // also tags the directory as a cache; any error is reported during decoding
 		o.Context = source.With(o.Context, root, o.Warn)
 	}
 	return err
 }
 
-// openRows maps the files, or decodes them if they can't be mapped. path is only printed and stored.
+// mapOrDecode memory-maps the dataset's files, or decodes them into the cache if they cannot be mapped. path is used
+// only in messages and metadata.
 func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
 	names := found.Shards
 	if names == nil {
@@ -214,8 +216,8 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
 		return nil, err
 	}
-	// Some files are compressed, or have types that can't be read in place. Those with a
-	// checksum were written by this package, so they must be damaged.
+	// At least one file is compressed, or has types that cannot be read in place. Files with a checksum were written
+	// by this package, so in their case this indicates corruption.
 	if index, _ := found.Indexes.Beside(names[0]); index != nil && index.Version == manifest.Plain && !errors.Is(err, mapped.ErrMeaning) {
 		return nil, err
 	}
@@ -228,7 +230,8 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	return cache.Open(opts.Context, path, f, files, decoding)
 }
 
-// withRest adds the columns that a table of some files has left out. It closes the table if it fails.
+// addDecodedColumns returns a reader that combines the memory-mapped columns of t with any remaining columns, which
+// it decodes from files. On error, it closes t.
 func withRest(t *mapped.Table, path string, files []source.File, opts Options) (mapped.Reader, error) {
 	rest, ok := t.Rest()
 	if !ok {
@@ -248,7 +251,8 @@ func withRest(t *mapped.Table, path string, files []source.File, opts Options) (
 	return joined, nil
 }
 
-// filesNamed returns some of the files that were found, in the order of their names.
+// lookUpFiles returns the entry of found.Files for each of the given names, in the same order. An unknown name yields
+// a zero File.
 func filesNamed(found *discover.Found, names []string) []source.File {
 	byName := map[string]source.File{}
 	for _, f := range found.Files {
@@ -261,7 +265,7 @@ func filesNamed(found *discover.Found, names []string) []source.File {
 	return files
 }
 
-// lazyOf returns the part of a table that is decoded on demand, if it has one.
+// lazyReader returns the *cache.Lazy that underlies rows. ok is false if no columns are decoded on demand.
 func lazyOf(rows mapped.Reader) (_ *cache.Lazy, ok bool) {
 	if joined, ok := rows.(*mapped.Joined); ok {
 		rows = joined.Decoded

@@ -178,7 +178,8 @@ type Progress struct {
 	Elapsed           time.Duration
 }
 
-// withDefaults sets the context and the hooks that are nil. The context carries Warn and Timeout.
+// withDefaults returns a copy of o with defaults for a nil Context, Warn or Unread. It also attaches Warn and Timeout
+// to the context.
 func (o Options) withDefaults() Options {
 	if o.Warn == nil {
 		o.Warn = func(message string) { slog.Warn(message) }
@@ -194,12 +195,13 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// finding returns the options that say which files to read.
+// discoverOptions returns the subset of o that determines which files are read.
 func (o Options) finding() discover.Options {
 	return discover.Options{Split: o.Split, Config: o.Config, Format: o.decoding().Format, Unread: o.Unread, Snapshot: o.Snapshot, Columns: o.Columns}
 }
 
-// decodingOf is decoding for the files that were found.
+// cacheOptionsFor is like cacheOptions, but adds the settings that depend on the discovered files, such as row counts
+// and class names.
 func (o Options) decodingOf(found *discover.Found) cache.Options {
 	opts := o.decoding()
 	opts.Counts = found.Counts
@@ -213,7 +215,8 @@ func (o Options) decodingOf(found *discover.Found) cache.Options {
 	return opts
 }
 
-// namesSpaces reports whether an option names a column with the spaces around it, as in " age".
+// hasUntrimmedColumnName reports whether any option refers to a column name with leading or trailing spaces, such as
+// " age".
 func (o Options) namesSpaces() bool {
 	names := slices.Concat(o.Columns, slices.Collect(maps.Keys(o.Types)), slices.Collect(maps.Keys(o.Fill)), slices.Collect(maps.Keys(o.FillText)))
 	for _, of := range o.Matrices {
@@ -222,7 +225,7 @@ func (o Options) namesSpaces() bool {
 	return slices.ContainsFunc(names, func(name string) bool { return strings.Trim(name, " ") != name })
 }
 
-// reading returns the options that say how to read shards.
+// readOptions returns the subset of o that controls how rows are read from memory-mapped shards.
 func (o Options) reading() mapped.Options {
 	return mapped.Options{
 		Selection: schema.Selection{Columns: o.Columns, AsLists: slices.Concat(o.Lists, o.Optional), Optional: o.Optional, Matrices: o.Matrices, Fill: o.Fill, FillText: o.FillText, LooseFill: o.LooseFill, Pad: o.Pad, PadMultiple: o.PadMultiple, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
@@ -237,7 +240,7 @@ func (o Options) reading() mapped.Options {
 	}
 }
 
-// decoding returns the options that say how to decode other files.
+// cacheOptions returns the subset of o that controls how files are decoded into the cache.
 func (o Options) decoding() cache.Options {
 	return cache.Options{
 		Dir:           o.Cache,

@@ -49,7 +49,8 @@ func (o Origin) Stamp() (string, error) {
 	return disk.Stamp(paths...)
 }
 
-// originOf returns a function that makes the Origin. Few tables need one, and it can be large.
+// lazyOrigin returns a function that builds the dataset's Origin on demand, because an Origin can be large and is
+// rarely needed.
 func originOf(found *discover.Found, opts Options) func() Origin {
 	options := opts.describe()
 	if found.Index != nil {
@@ -58,7 +59,7 @@ func originOf(found *discover.Found, opts Options) func() Origin {
 	}
 	set := format.Set{Files: found.Files, Options: opts.decodingOf(found).Format}
 	kind := found.Format
-	dir, _ := os.Getwd() // without one, no relative name could be opened
+	dir, _ := os.Getwd() // if this fails, no relative path could have been opened
 	return func() Origin {
 		o := Origin{Options: options}
 		for _, f := range slices.Concat(set.Files, sidecars(opts.Context, kind, set)) {
@@ -69,7 +70,7 @@ func originOf(found *discover.Found, opts Options) func() Origin {
 			case filepath.IsAbs(f.Name):
 				file.Path = f.Name
 			default:
-				file.Path = dir + string(filepath.Separator) + f.Name // Join would be wrong for link/..
+				file.Path = dir + string(filepath.Separator) + f.Name // filepath.Join would wrongly simplify "symlink/.."
 			}
 			o.Files = append(o.Files, file)
 		}
@@ -77,7 +78,8 @@ func originOf(found *discover.Found, opts Options) func() Origin {
 	}
 }
 
-// sidecars returns the files that a format reads beside those of the set, such as labels.
+// findSidecars returns the auxiliary files, such as label files, that format f reads in addition to the data files in
+// set.
 func sidecars(ctx context.Context, f *format.Format, set format.Set) (files []source.File) {
 	if f == nil || !f.Beside {
 		return nil
@@ -89,7 +91,7 @@ func sidecars(ctx context.Context, f *format.Format, set format.Set) (files []so
 		defer mu.Unlock()
 		byName[file.Name] = file
 	})
-	_, _, _ = f.Groups(ctx, set) // reading the rows reports errors
+	_, _, _ = f.Groups(ctx, set) // errors are reported when the rows are read
 	for _, file := range set.Files {
 		delete(byName, file.Name)
 	}
@@ -101,8 +103,8 @@ func sidecars(ctx context.Context, f *format.Format, set format.Set) (files []so
 	return files
 }
 
-// describe lists the options that are set and decide the rows. A new field counts, unless it is
-// cleared here.
+// describe formats the nonzero options that affect the rows, as space-separated Name=value pairs. Fields added to
+// Options are included automatically, unless this method clears them.
 func (o Options) describe() string {
 	o.Cache = ""
 	o.CacheSize = 0

@@ -5,7 +5,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
 )
 
-// monitor makes the work with these options report its bytes. Progress is called until opened is.
+// startProgressMonitor configures o to track the bytes read, and to report them to o.Progress and o.Stalled. Call
+// finishOpen once the dataset is open, to stop the calls to o.Progress.
 func (o *Options) monitor(path string) (opened func()) {
 	opening, stalled := o.Progress, o.Stalled
 	if opening == nil && stalled == nil {

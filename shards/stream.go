@@ -24,7 +24,7 @@ type Stream struct {
 	inner   *scan.Stream
 	files   []StreamFile
 	head    *Table
-	model   Table // what all windows have in common
+	model   Table // the fields shared by the tables of all windows
 	byClass bool
 	release func()
 	// next is Scanner.next. A direct call would link the decoders into programs that open no files.
@@ -61,7 +61,7 @@ func OpenStream(path string, opts Options) (*Stream, error) {
 	return newStream(path, opts, forStream, scan.Config{})
 }
 
-// newStream is OpenStream. It completes cfg.
+// newStream implements OpenStream and OpenExact. It fills in the remaining fields of cfg from path and opts.
 func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stream, err error) {
 	if opts.Checksums {
 		return nil, fault.Optionf("shards: Options.Checksums is not supported for streams because verifying checksums " +
@@ -70,11 +70,11 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 	given := opts
 	found, err := findFor(path, &opts, use)
 	s := &Stream{next: (*Scanner).next, release: func() {
-		source.TrimCache(opts.Context, opts.CacheSize) // reading a file may store its header
+		source.TrimCache(opts.Context, opts.CacheSize) // reading a file may cache its header
 		source.Release(opts.Context)
 	}}
 	if err == nil {
-		opts.useBucketCopies(path, found, forStream) // which holds nothing for a stream
+		opts.useBucketCopies(path, found, forStream) // there is nothing to release for a stream
 		s.inner, err = openStream(redact.Path(path), found, opts, cfg)
 		source.TrimCache(opts.Context, opts.CacheSize)
 	}
@@ -110,7 +110,8 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 	return s, nil
 }
 
-// openStream is openTyped for a stream.
+// openScanStream opens the discovered files for sequential reading. If a column's type cannot represent its fill
+// value, it warns and retries with that column converted to float64.
 func openStream(path string, found *discover.Found, opts Options, cfg scan.Config) (_ *scan.Stream, err error) {
 	cfg.Path = path
 	cfg.Format = found.Format
@@ -146,7 +147,7 @@ func openStream(path string, found *discover.Found, opts Options, cfg scan.Confi
 	return s, err
 }
 
-// inOrderOf returns the files in the order of their names.
+// sortFilesLike returns a copy of files, sorted by the position of each file's name in names.
 func inOrderOf(names []string, files []source.File) []source.File {
 	positions := make(map[string]int, len(names))
 	for i, name := range names {

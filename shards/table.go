@@ -14,9 +14,11 @@
 // The format is https://arrow.apache.org/docs/format/Columnar.html#ipc-file-format.
 package shards
 
-// Open has two steps. Package internal/discover finds the files and their format. Then package
-// internal/mapped maps them, or package internal/cache decodes them first. The comments of these
-// packages explain the rest.
+// Open has two steps. Package internal/discover finds the files and their format. Then package internal/mapped maps
+// them, or package internal/cache decodes them first. See those packages for details.
+//
+// In this package, a key is a top-level field of a row. A flat table splits nested keys into batch columns such as
+// "position.x". A whole table is opened with Options.Whole, and keeps the original value of each key.
 
 import (
 	"context"
@@ -51,19 +53,19 @@ type Column struct {
 type Table struct {
 	rows    mapped.Reader
 	columns []Column
-	kinds   map[string]string // of its batches
+	kinds   map[string]string // the Kind of each column by name, for batch.Batch.Kinds
 	traits  traits.Traits
-	unpin   func() // see cachedir.Pin
+	unpin   func() // releases the table's cache and storage resources; see cachedir.Pin
 	oldRows string
 	remote  bool
-	byClass bool       // whether its images are in a folder for each class
+	byClass bool       // whether the images are stored in one directory per class
 	exact   *exactRows // may be nil
 	// openWhole opens the files again with Options.Whole. It is set if rows may have keys that batches lack.
 	openWhole func() (*Table, error)
 
-	// These are set when the table is opened. If its methods named them directly, programs that open no
-	// files would link the object stores.
-	findLoss  func(t *Table, ctx context.Context, row int, err error) error // mappedLoss
+	// These fields are set when the table is opened. If the methods of Table referred to the implementations
+	// directly, programs that open no files would link the object store clients.
+	findLoss  func(t *Table, ctx context.Context, row int, err error) error // always detectLostFile
 	footprint footprint.Table                                               // may be nil
 
 	version    string
@@ -76,7 +78,7 @@ type Table struct {
 	categories map[string][]string
 }
 
-// setRows gives a new table its rows and their columns.
+// setRows sets the underlying reader of a new table, and initializes the column metadata from it.
 func (t *Table) setRows(rows mapped.Reader) {
 	t.rows = rows
 	t.kinds = map[string]string{}

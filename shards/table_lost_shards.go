@@ -15,30 +15,31 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// gapped is a table of local shards of which some are lost. Its rows have the numbers that they
-// had with all shards.
+// sparseReader reads a local dataset in which shard files are missing. Rows keep the indices that they have in the
+// complete dataset.
 type gapped struct {
-	mapped.Reader // of the shards that are left
+	mapped.Reader // reads the shards that still exist
 
-	names  []string // of all shards
+	names  []string // the file name of each shard, including missing shards
 	rows   []int
 	shards *mapped.Subtables
-	firsts []int // the first row of each shard in Reader, or -1 if it is lost
+	firsts []int // the index in Reader of each shard's first row, or -1 if the shard is missing
 }
 
-// lostShards returns the rows of the shards that are missing, by name.
+// lostShards returns the row count of each missing shard, keyed by file name.
 func lostShards(found *discover.Found) map[string]int {
 	lost := map[string]int{}
 	for _, f := range found.Files {
 		if f.Absent() {
-			index, _ := found.Indexes.Beside(f.Name) // it was read before
+			index, _ := found.Indexes.Beside(f.Name) // the manifest was already read successfully
 			lost[f.Name] = index.Find(f.Name).Rows
 		}
 	}
 	return lost
 }
 
-// withGaps returns a table of the named shards. left has those that aren't lost.
+// newSparseReader returns a reader for the shard files in names. present reads the shards that exist, and lost maps
+// the name of each missing shard to its row count.
 func withGaps(left mapped.Reader, names []string, lost map[string]int) *gapped {
 	g := &gapped{Reader: left, names: names}
 	sizes, first := left.Rows(), 0
@@ -57,7 +58,8 @@ func withGaps(left mapped.Reader, names []string, lost map[string]int) *gapped {
 	return g
 }
 
-// inner returns the number that a row has among those that are left.
+// innerRow converts a row index in the complete dataset to an index in g.Reader. It returns an error if the row is
+// out of range or its shard is missing.
 func (g *gapped) inner(row int) (int, error) {
 	if row < 0 || row >= g.Len() {
 		return 0, &batch.SampleError{Sample: row, Err: fmt.Errorf("sample index is out of range: the dataset has %d rows", g.Len())}
@@ -71,7 +73,8 @@ func (g *gapped) inner(row int) (int, error) {
 	return g.firsts[i] + row - shard.First, nil
 }
 
-// renumbered calls read with the inner numbers of a step, and gives its result the outer ones.
+// readRemapped converts the sample indices of step to indices in g.Reader, and calls read. It then restores the
+// original indices in the resulting batch or error.
 func (g *gapped) renumbered(step batch.Step, read func(batch.Step) (*batch.Batch, error)) (_ *batch.Batch, err error) {
 	inner := step
 	inner.Samples = make([]int, len(step.Samples))
@@ -144,7 +147,7 @@ func (g *gapped) ReadLengths(ctx context.Context, column, first int, lengths []i
 	if err := g.check(first, first+len(lengths)); err != nil || len(lengths) == 0 {
 		return err
 	}
-	first, _ = g.inner(first) // check has tried it
+	first, _ = g.inner(first) // already validated by checkRange
 	return g.Reader.ReadLengths(ctx, column, first, lengths)
 }
 
@@ -156,7 +159,7 @@ func (g *gapped) Verify(ctx context.Context) error {
 	return g.Reader.Verify(ctx)
 }
 
-// check fails if one of the rows from first to end-1 is lost.
+// checkRange returns an error if any row in [first, end) is out of range or belongs to a missing shard.
 func (g *gapped) check(first, end int) error {
 	for row := first; row < end; row = g.shards.Of(row).End {
 		if _, err := g.inner(row); err != nil {

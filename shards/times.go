@@ -15,8 +15,8 @@ func (t *Table) TimeUnits() (map[string]time.Duration, error) {
 	return maps.Clone(t.traits.Units), nil
 }
 
-// meaningsOfCopy returns WriterConfig.Meanings for a copy of the table: those that its rows need, and
-// the units of its times. t.exact must be open.
+// metadataForCopy returns the per-column metadata (WriterConfig.Meanings) that a copy of t needs to preserve the
+// original types and time units. If t.exact is not nil, it must be open.
 func (t *Table) meaningsOfCopy() (map[string]string, error) {
 	units, err := t.TimeUnits()
 	if err != nil {

@@ -22,16 +22,17 @@ func (t *Table) Traits() traits.Traits { return t.traits }
 // Traits is like [Table.Traits].
 func (s *Stream) Traits() traits.Traits { return s.model.traits }
 
-// structTags has the tag that Go's writers of a format follow, by the format's name.
+// structTags maps a format name to the struct tag key that Go libraries use for that format.
 var structTags = map[string]string{"jsonl": "json", "parquet": "parquet", "csv": "csv"}
 
-// scanFormats has the rule of batch.Scan for a format, by the format's name.
+// scanFormats maps a format name to the traits.Format that selects the conversion rules of batch.Scan.
 var scanFormats = map[string]traits.Format{
 	"jsonl": traits.JSON, "csv": traits.CSV, "parquet": traits.Binary, "arrow": traits.Binary,
 	"npy": traits.Binary, "npz": traits.Binary, "idx": traits.Binary,
 }
 
-// formatNameOf returns the name of the files' format, or "" for our own shards, whose columns record where they came from.
+// sourceFormatName returns the name of the dataset's file format. It returns "" for shards written by shardfeed,
+// whose columns record their original format.
 func formatNameOf(found *discover.Found) string {
 	name := "arrow"
 	if found.Index != nil {
@@ -45,11 +46,12 @@ func formatNameOf(found *discover.Found) string {
 	return name
 }
 
-// ownShardName matches the names that writers and uploads give to shards.
+// shardNamePattern matches the names of the shard files that shardfeed writes or uploads.
 var ownShardName = lazy.Regexp(`^part-\d{5,}(-\d{6,}-` + manifest.Token + `)?\.arrow$`)
 
-// areOwnShards reports whether Arrow files were written by shardfeed. Nothing in a file tells, and an index or a pattern
-// finds the files without their index.json, so their names count too.
+// isWrittenByShardfeed reports whether the dataset's Arrow files were written by shardfeed. The files contain no
+// marker, so it looks for an index.json. It also checks the first file's name, because opening through an index file
+// or glob pattern bypasses index.json.
 func areOwnShards(found *discover.Found) bool {
 	for _, index := range found.Indexes.ByDir {
 		if index != nil {
@@ -59,7 +61,8 @@ func areOwnShards(found *discover.Found) bool {
 	return ownShardName().MatchString(filepath.Base(firstFileOf(found)))
 }
 
-// traitsOf returns the traits of data in a format, with the types of its decoded columns and the traits of the others.
+// buildTraits returns the batch metadata for a dataset in the named format. types describes the decoded columns, and
+// mappedTraits describes the columns that are memory-mapped directly.
 func (o Options) traitsOf(formatName string, types []format.Column, others traits.Traits) traits.Traits {
 	t := traits.New()
 	t.Tag = structTags[formatName]
@@ -78,7 +81,7 @@ func (o Options) traitsOf(formatName string, types []format.Column, others trait
 	return t
 }
 
-// setTraits sets the traits of a table of files.
+// setTraits initializes t.traits, the metadata attached to every batch, for a table opened from files.
 func (t *Table) setTraits(path string, found *discover.Found, opts Options) error {
 	rows := t.rows
 	if g, ok := rows.(*gapped); ok {
@@ -97,7 +100,8 @@ func (t *Table) setTraits(path string, found *discover.Found, opts Options) erro
 	return err
 }
 
-// textInHead returns traits.Traits.HasText.
+// newHasTextFunc returns a function that reports whether the first rows of a CSV column contain any text. The result
+// for each column is computed on first use and cached.
 func textInHead(path string, opts Options) func(string) bool {
 	look := func(column string) bool {
 		if isPipe(path) {
@@ -108,7 +112,7 @@ func textInHead(path string, opts Options) func(string) bool {
 			CSV: opts.CSV, Split: opts.Split, Config: opts.Config, SkipBad: opts.SkipBad, Cache: opts.Cache, Context: opts.Context, Warn: opts.Warn,
 		})
 		if err != nil {
-			return true // so that the caller refuses it
+			return true // assume that there is text, so that the caller rejects the column
 		}
 		defer stream.Close()
 		lengths, err := stream.head.Lengths(column)
@@ -121,7 +125,8 @@ func textInHead(path string, opts Options) func(string) bool {
 	}
 }
 
-// keysOfHead returns traits.Traits.HasKey. If the files can't be read again, they have no keys.
+// newHasKeyFunc returns a function that reports whether the first rows of a JSON dataset contain a given top-level
+// key, ignoring case. The function returns false if the files cannot be read again.
 func keysOfHead(path string, whole Options) func(string) bool {
 	keys := sync.OnceValue(func() []coltype.Type { return DeclaredInFiles(path, whole) })
 	return func(name string) bool {

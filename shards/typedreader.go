@@ -20,12 +20,12 @@ type TypedReader struct {
 	keys        []typedKey
 }
 
-// typedKey says which column of which table has a key.
+// typedKey describes where a TypedReader reads one top-level field from.
 type typedKey struct {
-	declared coltype.Type
-	isWhole  bool
-	column   int
-	isPhoto  bool
+	declared coltype.Type // the field's type in the source schema
+	isWhole  bool         // read from TypedReader.whole instead of TypedReader.flat
+	column   int          // the column index in that table
+	isPhoto  bool         // the dataset stores its images in one directory per class
 }
 
 // TypedReader returns a reader for the table, which the caller must close. It returns nil if the table's options modify
@@ -61,7 +61,7 @@ func (t *Table) TypedReader() (_ *TypedReader, err error) {
 		r.flat = nil
 	case len(names) == 0:
 		err = r.Close()
-	case len(opts.Matrices)+len(opts.Types)+len(opts.Categories) == 0: // which may name other columns
+	case len(opts.Matrices)+len(opts.Types)+len(opts.Categories) == 0: // these options may refer to other columns
 		if err := r.Close(); err != nil {
 			return nil, err
 		}
@@ -95,7 +95,7 @@ func (r *TypedReader) AddHiddenKeys() (err error) {
 	if r.whole, err = r.flat.openWhole(); err != nil {
 		return err
 	}
-	if r.whole.Len() != r.flat.Len() || len(r.whole.columns) == len(r.keys) { // SkipBad may leave out other rows
+	if r.whole.Len() != r.flat.Len() || len(r.whole.columns) == len(r.keys) { // SkipBad may skip different rows in the two tables
 		return r.Close()
 	}
 	for i, c := range r.whole.columns {
@@ -111,16 +111,18 @@ func indexOf(columns []Column, name string) int {
 	return slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
 }
 
-// hasFields reports whether rows put a struct together from flat columns.
+// hasFlattenedFields reports whether any column of r.whole is an individual struct field rather than a top-level
+// value.
 func (r *TypedReader) hasFields() bool {
 	paths := r.whole.Paths()
 	return slices.ContainsFunc(r.whole.columns, func(c Column) bool { return paths[c.Name] != nil })
 }
 
-// chooseKeys sets the keys, and reports whether the table's options allow that.
+// chooseKeys populates r.keys, deciding for each top-level field whether to read it from r.flat or r.whole. It
+// returns false if the table's options fill, pad or truncate a nested field, which TypedReader does not support.
 func (r *TypedReader) chooseKeys(x *exactRows) bool {
 	flat, whole := r.flat.columns, r.whole.columns
-	hasImages := slices.ContainsFunc(flat, func(c Column) bool { return c.Kind == "image" }) // which aren't worth decoding twice
+	hasImages := slices.ContainsFunc(flat, func(c Column) bool { return c.Kind == "image" }) // avoid decoding images in both tables
 	inFiles := func() []coltype.Type { return DeclaredInFiles(x.path, x.opts) }
 	for i, declared := range Declare(whole, r.flat.categories, inFiles) {
 		own := columnsOfKey(declared.Name, flat, whole)
@@ -180,7 +182,8 @@ func (r *TypedReader) Read(ctx context.Context, step batch.Step, use func(typed.
 	return use(rows)
 }
 
-// flatColumn returns the column for a piece from the table's own batches.
+// flatColumn wraps p, the values of this field from an ordinary flattened batch, in a typed.Column. JSON text is
+// parsed into encoded values.
 func (k *typedKey) flatColumn(p typed.Piece) typed.Column {
 	p.Origin.Declared = &k.declared
 	if k.isPhoto && p.Kind == "image" {

@@ -16,7 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// openTyped is openRows with categories, and with float64 for columns whose fill value needs it.
+// openReader opens the dataset, converting categorical columns to integer codes. If a column's type cannot represent
+// its fill value, it warns and retries with that column converted to float64.
 func openTyped(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
 	r := opts.retyping()
 	if found.Index != nil {
@@ -32,13 +33,13 @@ func openTyped(path string, found *discover.Found, opts Options) (mapped.Reader,
 	return rows, err
 }
 
-// becomeFloat returns the warning for columns whose fill value needs float64.
+// floatConversionWarning returns the warning that columns are converted to float64 to represent their fill value.
 func becomeFloat(columns []string) string {
 	return fmt.Sprintf("Options.Fill: the columns %q are converted to float64 because their types cannot represent "+
 		"the fill value", columns)
 }
 
-// retyping returns the options about categories.
+// retypeOptions returns the settings for converting categorical columns to integer codes.
 func (o Options) retyping() retype.Options {
 	r := retype.Options{Categories: map[string][]string{}, Missing: map[string]string{}}
 	for name, typ := range o.Types {
@@ -58,7 +59,8 @@ func (o Options) retyping() retype.Options {
 	return r
 }
 
-// openRetyped is openRows with other types. Even Arrow files are decoded for that.
+// openRetyped opens the dataset with the column type conversions in r. If r specifies any conversion, even Arrow
+// files are decoded into the cache instead of being memory-mapped.
 func openRetyped(path string, found *discover.Found, opts Options, r retype.Options) (_ mapped.Reader, err error) {
 	path = redact.Path(path)
 	if found.Index != nil {
@@ -79,7 +81,7 @@ func openRetyped(path string, found *discover.Found, opts Options, r retype.Opti
 	return cache.Open(opts.Context, path, f, files, o)
 }
 
-// retypedOptions returns the options that decode the files with other types.
+// retypedCacheOptions returns the options for decoding the dataset with the column type conversions in r.
 func retypedOptions(found *discover.Found, opts Options, r retype.Options) cache.Options {
 	o := opts.decodingOf(found)
 	o.Retype, o.Read.Categories = r, slices.Sorted(maps.Keys(r.Categories))
@@ -92,13 +94,13 @@ func retypedOptions(found *discover.Found, opts Options, r retype.Options) cache
 		delete(o.Read.FillText, name)
 		o.Format.Types[name] = "string"
 		if slices.ContainsFunc(found.Files, func(f source.File) bool { return strings.Contains("/"+f.Name, "/"+name+"=") }) {
-			delete(o.Format.Types, name) // it comes from the directories
+			delete(o.Format.Types, name) // a partition column, whose values come from directory names
 		}
 	}
 	return o
 }
 
-// checkShards compares shards with their index.json, which decoding them doesn't.
+// checkShards validates the shard files against their index.json, a check that decoding does not perform.
 func checkShards(path string, found *discover.Found, opts Options) error {
 	if index, err := found.Indexes.Beside(found.Shards[0]); index == nil && !opts.Checksums {
 		return err

@@ -67,7 +67,7 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 	finding.Verifying = true
 	all, err := discover.FindAll(ctx, path, finding)
 	for _, found := range all {
-		warnOfUnknownTime(ctx, found, opts.Warn) // the files may be good, and the cache stale
+		warnOfUnknownTime(ctx, found, opts.Warn) // the cache may be stale even if the files are intact
 		if found.Index != nil {
 			if _, err = found.Index.ReadLengths(ctx); err == nil {
 				sum, err = verifyIndex(ctx, redact.Path(path), found.Index, opts, decode, note)
@@ -99,7 +99,7 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 	return sum, err
 }
 
-// verifyFound verifies the files of one config.
+// verifySubset verifies the files of one dataset config (subset), and calls report for each problem.
 func verifyFound(ctx context.Context, path string, found *discover.Found, opts format.Options, decode func([]byte) error, report func(Problem)) Verified {
 	names := found.Shards
 	if names == nil {
@@ -125,7 +125,7 @@ func verifyFound(ctx context.Context, path string, found *discover.Found, opts f
 		}
 	}
 	var first string       // the first good shard
-	var want []batch.Field // its columns
+	var want []batch.Field // the columns of the first good shard
 	for _, name := range names {
 		fields, rows, partial, err := mapped.Check(name, found.Indexes, decode)
 		if err == nil && partial {

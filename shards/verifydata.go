@@ -17,8 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// verifyPlanned is verifyDecoded. If that finds problems where JSON may be irregular, it looks
-// again with a plan, as Open does.
+// verifyWithInference is like verifyByDecoding. If files that contain JSON fail, it infers a schema from all rows and
+// tries again, as Open does, because the rows may simply differ in structure.
 func verifyPlanned(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
 	if f.HasJSON(set.Files) {
 		first, warnings := format.Collect(ctx)
@@ -42,7 +42,7 @@ func verifyPlanned(ctx context.Context, path string, f *format.Format, set *form
 type verifier struct {
 	Verified
 	report func(Problem)
-	seen   map[string]bool
+	seen   map[string]bool // the error messages already reported
 }
 
 func newVerifier(files int, report func(Problem)) *verifier {
@@ -50,14 +50,15 @@ func newVerifier(files int, report func(Problem)) *verifier {
 }
 
 func (v *verifier) bad(name string, err error) {
-	if !v.seen[err.Error()] { // files that belong together have the same error
+	if !v.seen[err.Error()] { // related files can fail with the same error
 		v.seen[err.Error()] = true
 		v.Bad++
 		v.report(problemIn(name, err))
 	}
 }
 
-// verifyDecoded reads all rows of files that aren't Arrow files, for Verify.
+// verifyByDecoding verifies files that cannot be memory-mapped by decoding all their rows. It calls report for each
+// problem.
 func verifyDecoded(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
 	files := set.Files
 	v := newVerifier(len(files), report)
@@ -69,7 +70,7 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 			v.bad(file.Name, fmt.Errorf("%s: %w", file.Name, discover.ErrEmpty))
 		}
 	}
-	if !f.Listed { // else the list names the file
+	if !f.Listed { // files that a manifest refers to must stay in the set
 		files = source.Filter(files, func(file *source.File) bool { return !discover.IsEmptied(*file) })
 	}
 	if len(files) == 0 {
@@ -77,7 +78,7 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 	}
 	emptied := v.Bad
 	parts, err := open(files...)
-	if err != nil { // because of one file or more: find them, and verify the others
+	if err != nil { // find the files that fail to open, and verify the rest
 		var good []source.File
 		for _, file := range files {
 			if _, err := open(file); err != nil {
@@ -98,7 +99,8 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 	return v.Verified
 }
 
-// read reads all rows of the parts at path.
+// verifyParts decodes parts in parallel, counts their rows, and reports decoding errors, incompatible schemas and
+// corrupt images.
 func (v *verifier) read(ctx context.Context, path string, parts []format.Part, decodeImage func([]byte) error) {
 	type result struct {
 		types  []format.Column
@@ -111,7 +113,7 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 	for _, p := range parts {
 		size += p.Bytes
 	}
-	// A cancelled read is a result like any other, so the loop itself must go on.
+	// Cancellation is recorded as the error of each part, so the loop itself must not be canceled.
 	_ = parallel.For(context.WithoutCancel(ctx), len(parts), cache.Workers(ctx, path, len(parts), size), func(_ context.Context, i int) error {
 		r := &results[i]
 		r.types, r.rows, r.err = decode.Survey(ctx, parts[i], func(columns []format.Column, first int) {
@@ -160,7 +162,8 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 	}
 }
 
-// problemIn returns the problem of a file. The error may name the file as well.
+// newFileProblem converts err to a Problem for the named file, removing any redundant file name prefix from the
+// message. For a *format.RowError, it uses the file recorded in the error.
 func problemIn(name string, err error) Problem {
 	if row, ok := errors.AsType[*format.RowError](err); ok {
 		return Problem{row.File, -1, fmt.Errorf("row %d: %w", row.Row, row.Err)}

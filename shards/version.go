@@ -24,11 +24,12 @@ func (t *Table) Snapshot() []byte { return t.snapshot }
 func versionOf(rows mapped.Reader, files []source.File, opts Options) string {
 	hash, key := sha256.New(), cache.Identity(rows)
 	fmt.Fprintf(hash, "%q %d %v %q %q\n", key, opts.MaxLength, opts.Fill, opts.FillText, opts.Matrices)
-	if lists := opts.reading().AsLists; opts.MaxLength > 0 && len(lists) > 0 && !opts.Whole { // it truncates these too
+	// MaxLength also truncates these columns
+	if lists := opts.reading().AsLists; opts.MaxLength > 0 && len(lists) > 0 && !opts.Whole {
 		fmt.Fprintf(hash, "%q\n", slices.Compact(slices.Sorted(slices.Values(lists))))
 	}
 	if key == "" {
-		dir, _ := os.Getwd() // without one, no relative name could be opened
+		dir, _ := os.Getwd() // if this fails, no relative path could have been opened
 		for _, f := range files {
 			if !filepath.IsAbs(f.Name) {
 				f.Name = filepath.Join(dir, f.Name)

@@ -37,7 +37,7 @@ type WriterConfig struct {
 type Writer struct {
 	shards *mapped.Writer
 	upload *upload.Attempt // nil for a local table, and after Close or Abort
-	err    error           // of Close
+	err    error           // the error returned by Close
 }
 
 // Create returns a Writer for a new table. The directory dir must be empty or not yet exist.
@@ -139,11 +139,11 @@ func (w *Writer) Close() error {
 			w.err = fmt.Errorf("shards: %w", err)
 		}
 	}
-	_ = w.Abort() // the next Writer removes what is left
+	_ = w.Abort() // on failure, the next Writer removes the leftover files
 	return w.err
 }
 
-// publish makes a table of the uploaded shards.
+// publish completes an upload, so that the uploaded shards can be opened as a table.
 func publish(attempt *upload.Attempt) error {
 	if err := attempt.Done(nil); err != nil {
 		return err

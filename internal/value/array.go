@@ -10,8 +10,8 @@ import (
 
 var errNoArray = errors.New("cannot convert the value to an array: expected only numbers, in lists of equal length")
 
-// Array returns a tensor, or nested lists of numbers, as a column with one row. Booleans become
-// uint8, and numbers of several types float64.
+// Array converts v, a tensor or nested lists of numbers, to a column with one row. Booleans become uint8, and numbers
+// of mixed types become float64.
 func Array(v []byte) (batch.Column, error) {
 	a := array{Column: batch.Column{Rows: 1}}
 	if _, err := a.add(v, 0); err != nil {
@@ -23,7 +23,7 @@ func Array(v []byte) (batch.Column, error) {
 	return a.Column, nil
 }
 
-// TensorOf returns a Tensor as a column with one row. The type of booleans is Bool.
+// TensorOf converts the Tensor v to a column with one row. Unlike with Array, booleans keep the type Bool.
 func TensorOf(v []byte) (batch.Column, error) {
 	c, err := Array(v)
 	if _, name, _, _ := Next(v[header:]); string(name) == "bool" {
@@ -34,7 +34,8 @@ func TensorOf(v []byte) (batch.Column, error) {
 
 type array struct{ batch.Column }
 
-// add adds the first of some values, which lies in depth lists, and returns the others.
+// add appends the numbers of the first encoded value in values to the array, and returns the remaining values. depth
+// is the number of lists that enclose the value.
 func (a *array) add(values []byte, depth int) ([]byte, error) {
 	tag, body, rest, err := Next(values)
 	for tag == Fixed {
@@ -44,7 +45,7 @@ func (a *array) add(values []byte, depth int) ([]byte, error) {
 		return nil, ErrMalformed
 	}
 	if (tag == List || tag == Numbers) && depth == len(a.Shape) {
-		if len(a.Data) > 0 { // numbers have come at this depth
+		if len(a.Data) > 0 { // earlier items at this depth were numbers, not lists
 			return nil, errNoArray
 		}
 		a.Shape = append(a.Shape, -1)
@@ -78,7 +79,8 @@ func (a *array) add(values []byte, depth int) ([]byte, error) {
 	return rest, err
 }
 
-// numbers adds the body of a Number or Numbers, and counts them.
+// addNumbers appends the elements in body, the payload of a Number or Numbers value, and returns their count. If
+// their type differs from the array's, all elements are converted to float64.
 func (a *array) numbers(body []byte) (int, error) {
 	if len(body) == 0 || batch.Type(body[0]) > batch.Float64 {
 		return 0, ErrMalformed
@@ -106,7 +108,7 @@ func asFloat64(t batch.Type, data []byte) []byte {
 	return batch.Values("", batch.Append[float64](nil, aligned)).Data
 }
 
-// tensor takes the body of a Tensor.
+// parseTensor sets the array's element type, data and shape from the body of an encoded Tensor.
 func (a *array) tensor(body []byte) error {
 	_, name, body, _ := Next(body)
 	_, a.Data, body, _ = Next(body)

@@ -6,21 +6,22 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Changes are the reading options that change whole values: see shards.Options.
+// Changes holds the read options that modify encoded values. See the fields with the same names in shards.Options.
 type Changes struct {
 	Fill      map[string]float64
 	FillText  map[string]string
 	MaxLength int
 }
 
-// Any reports whether some value may change.
+// Any reports whether any option is set.
 func (c Changes) Any() bool { return len(c.Fill)+len(c.FillText)+c.MaxLength > 0 }
 
-// Apply adds the value v of a column, with its nulls filled and its lists of numbers truncated.
-// A malformed value stays as it is.
+// Apply appends v, a value of the given column, to the buffer, filling its nulls and truncating its numeric lists. A
+// malformed value is copied unchanged.
 func (c Changes) Apply(to *Buffer, v []byte, column string) { c.apply(to, v, column, 0) }
 
-// apply is Apply for a value that has this name in batches.
+// apply implements Apply recursively. name is the dotted path of v, such as "meta.score", and depth is its nesting
+// depth.
 func (c Changes) apply(to *Buffer, v []byte, name string, depth int) {
 	tag, body, _, _ := Next(v) // a malformed value has no tag
 	var parsed Buffer
@@ -48,7 +49,7 @@ func (c Changes) apply(to *Buffer, v []byte, name string, depth int) {
 		if tag == List && c.MaxLength > 0 && IsNumeric(body, depth) {
 			most = c.MaxLength
 		}
-		c.MaxLength = 0 // lists in lists keep their length
+		c.MaxLength = 0 // inner lists are not truncated
 		for n := 0; len(body) > 0 && n < most; n++ {
 			var item []byte
 			item, body = Split(body)
@@ -59,7 +60,8 @@ func (c Changes) apply(to *Buffer, v []byte, name string, depth int) {
 	}
 }
 
-// fill adds what replaces a null with this body, and reports whether there is anything.
+// appendFill appends the fill value that replaces a null in the named field, and reports whether a fill value
+// applies. body is the payload of the encoded null, which holds the type of the missing value, if known.
 func (c Changes) fill(to *Buffer, body []byte, name string) bool {
 	missing := byte(batch.Int64)
 	if len(body) > 0 {
@@ -96,7 +98,8 @@ func (c Changes) fill(to *Buffer, body []byte, name string) bool {
 	return true
 }
 
-// IsNumeric reports whether some values are only numbers, nulls and lists of them. They lie in depth others.
+// IsNumeric reports whether values contains only numbers and nulls, possibly in nested lists. depth is the current
+// nesting depth.
 func IsNumeric(values []byte, depth int) bool {
 	for len(values) > 0 {
 		tag, body, rest, _ := Next(values) // a malformed value has no tag

@@ -2,11 +2,12 @@ package value
 
 import "github.com/shardfeed/shardfeed/batch"
 
-// Nulls reports whether n numbers of a row, from first on, are one null: a number or a list.
+// Nulls reports whether the n elements of a row that start at index first represent a single null number or null
+// list.
 type Nulls func(first, n int) bool
 
-// Row adds row k of a column with a kind of shards.Column. Rows of a fixed shape become
-// tensors, unless they contain nulls. null is nil if the row contains none.
+// Row appends row k of c. kind is the column's shards.Column.Kind. Fixed-shape rows become tensors, unless they
+// contain nulls. null must be nil if the row contains no nulls.
 func (b *Buffer) Row(c batch.Column, kind string, k int, null Nulls) {
 	row, t, name := c.Row(k), c.Type, c.Type.String()
 	if kind == "bool" {
@@ -40,7 +41,7 @@ func (b *Buffer) Row(c batch.Column, kind string, k int, null Nulls) {
 	}
 }
 
-// List adds all rows of a column of numbers or booleans as one list.
+// List appends all rows of items, a numeric or boolean column, as one list.
 func (b *Buffer) List(items batch.Column, kind string) {
 	if kind == "bool" {
 		b.list(items, Bool, 0, nil)
@@ -49,7 +50,7 @@ func (b *Buffer) List(items batch.Column, kind string) {
 	}
 }
 
-// Numbers adds a number, or nested lists with a shape.
+// Numbers appends data as nested lists of the given shape, or as a single number if shape is empty.
 func (b *Buffer) Numbers(t batch.Type, shape []int, data []byte) {
 	if len(shape) == 0 {
 		b.Typed(Number, t, data)
@@ -59,7 +60,7 @@ func (b *Buffer) Numbers(t batch.Type, shape []int, data []byte) {
 	b.list(items, t, 0, nil)
 }
 
-// Null adds a null row of a column with a kind of shards.Column.
+// Null appends a null for a column whose shards.Column.Kind is kind.
 func (b *Buffer) Null(kind string) {
 	defer b.End(b.Begin(Null))
 	switch kind {
@@ -70,7 +71,8 @@ func (b *Buffer) Null(kind string) {
 	}
 }
 
-// list adds items that begin with number first of their row.
+// addList appends the rows of items as a possibly nested list with element type t. If null is not nil, it identifies
+// the null items, and first is the element index at which to start querying it.
 func (b *Buffer) list(items batch.Column, t batch.Type, first int, null Nulls) {
 	if len(items.Shape) == 0 && null == nil {
 		b.Typed(Numbers, t, items.Data)

@@ -2,11 +2,11 @@ package value
 
 import "strings"
 
-// FieldNames has the names by which [Changes] finds columns and their fields, such as meta.score.
-// A name maps to false if it had only nulls and empty lists, so that its own fields are unknown.
+// FieldNames is a set of column names and dotted field paths, such as meta.score, in the form that [Changes] looks
+// up. A name maps to false if only nulls and empty lists were seen for it, so that its subfields are unknown.
 type FieldNames map[string]bool
 
-// Add adds the names in the value v of a column.
+// Add records column and the paths of all fields in v, which is a value of that column.
 func (f FieldNames) Add(v []byte, column string) { f.add(v, column, 0) }
 
 func (f FieldNames) add(v []byte, name string, depth int) {
@@ -42,7 +42,7 @@ func (f FieldNames) add(v []byte, name string, depth int) {
 	}
 }
 
-// Lacks reports whether a name is absent, although the fields of its closest ancestor are known.
+// Lacks reports whether name is known to be absent: it is not in f, and the fields of its closest ancestor are known.
 func (f FieldNames) Lacks(name string) bool {
 	for end := len(name); end >= 0; end = strings.LastIndexByte(name[:end], '.') {
 		if known, ok := f[name[:end]]; ok {

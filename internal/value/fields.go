@@ -1,7 +1,8 @@
 package value
 
-// ReplaceFields adds the value v of a column. replace is called for v and for the fields of its structs
-// and JSON objects, with their names in batches. It returns what to add instead of the value, or nil.
+// ReplaceFields appends v, a value of the column name, with selected fields replaced. It calls replace for v and,
+// recursively, for each struct or JSON object field, passing the dotted path. replace returns the replacement, or nil
+// to keep the value.
 func (b *Buffer) ReplaceFields(v []byte, name string, replace func(name string, v []byte) []byte) {
 	b.replaceFields(v, name, replace, 0)
 }
@@ -11,7 +12,7 @@ func (b *Buffer) replaceFields(v []byte, name string, replace func(name string, 
 		*b = append(*b, other...)
 		return
 	}
-	tag, body, _, _ := Next(v) // a malformed value has no tag, and stays as it is
+	tag, body, _, _ := Next(v) // a malformed value has no tag, and is copied unchanged
 	var parsed Buffer
 	switch {
 	case depth < MaxDepth && tag == JSON && parsed.Parse(body) == nil:
@@ -29,8 +30,8 @@ func (b *Buffer) replaceFields(v []byte, name string, replace func(name string, 
 	}
 }
 
-// IsNull reports whether a value is null, and whether it has a type. One number for all columns
-// fills only the nulls that have one.
+// IsNull reports whether v is null and, if so, whether it records the type of the missing value. The wildcard fill
+// value "*" applies only to typed nulls.
 func IsNull(v []byte) (null, typed bool) {
 	tag, body, _, _ := Next(v) // a malformed value has no tag
 	return tag == Null, tag == Null && len(body) > 0

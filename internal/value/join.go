@@ -12,17 +12,16 @@ var (
 	errShapes  = errors.New("cannot read a nested column: the stored data has conflicting types for the same field")
 )
 
-// Joined is a nested value that is put together from the flat columns of its fields.
-// The zero Joined is null.
+// Joined is a nested value that is rebuilt from the flattened columns of its fields. The zero Joined is null.
 type Joined struct {
 	tag   Tag      // List or Struct, or 0 for a leaf
-	leaf  []byte   // a value, or nil for null
-	names []string // of the parts of a Struct
+	leaf  []byte   // the encoded value of a leaf, or nil for null
+	names []string // for a Struct, the field name of each child
 	parts []Joined
 }
 
-// Set adds the value of a flat column. path has the names down to its field, and "" for each list
-// between them. The caller must not change v afterwards.
+// Set inserts v, the value of a flattened column. path lists the field names from the outermost inward, with "" for
+// each list level. The caller must not modify v afterwards.
 func (j *Joined) Set(path []string, v []byte) error {
 	tag, body, _, err := Next(v)
 	switch {
@@ -30,7 +29,7 @@ func (j *Joined) Set(path []string, v []byte) error {
 		return err
 	case len(path) > 0 && path[0] != "":
 		return j.setField(path, v)
-	case tag == Null || tag == JSON && len(body) == 0: // a fill leaves JSON empty
+	case tag == Null || tag == JSON && len(body) == 0: // filling a null leaves empty JSON text
 		return nil
 	case len(path) > 0 && tag != Bad:
 		return j.setItems(path[1:], v)
@@ -67,7 +66,7 @@ func (j *Joined) setItems(path []string, list []byte) error {
 	if len(j.parts) == 0 {
 		j.parts = make([]Joined, len(items))
 	}
-	if len(items) > 0 && len(items) != len(j.parts) { // a field that the row's file lacks is empty
+	if len(items) > 0 && len(items) != len(j.parts) { // a field that is missing from the row's file is an empty list
 		return errLengths
 	}
 	for i, item := range items {
@@ -78,7 +77,8 @@ func (j *Joined) setItems(path []string, list []byte) error {
 	return nil
 }
 
-// keepAgainst fails unless j can stay as it is, though v belongs to a value of another shape.
+// checkConflict handles a value v whose structure does not match j. It returns an error, unless v can be ignored
+// because it is null or because j is already marked as unreadable.
 func (j *Joined) keepAgainst(v []byte) error {
 	if Tag(v[0]) == Null || j.leaf != nil && Tag(j.leaf[0]) == Bad {
 		return nil
@@ -86,7 +86,8 @@ func (j *Joined) keepAgainst(v []byte) error {
 	return errShapes
 }
 
-// itemsOf returns the items of a list in any of its encodings.
+// listItems splits an encoded list into its items. It accepts every list representation, including tensors and JSON
+// arrays.
 func itemsOf(list []byte) ([][]byte, error) {
 	tag, body, _, err := Next(list)
 	var other Buffer // the same list in another encoding
@@ -118,7 +119,7 @@ func itemsOf(list []byte) ([][]byte, error) {
 	return itemsOf(other)
 }
 
-// tensorAsList adds a Tensor as nested lists.
+// addTensorAsList appends an encoded Tensor to b as nested lists.
 func (b *Buffer) tensorAsList(tensor []byte) error {
 	c, err := Array(tensor)
 	if err != nil {
@@ -132,7 +133,7 @@ func (b *Buffer) tensorAsList(tensor []byte) error {
 	return nil
 }
 
-// split returns each of some values.
+// splitAll splits a sequence of encoded values into one slice per value.
 func split(values []byte) (all [][]byte, err error) {
 	for len(values) > 0 {
 		_, _, rest, err := Next(values)
@@ -145,7 +146,7 @@ func split(values []byte) (all [][]byte, err error) {
 	return all, nil
 }
 
-// Join adds a value that was put together.
+// Join appends the encoding of j.
 func (b *Buffer) Join(j *Joined) {
 	switch {
 	case j.leaf != nil:
@@ -163,8 +164,8 @@ func (b *Buffer) Join(j *Joined) {
 	}
 }
 
-// Keys calls found with the path of each field in a struct, and in the structs that it has. Lists are
-// not searched. The path is valid during the call.
+// Keys calls found with the path of each field of the struct v, including the fields of nested structs. It does not
+// descend into lists. The path is valid only during the call.
 func Keys(v []byte, path []string, found func(path []string)) {
 	tag, body, _, _ := Next(v) // a malformed value has no tag
 	var parsed Buffer

@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// Parse adds the value of a JSON text. Unlike encoding/json, it keeps the order of members, and
+// Parse parses JSON text and appends its value. Unlike encoding/json, it preserves the order of object members, and
 // accepts NaN and Infinity, which Python writes.
 func (b *Buffer) Parse(text []byte) error {
 	p := parser{to: b, text: text}
 	return p.all()
 }
 
-// all reads the only value of the text.
+// parseDocument parses the entire input, which must contain exactly one JSON value.
 func (p *parser) all() error {
 	size := len(p.text)
 	if !p.value(0) || len(bytes.TrimSpace(p.text)) > 0 {
@@ -25,14 +25,14 @@ func (p *parser) all() error {
 	return nil
 }
 
-// parser reads JSON. Its methods report whether they found what they read.
+// parser converts JSON text to encoded values. Its methods that return a bool report whether they succeeded.
 type parser struct {
 	to   *Buffer
-	text []byte // the rest
+	text []byte // the unparsed input
 
-	tagged bool // see ParseTagged
-	fields Fields
-	leaves map[string][][]byte // of the fields that were needed
+	tagged bool                // whether the input is tagged JSON: see ParseTagged
+	fields Fields              // resolves references to other columns; may be nil
+	leaves map[string][][]byte // caches the Leaves of each referenced column
 }
 
 func (p *parser) skip(c byte) bool {
@@ -74,7 +74,7 @@ func (p *parser) items(tag Tag, end byte, depth int) bool {
 	return true
 }
 
-// string reads a string after its opening quote.
+// parseString parses a JSON string whose opening quote has been consumed, and reports whether it succeeded.
 func (p *parser) string() bool {
 	n, escaped := 0, false
 	for ; n < len(p.text) && p.text[n] != '"'; n++ {
@@ -98,7 +98,7 @@ func (p *parser) string() bool {
 	return true
 }
 
-// word reads null, a boolean or a number.
+// parseLiteral parses null, a boolean or a number, and reports whether it succeeded.
 func (p *parser) word() bool {
 	n := bytes.IndexAny(p.text, ",]} \t\r\n")
 	if n < 0 {

@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 )
 
-// AppendJSON appends the JSON text of a value that was made of the columns of batches. Bytes become
-// base64. Like Python, it writes NaN and Infinity, and keeps 1.0 apart from 1.
+// AppendJSON appends the JSON text of v, a value built from batch columns. Bytes are encoded as base64. Like Python,
+// it writes NaN and Infinity, and distinguishes 1.0 from 1.
 func AppendJSON(to, v []byte) ([]byte, error) {
 	tag, body, _, err := Next(v)
 	if err != nil {
@@ -49,8 +49,8 @@ func AppendJSON(to, v []byte) ([]byte, error) {
 	return appendParts(to, items, "[,,]")
 }
 
-// appendParts appends an object or an array. marks has its opening, the two separators that
-// alternate, and its end.
+// appendContainer appends elements to dst as a JSON object or array. punctuation is "{:,}" or "[,,]": the opening
+// bracket, two separators that are used alternately, and the closing bracket.
 func appendParts(to []byte, parts [][]byte, marks string) (_ []byte, err error) {
 	to = append(to, marks[0])
 	for i, part := range parts {
@@ -80,7 +80,7 @@ func appendText(to, text []byte) []byte {
 }
 
 func appendNumber(to []byte, t batch.Type, data []byte) []byte {
-	number := batch.Column{Field: batch.Field{Type: t}, Rows: 1, Data: bytes.Clone(data)} // aligned
+	number := batch.Column{Field: batch.Field{Type: t}, Rows: 1, Data: bytes.Clone(data)} // the copy is aligned in memory
 	switch {
 	case t == Bool:
 		return strconv.AppendBool(to, data[0] != 0)
@@ -104,7 +104,7 @@ func appendNumber(to []byte, t batch.Type, data []byte) []byte {
 	return to
 }
 
-// floatOf returns the only number of a column of floats.
+// firstFloat returns the first element of the floating-point column c as a float64.
 func floatOf(c batch.Column) float64 {
 	switch c.Type {
 	case batch.Float16:

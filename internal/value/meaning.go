@@ -8,68 +8,70 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// ExactSuffix follows the name of a key of the rows in the name of its exact column.
+// ExactSuffix is appended to a key's name to form the name of its exact column.
 const ExactSuffix = ".__exact__"
 
-// Meaning says what rows make of a column of our shards, beyond what its type says. It is stored
-// as JSON in the metadata of the column's field: see docs/reference/stored-formats.md.
+// Meaning describes how to interpret a column of a shard file when its Arrow type is not enough. It is stored as JSON
+// in the column's Arrow field metadata: see docs/reference/stored-formats.md.
 type Meaning struct {
-	Bool   bool `json:"bool,omitempty"`   // its uint8 are booleans
-	List   bool `json:"list,omitempty"`   // its rows are lists of numbers, not tensors or bytes
-	JSON   bool `json:"json,omitempty"`   // its text is JSON
-	Tagged bool `json:"tagged,omitempty"` // its text is tagged JSON: see AppendTagged
+	Bool   bool `json:"bool,omitempty"`   // the uint8 values are booleans
+	List   bool `json:"list,omitempty"`   // the rows are numeric lists, not tensors or bytes
+	JSON   bool `json:"json,omitempty"`   // the text is JSON
+	Tagged bool `json:"tagged,omitempty"` // the text is tagged JSON: see AppendTagged
 
-	// Typed says that its Arrow type has the values of rows, as in a file of another program. The type may
-	// be nested, and the inner fields may have meanings too. Only shards with an index.json of version 2 have it.
+	// Typed is true if the column stores row values with their native Arrow type, as other programs would. The type
+	// may be nested, and inner fields may have a Meaning too. It occurs only in shards whose index.json has version
+	// 2.
 	Typed bool `json:"typed,omitempty"`
 
-	Varies   bool `json:"varies,omitempty"`    // its lists have one length only by chance
-	Photo    bool `json:"photo,omitempty"`     // its images are those of a class folder
-	Tensor   bool `json:"tensor,omitempty"`    // rows have its lists as tensors
-	Optional bool `json:"optional,omitempty"`  // if this field of a struct is null, rows omit it
-	AsJSON   bool `json:"as_json,omitempty"`   // batches have it as one column of tagged JSON
-	AsArrays bool `json:"as_arrays,omitempty"` // that JSON is {"$$arrays": value}, whose tensors Python restores
-	AsBytes  bool `json:"as_bytes,omitempty"`  // batches have only the bytes of this struct of bytes and a path
-	AsCount  bool `json:"as_count,omitempty"`  // JSON in batches has its durations as numbers, like JSON made from Parquet
-	Hidden   bool `json:"hidden,omitempty"`    // batches don't have it
+	Varies   bool `json:"varies,omitempty"`    // the lists are variable-length, but happen to be equally long
+	Photo    bool `json:"photo,omitempty"`     // the images come from a dataset with one directory per class
+	Tensor   bool `json:"tensor,omitempty"`    // rows return the lists as tensors
+	Optional bool `json:"optional,omitempty"`  // rows omit this struct field if it is null
+	AsJSON   bool `json:"as_json,omitempty"`   // batches contain the value as one column of tagged JSON
+	AsArrays bool `json:"as_arrays,omitempty"` // the JSON is {"$$arrays": value}, so that Python restores the tensors
+	AsBytes  bool `json:"as_bytes,omitempty"`  // batches contain only the bytes field of this {bytes, path} struct
+	AsCount  bool `json:"as_count,omitempty"`  // JSON in batches represents durations as numbers, as for Parquet
+	Hidden   bool `json:"hidden,omitempty"`    // batches omit the column
 
-	// Unit is set if its integers count times. It is for batches: rows have the exact column.
+	// Unit is the time unit if the column's integers represent times. Only batches use it; rows use the exact column.
 	Unit time.Duration `json:"unit,omitempty"`
-	// Encodings is for batches too. It says which values were decimals or bytes before a batch had them.
-	// Its optional key "format" tells batch.Scan what kind of file the values came from: "json", "csv",
-	// "binary" (for formats such as Parquet), or a comma-separated list of these and "unknown".
+	// Encodings records which values were originally decimals or bytes. Only batches use it. Its optional key
+	// "format" tells batch.Scan which file format the values came from: "json", "csv", "binary" (for formats such as
+	// Parquet), or a comma-separated list of these and "unknown".
 	Encodings traits.Encodings `json:"encodings,omitempty"`
 
-	// Key is set in an exact column, which batches don't have. It has the values of this key as
-	// tagged JSON, and stands in rows for the Columns that batches have instead. If a row of it is empty,
-	// the value comes from the column with the key's name, or else is null.
+	// Key, Columns and Exact are set for an exact column, which stores the values of Key as tagged JSON. Rows use it
+	// in place of Columns, and batches omit it. Where the exact column is empty, the value comes from the column
+	// named Key, or is null if that column does not exist.
 	Key     string   `json:"key,omitempty"`
 	Columns []string `json:"columns,omitempty"`
 	Exact   bool     `json:"exact,omitempty"`
 
-	// Member marks the Columns of an exact column. Other programs drop the mark when they replace
-	// a column, and the exact one is then out of date.
+	// Member marks a column that an exact column lists in Columns. Other programs drop the mark when they replace the
+	// column, which reveals that the exact column is out of date.
 	Member bool `json:"member,omitempty"`
-	// Nulls says what one number for all columns makes of its nulls in rows, if its type doesn't.
+	// Nulls specifies how the wildcard fill value "*" treats the column's nulls in rows, if the type does not
+	// determine that.
 	Nulls string `json:"nulls,omitempty"`
 }
 
 // The values of Meaning.Nulls.
 const (
-	NullsStay    = "none" // as those of times, decimals and objects do
-	NullsAreList = "list" // an empty one
+	NullsStay    = "none" // nulls are not filled, as for times, decimals and objects
+	NullsAreList = "list" // nulls become empty lists
 )
 
 // String returns the stored form, which is "" for the zero Meaning.
 func (m Meaning) String() string {
-	text, _ := json.Marshal(m) // its types can't fail
+	text, _ := json.Marshal(m) // marshaling these field types cannot fail
 	if string(text) == "{}" {
 		return ""
 	}
 	return string(text)
 }
 
-// ParseMeaning reads the stored form. Malformed text means nothing.
+// ParseMeaning parses the stored form. It returns the zero Meaning if text is malformed.
 func ParseMeaning(text string) (m Meaning) {
 	if text == "" || json.Unmarshal([]byte(text), &m) != nil {
 		return Meaning{}
@@ -77,12 +79,12 @@ func ParseMeaning(text string) (m Meaning) {
 	return m
 }
 
-// Leaves returns the values in some values that have no others in them, in order. It looks into JSON.
+// Leaves returns the non-container values nested in values, in order. It also descends into JSON.
 func Leaves(values []byte) [][]byte { return appendLeaves(nil, values, 0) }
 
 func appendLeaves(leaves [][]byte, values []byte, depth int) [][]byte {
 	for len(values) > 0 && depth < MaxDepth {
-		tag, body, rest, _ := Next(values) // a malformed value has no rest
+		tag, body, rest, _ := Next(values) // rest is empty after a malformed value
 		switch tag {
 		case List, Fixed, Struct, Pair, Map:
 			leaves = appendLeaves(leaves, body, depth+1)
@@ -102,8 +104,8 @@ func appendLeaves(leaves [][]byte, values []byte, depth int) [][]byte {
 	return leaves
 }
 
-// Blobs returns a list of the text, bytes and images in a value. Unlike Leaves, they don't depend on how
-// its numbers are encoded.
+// Blobs returns a List of the text, bytes and images in v. Unlike with Leaves, the result does not depend on how the
+// numbers in v are encoded.
 func Blobs(v []byte) (list Buffer) {
 	begin := list.Begin(List)
 	for _, leaf := range Leaves(v) {
@@ -118,14 +120,14 @@ func Blobs(v []byte) (list Buffer) {
 	return list
 }
 
-// NumberType returns the type of the numbers in a value that has only numbers and nulls, perhaps in
-// lists. found is false if it has none, and only is false if it has anything else.
+// NumberType returns the type of the numbers in v, which may be nested in lists. found reports whether there is a
+// number, and isNumeric whether v contains nothing but numbers and nulls. If isNumeric is false, so is found.
 func NumberType(v []byte) (t batch.Type, found, only bool) {
 	for len(v) > 0 {
 		tag, body, rest, _ := Next(v) // a malformed value has no tag
 		switch {
 		case tag == List || tag == Fixed:
-			rest = v[header:] // its items come next
+			rest = v[header:] // continue with the list's items
 		case (tag == Number || tag == Numbers) && len(body) > 0:
 			t, found = batch.Type(body[0]), true
 		case tag != Null:

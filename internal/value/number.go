@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Of returns a number of a type, or nil if the type doesn't have it.
+// EncodeNumber returns the native-endian bytes of v as type t. It returns nil if v is out of range, or if t is an
+// integer type and v is not an integer.
 func Of(t batch.Type, v float64) []byte {
 	order := binary.NativeEndian
 	switch t {

@@ -8,16 +8,17 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 )
 
-// SizeOf returns the bytes of a number or a boolean.
+// SizeOf returns the size in bytes of one element of type t, which may be Bool.
 func SizeOf(t batch.Type) int { return max(1, t.Size()) }
 
-// IsFloat reports whether a type has fractions.
+// IsFloat reports whether t is a floating-point type.
 func IsFloat(t batch.Type) bool { return t >= batch.Float16 }
 
-// IsSigned reports whether a type is one of integers with a sign.
+// IsSigned reports whether t is a signed integer type.
 func IsSigned(t batch.Type) bool { return batch.Int8 <= t && t <= batch.Int64 }
 
-// Bits returns the first number in data, which needn't be aligned. A signed one is extended to 64 bits.
+// Bits returns the bit pattern of the first number in data, which need not be aligned. Signed integers are
+// sign-extended to 64 bits.
 func Bits(t batch.Type, data []byte) (bits uint64) {
 	size := SizeOf(t)
 	switch order := binary.NativeEndian; size {
@@ -36,7 +37,7 @@ func Bits(t batch.Type, data []byte) (bits uint64) {
 	return bits
 }
 
-// Float64 returns the first number in data, or the nearest float64.
+// Float64 returns the first number in data, rounded to the nearest float64.
 func Float64(t batch.Type, data []byte) float64 {
 	bits := Bits(t, data)
 	switch {
@@ -52,13 +53,14 @@ func Float64(t batch.Type, data []byte) float64 {
 	return float64(bits)
 }
 
-// Holds reports whether a type has exactly this number.
+// CanRepresent reports whether type t can represent v exactly.
 func Holds(t batch.Type, v float64) bool {
 	data := Of(t, v)
 	return data != nil && (math.IsNaN(v) || Float64(t, data) == v)
 }
 
-// AppendAs appends some numbers with another type, which must hold them.
+// AppendAs converts the numbers in data from srcType to dstType, and appends them to dst. dstType must be able to
+// represent them.
 func AppendAs(to []byte, t, from batch.Type, data []byte) []byte {
 	if t == from {
 		return append(to, data...)

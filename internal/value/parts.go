@@ -8,11 +8,12 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Field returns the last value with a name in the body of a Struct, or nil.
+// Field returns the value of the last field with the given name in fields, the body of a Struct. It returns nil if
+// there is none.
 func Field(fields []byte, name string) (found []byte) {
 	for len(fields) > 0 {
 		var key, v []byte
-		_, key, fields, _ = Next(fields) // a malformed value has no others
+		_, key, fields, _ = Next(fields) // a malformed value ends the loop
 		v, fields = Split(fields)
 		if string(key) == name && len(v) > 0 {
 			found = v
@@ -21,7 +22,7 @@ func Field(fields []byte, name string) (found []byte) {
 	return found
 }
 
-// Size returns about how many bytes a value takes in a shard.
+// Size returns the approximate number of bytes that v occupies in a shard.
 func Size(v []byte) int {
 	tag, body, _, _ := Next(v) // a malformed value has no tag
 	switch tag {
@@ -38,7 +39,7 @@ func Size(v []byte) int {
 		n := 0
 		for i := 0; len(body) > 0; i++ {
 			var part []byte
-			if part, body = Split(body); tag != Struct || i%2 == 1 { // the others are names
+			if part, body = Split(body); tag != Struct || i%2 == 1 { // skip field names
 				n += Size(part)
 			}
 		}
@@ -47,7 +48,8 @@ func Size(v []byte) int {
 	return len(body)
 }
 
-// TimeOf returns the parts of the body of a time. Those of a malformed one are zero, with a nanosecond as the unit.
+// TimeOf decodes the body of a Timestamp, Date, Time or Duration. If the body is malformed, the unit is one
+// nanosecond and the other results are zero.
 func TimeOf(body []byte) (count int64, unit time.Duration, zone string) {
 	var numbers [2]int64
 	for i := range numbers {
@@ -61,8 +63,8 @@ func TimeOf(body []byte) (count int64, unit time.Duration, zone string) {
 	return numbers[0], time.Duration(max(1, numbers[1])), string(name)
 }
 
-// ParseDecimal returns the digits of a decimal's text, with its sign, and how many of them follow the point.
-// That may be negative, as in 1E+3. ok is false for NaN and infinities.
+// ParseDecimal splits a decimal string into its signed digits and its scale, the number of digits after the point.
+// The scale may be negative, as in 1E+3. ok is false for NaN and infinities.
 func ParseDecimal(text string) (digits string, scale int, ok bool) {
 	digits, power, hasPower := strings.Cut(strings.ToLower(text), "e")
 	whole, fraction, _ := strings.Cut(digits, ".")

@@ -13,14 +13,14 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Tagged JSON is how shards store any value. It is JSON in which an object such as
-// {"$$decimal":["1.50"]} stands for a value that JSON lacks: its key names the tag, and its list
-// has the body. Python's _writing/tagged.py writes the same format.
+// Shards store arbitrary values as tagged JSON, in which an object such as {"$$decimal":["1.50"]} represents a value
+// that JSON has no type for. The object's key names the tag, and its list holds the body. Python's _writing/tagged.py
+// writes the same format.
 
 const tagPrefix = "$$"
 
-// field is the tag of a reference to a value that another column of the row has: the name of that
-// column, and an index into the Leaves of its value. It exists only in tagged JSON.
+// fieldRef tags a reference to a value in another column of the same row. Its body is the column name and an index
+// into the Leaves of that column's value. It occurs only in tagged JSON.
 const field Tag = 'f'
 
 var tagNames = map[Tag]string{
@@ -28,11 +28,11 @@ var tagNames = map[Tag]string{
 	Timestamp: "timestamp", Date: "date", Time: "time", Duration: "duration", field: "field",
 }
 
-// Fields returns the value that a column has in the current row, or nil if there is no such column.
+// Fields returns the value of column in the current row, or nil if the column does not exist.
 type Fields func(column string) []byte
 
-// ParseTagged adds the value of tagged JSON. fields may be nil if the text refers to no column.
-// If the text is malformed, the value is Bad.
+// ParseTagged parses tagged JSON and appends its value. fields resolves references to other columns, and may be nil
+// if text contains none. If text is malformed, a Bad value is appended.
 func (b *Buffer) ParseTagged(text []byte, fields Fields) {
 	begin := len(*b)
 	p := parser{to: b, text: text, tagged: true, fields: fields}
@@ -42,7 +42,8 @@ func (b *Buffer) ParseTagged(text []byte, fields Fields) {
 	}
 }
 
-// tag reads a tagged value after its `{"$$`.
+// parseTaggedValue parses an object such as {"$$decimal":["1.50"]}, whose prefix `{"$$` has been consumed. It reports
+// whether it succeeded.
 func (p *parser) tag(depth int) bool {
 	name, rest, _ := bytes.Cut(p.text, []byte{'"'})
 	p.text = rest
@@ -76,7 +77,8 @@ func (p *parser) tag(depth int) bool {
 	return true
 }
 
-// leaf returns what a reference stands for, or nil.
+// resolveReference returns a leaf value from the given column of the current row. index is the position of the leaf,
+// as an encoded Number. It returns nil if the reference is invalid.
 func (p *parser) leaf(column string, index []byte) []byte {
 	_, number, _, _ := Next(index)
 	if p.fields == nil || len(number) != 1+8 {
@@ -94,10 +96,11 @@ func (p *parser) leaf(column string, index []byte) []byte {
 	return nil
 }
 
-// shortest is the size of text or bytes from which on a reference is shorter than a copy.
+// minReferencedSize is the size in bytes at which a reference to a value becomes shorter than a copy of it.
 const shortest = 32
 
-// References finds values that the columns of a row have already.
+// References indexes the values already stored in a row's columns, so that tagged JSON can refer to them instead of
+// repeating them.
 type References map[string]reference
 
 type reference struct {
@@ -105,7 +108,7 @@ type reference struct {
 	index  int
 }
 
-// Add takes note of the value of a column.
+// Add indexes the large leaves of v, the value of the given column.
 func (r References) Add(column string, v []byte) {
 	for i, leaf := range Leaves(v) {
 		if len(leaf) >= header+shortest && Tag(leaf[0]) != Numbers {
@@ -114,23 +117,23 @@ func (r References) Add(column string, v []byte) {
 	}
 }
 
-// AppendTagged appends a value as tagged JSON. known may be nil.
+// AppendTagged appends v as tagged JSON. Values found in known are written as references. known may be nil.
 func AppendTagged(to, v []byte, known References) ([]byte, error) {
 	w := tagger{text: to, known: known}
 	w.value(v, 0)
 	return w.text, w.err
 }
 
-// tagger writes tagged JSON.
+// taggedEncoder writes tagged JSON, in which objects such as {"$$decimal":["1.50"]} represent non-JSON types.
 type tagger struct {
-	text  []byte
-	known References
+	text  []byte     // the output so far
+	known References // values to write as references to other columns
 	err   error
 }
 
 func (w *tagger) add(text string) { w.text = append(w.text, text...) }
 
-// value adds the first of some values, and returns the others.
+// writeValue writes the first encoded value in values as JSON, and returns the remaining values.
 func (w *tagger) value(values []byte, depth int) []byte {
 	tag, body, rest, err := Next(values)
 	if err != nil || depth > MaxDepth {
@@ -201,7 +204,7 @@ func (w *tagger) value(values []byte, depth int) []byte {
 	return rest
 }
 
-// begin adds the start of a tagged value.
+// beginTag writes the opening of a tagged value, such as `{"$$decimal":[`.
 func (w *tagger) begin(tag Tag) {
 	if tagNames[tag] == "" {
 		w.err = ErrMalformed
@@ -209,7 +212,8 @@ func (w *tagger) begin(tag Tag) {
 	w.add(`{"` + tagPrefix + tagNames[tag] + `":[`)
 }
 
-// items adds values, with the separators in turn between them. Before a colon stands a key.
+// writeItems writes a sequence of encoded values, cycling through the characters of separators between them. A value
+// that precedes a colon is written as an object key.
 func (w *tagger) items(values []byte, separators string, depth int) {
 	for i := 0; len(values) > 0; i++ {
 		separator := separators[i%len(separators)]
@@ -226,7 +230,8 @@ func (w *tagger) items(values []byte, separators string, depth int) {
 	}
 }
 
-// hasTagKey reports whether a struct has a key that would be taken for a tag.
+// hasTagKey reports whether any field name in an encoded struct starts with tagPrefix, and could therefore be
+// mistaken for a type tag.
 func hasTagKey(fields []byte) bool {
 	for len(fields) > 0 {
 		_, key, rest, _ := Next(fields)
@@ -245,7 +250,7 @@ func (w *tagger) base64(tag Tag, data []byte) {
 	w.add(`"]}`)
 }
 
-// quote adds a string, with the escapes of Python's json.
+// writeQuoted writes text as a JSON string, using the same escape sequences as Python's json module.
 func (w *tagger) quote(text []byte) {
 	const escaped, letters = "\"\\\b\f\n\r\t", `"\bfnrt`
 	w.add(`"`)
@@ -261,7 +266,7 @@ func (w *tagger) quote(text []byte) {
 	w.add(`"`)
 }
 
-// numbers adds the body of a Number or Numbers.
+// writeNumbers writes the elements in body, the payload of a Number or Numbers value, separated by commas.
 func (w *tagger) numbers(body []byte) {
 	if len(body) == 0 || batch.Type(body[0]) > batch.Float64 {
 		w.err = ErrMalformed
@@ -290,7 +295,7 @@ func (w *tagger) number(t batch.Type, data []byte) {
 	}
 }
 
-// float adds a number that isn't read as an integer.
+// writeFloat writes f, adding ".0" if it would otherwise be parsed as an integer.
 func (w *tagger) float(f float64) {
 	text := strconv.FormatFloat(f, 'g', -1, 64)
 	switch {

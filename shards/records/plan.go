@@ -16,28 +16,28 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// maxCachedPlans is the number of combinations of a schema and options that ToBatch remembers.
+// maxCachedPlans is the maximum number of conversion plans that ToBatch caches.
 const maxCachedPlans = 16
 
 var cachedPlans planCache
 
-// planCache has the plans that were used last.
+// planCache is an LRU cache of plans for converting Arrow records to batches.
 type planCache struct {
 	mu      sync.Mutex
-	entries []*planEntry // the most recently used comes last
+	entries []*planEntry // ordered from least to most recently used
 }
 
-// planEntry is the place for the plan of one schema and one set of options.
+// planEntry caches the conversion plan for one Arrow schema and one set of options.
 type planEntry struct {
 	schema    *arrow.Schema
-	options   string
+	options   string // the shards.Options, formatted for comparison
 	flattener func() (*arrowfile.Flattener, error)
-	plan      atomic.Pointer[plan] // nil until learn has succeeded
+	plan      atomic.Pointer[plan] // nil until buildPlan succeeds
 }
 
-// find returns the entry for a schema and options, which may be a new one.
+// getOrCreate returns the cache entry for schema s and opts, creating it if necessary.
 func (c *planCache) find(s *arrow.Schema, opts shards.Options) *planEntry {
-	opts.Alloc, opts.Context, opts.Warn = nil, nil, nil // they don't affect the values
+	opts.Alloc, opts.Context, opts.Warn = nil, nil, nil // these options do not affect the values
 	options := fmt.Sprintf("%#v", opts)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,13 +56,15 @@ func (c *planCache) find(s *arrow.Schema, opts shards.Options) *planEntry {
 	return e
 }
 
-// sameSchema also compares the metadata, which says what images and classes there are.
+// sameSchema reports whether a and b have equal fields and metadata. The metadata matters because it identifies image
+// columns and class names.
 func sameSchema(a, b *arrow.Schema) bool {
 	return a == b || a.Equal(b) && a.Metadata().Equal(b.Metadata())
 }
 
-// learn makes the entry's plan from the batch that readAsTable has returned for a record. It does nothing if a plan
-// couldn't convert that record, since the batch may then have types that only these values need.
+// buildPlan derives a conversion plan from record and from b, the batch that readAsTable produced for it, and stores
+// the plan in e. It stores nothing if the plan cannot convert record, because the column types of b may then be
+// specific to that record's values.
 func (e *planEntry) learn(record arrow.Record, b *batch.Batch, opts shards.Options) {
 	flattener, err := e.flattener()
 	if err != nil {
@@ -110,25 +112,27 @@ func (e *planEntry) learn(record arrow.Record, b *batch.Batch, opts shards.Optio
 	}
 }
 
-// plan copies the columns of a record straight into a batch. It gives the same batch as readAsTable, or declines.
+// plan is the fast path of ToBatch: it copies the columns of an Arrow record directly into a batch. For the records
+// that it supports, it produces the same batch as readAsTable.
 type plan struct {
 	flattener    *arrowfile.Flattener
 	fields       []batch.Field
 	kinds        map[string]string
 	traits       traits.Traits
 	reportsNulls bool     // Options.Nulls
-	members      []int    // for each field, the number of sources if it is a matrix, or else 0
-	sources      []int    // the flattener's columns that the fields consist of, in their order
-	fills        [][]byte // for each source, the value of its nulls, or nil if the plan can't replace them
+	members      []int    // for each field, the number of source columns if it is a matrix, and otherwise 0
+	sources      []int    // the flattener's index of each source column, in field order
+	fills        [][]byte // the fill value for each source column, or nil if the plan cannot fill its nulls
 }
 
-// sourceColumn is a column of a record.
+// sourceColumn is a column read from an Arrow record, together with its null mask.
 type sourceColumn struct {
 	batch.Column
-	null []bool // for each row, or nil
+	null []bool // whether each row is null; nil if there are no nulls
 }
 
-// read returns the sources in a record, with their nulls filled, or false if the record needs readAsTable.
+// read extracts the columns that p needs from record, and fills their nulls. It returns false if p cannot convert the
+// record, in which case the caller must fall back to readAsTable.
 func (p *plan) read(record arrow.Record) ([]sourceColumn, bool) {
 	columns, rows := make([]sourceColumn, len(p.sources)), int(record.NumRows())
 	ok := rows > 0 && p.flattener.Read(record, p.sources, func(k int, c *format.Column) bool {
@@ -159,13 +163,14 @@ func (p *plan) read(record arrow.Record) ([]sourceColumn, bool) {
 	return columns, true
 }
 
-// cannotInterleave reports whether a member of a matrix needs readAsTable.
+// cannotInterleave reports whether c cannot be copied directly into a matrix, because it is not a scalar column with
+// a native Go numeric type.
 func cannotInterleave(c sourceColumn) bool {
 	hasGoType := c.Type != 0 && c.Type != batch.Float16
 	return !hasGoType || len(c.Shape) > 0
 }
 
-// hasAllBytes reports whether a column has exactly the data of so many rows.
+// hasExpectedSize reports whether c has the given number of rows, with data and offsets of exactly the matching size.
 func hasAllBytes(c *batch.Column, rows int) bool {
 	if c.Rows != rows {
 		return false
@@ -176,7 +181,8 @@ func hasAllBytes(c *batch.Column, rows int) bool {
 	return len(c.Offsets) == rows+1 && len(c.Data) == int(c.Offsets[rows])*c.Item().RowBytes()
 }
 
-// filled returns the data of a column with a value in its null rows, which are zero or empty so far.
+// fillNulls returns the data of c with value written to each row that null marks. Those rows must be zero or empty.
+// Ragged columns are returned unchanged, and c is never modified.
 func filled(c *batch.Column, null []bool, value []byte) []byte {
 	if c.Ragged() || !slices.ContainsFunc(value, func(b byte) bool { return b != 0 }) {
 		return c.Data
@@ -190,7 +196,7 @@ func filled(c *batch.Column, null []bool, value []byte) []byte {
 	return data
 }
 
-// assemble returns the batch for the result of read.
+// assemble allocates a batch and copies into it the columns returned by p.read.
 func (p *plan) assemble(columns []sourceColumn, alloc batch.Allocator) (*batch.Batch, error) {
 	rows := columns[0].Rows
 	var items []int
@@ -224,7 +230,8 @@ func (p *plan) assemble(columns []sourceColumn, alloc batch.Allocator) (*batch.B
 	return b, nil
 }
 
-// interleave fills a matrix with its members. It is float32 unless they all have its type.
+// interleave copies members[k] into column k of matrix, for each k. The matrix must be float32 unless all members
+// have the same type as the matrix.
 func interleave(matrix batch.Column, members []sourceColumn) {
 	size, stride := matrix.Type.Size(), matrix.RowBytes()
 	var floats []float32
@@ -244,7 +251,8 @@ func interleave(matrix batch.Column, members []sourceColumn) {
 	}
 }
 
-// setNulls records the nulls of a column of the batch, which has one source or is a matrix of several.
+// setNulls records in b.Nulls which values of the named column are null. sources holds the column's single source or,
+// for a matrix, one source per matrix column.
 func setNulls(b *batch.Batch, name string, sources []sourceColumn) {
 	var nulls []batch.Null
 	for k := range sources {

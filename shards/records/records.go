@@ -87,7 +87,8 @@ func ToBatch(record arrow.Record, opts shards.Options) (*batch.Batch, error) {
 	return b, err
 }
 
-// readAsTable is ToBatch for any record and options.
+// readAsTable is the slow path of ToBatch. It converts record by opening it as an in-memory table and reading all
+// rows.
 func readAsTable(record arrow.Record, opts shards.Options) (*batch.Batch, error) {
 	table, err := Open([]arrow.Record{record}, opts)
 	if err != nil {

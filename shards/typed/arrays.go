@@ -19,14 +19,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
 
-// builder collects the buffers of an Arrow array. The values must be among those that its field was chosen for.
-// It converts them to that field's numbers and units, and puts the fields of structs in its order.
+// builder accumulates the buffers of an Arrow array. It converts values to the numeric types, time units and struct
+// field order of field. It accepts only values that were included when field was inferred.
 type builder struct {
 	field   coltype.Field
 	typ     arrow.DataType
-	null    []bool  // for each value
-	offsets []int32 // of text, bytes and lists without a size
-	data    []byte  // a boolean takes a byte
+	null    []bool  // whether each value is null
+	offsets []int32 // value boundaries, for variable-length text, bytes and lists
+	data    []byte  // the raw values, with one byte per boolean
 	of      []*builder
 	scratch value.Buffer
 }
@@ -50,7 +50,7 @@ func newBuilder(f coltype.Field, typ arrow.DataType) *builder {
 	return b
 }
 
-// reset removes all values, and keeps the memory.
+// reset removes all values, but keeps the buffers for reuse.
 func (b *builder) reset() {
 	b.null = b.null[:0]
 	b.data = b.data[:0]
@@ -63,7 +63,7 @@ func (b *builder) reset() {
 	}
 }
 
-// end ends a value, whose content was added.
+// finishValue records the null flag and end offset of the value whose data was just appended.
 func (b *builder) end(isNull bool) error {
 	b.null = append(b.null, isNull)
 	if b.offsets == nil {
@@ -80,7 +80,8 @@ func (b *builder) end(isNull bool) error {
 	return nil
 }
 
-// addZero adds a null, or else the zero that stands for an item of a null list with a size.
+// addZero appends a zero value, and marks it as null if isNull is true. Non-null zeros serve as placeholders for the
+// items of a null fixed-size list.
 func (b *builder) addZero(isNull bool) {
 	switch typ := b.typ.(type) {
 	case *arrow.FixedSizeListType:
@@ -95,7 +96,7 @@ func (b *builder) addZero(isNull bool) {
 	case arrow.FixedWidthDataType:
 		b.data = append(b.data, make([]byte, max(1, typ.BitWidth()/8))...)
 	}
-	_ = b.end(isNull) // the size hasn't grown
+	_ = b.end(isNull) // cannot fail, because the offset has not grown
 }
 
 var errMisfit = errors.New("cannot write a value whose type differs from the type of its column")
@@ -133,7 +134,7 @@ func (b *builder) add(v []byte) (err error) {
 	return b.end(false)
 }
 
-// addItems adds the items of a list in any of its encodings.
+// addItems appends the items of an encoded list or tensor to the child builder.
 func (b *builder) addItems(list []byte) error {
 	items := b.of[0]
 	before := len(items.null)
@@ -165,7 +166,8 @@ func (b *builder) addItems(list []byte) error {
 	return err
 }
 
-// addArrays adds shape[0] values, each of which is a number or has the other dimensions.
+// addArrays splits the array in data along its first dimension, and appends the shape[0] resulting numbers or
+// subarrays. t is the element type.
 func (b *builder) addArrays(t batch.Type, shape []int, data []byte) (err error) {
 	if len(shape) == 1 && (b.field.Kind == coltype.Number || b.field.Kind == coltype.Bool) {
 		b.data = value.AppendAs(b.data, b.field.Number, t, data)
@@ -186,7 +188,7 @@ func (b *builder) addArrays(t batch.Type, shape []int, data []byte) (err error) 
 	return err
 }
 
-// addFields adds the fields of a struct, or the key and the value of an entry in a map.
+// addFields appends the fields of an encoded struct, or the key and value of a map entry, to the child builders.
 func (b *builder) addFields(tag value.Tag, body []byte) error {
 	if tag == value.Pair {
 		key, item := value.Split(body)
@@ -255,7 +257,7 @@ func (b *builder) addDecimal(body []byte) error {
 	if n.BitLen() >= 8*size {
 		return fmt.Errorf("decimal %s has too many digits for the column type", text)
 	}
-	if n.Sign() < 0 { // Arrow has the two's complement
+	if n.Sign() < 0 { // Arrow stores decimals in two's complement
 		n.Add(n, new(big.Int).Lsh(big.NewInt(1), uint(8*size)))
 	}
 	b.data = append(b.data, make([]byte, size)...)
@@ -263,7 +265,8 @@ func (b *builder) addDecimal(body []byte) error {
 	return nil
 }
 
-// addTime rounds down if the field has a coarser unit, as Python does. The key then has an exact column.
+// addTime appends an encoded time, converted to the field's unit. If that unit is coarser, it rounds down, as Python
+// does; a separate column then preserves the exact value.
 func (b *builder) addTime(body []byte) {
 	count, unit, _ := value.TimeOf(body)
 	if unit >= b.field.Unit {
@@ -280,7 +283,8 @@ func (b *builder) addTime(body []byte) {
 	}
 }
 
-// array returns the values so far. It shares their memory until the next reset.
+// arrayData returns the accumulated values as Arrow array data. The result shares the builder's memory, and is valid
+// until the next reset.
 func (b *builder) array() arrow.ArrayData {
 	n := len(b.null)
 	if b.typ.ID() == arrow.NULL {
@@ -315,14 +319,15 @@ func bitmap(n int, bit func(i int) bool) []byte {
 	return bits
 }
 
-// flat returns the values of a plain key as a column of a batch. It shares their memory until the next reset.
+// batchColumn returns the accumulated values as a batch column. The field must have a type that batches can store
+// directly. The result shares the builder's memory, and is valid until the next reset.
 func (b *builder) flat() batch.Column {
 	c := batch.Column{Field: b.field.Flat(), Rows: len(b.null), Offsets: b.offsets}
 	for b.of != nil {
 		b = b.of[0]
 	}
 	c.Data = b.data
-	if c.Offsets == nil && c.Ragged() { // the files of images
+	if c.Offsets == nil && c.Ragged() { // an image column: use the offsets of its bytes field
 		c.Offsets = b.offsets
 	}
 	return c

@@ -41,7 +41,7 @@ func ClassFeature(classes []string) string {
 	if len(classes) == 0 {
 		return ""
 	}
-	text, _ := json.Marshal(map[string]any{"_type": "ClassLabel", "names": classes}) // strings can't fail
+	text, _ := json.Marshal(map[string]any{"_type": "ClassLabel", "names": classes}) // marshaling strings cannot fail
 	return string(text)
 }
 

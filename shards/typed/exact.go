@@ -9,13 +9,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// exact fills the exact column of a key. The reader of shards itself decides which rows need it.
+// exactEncoder builds the "exact" column that preserves values which a field's Arrow type cannot represent. It
+// detects them by converting each value to Arrow and reading it back with the shard reader.
 type exact struct {
-	trial *builder // of the key
+	trial *builder // converts the values to the field's Arrow type
 	read  func(to *value.Buffer, a arrow.Array, row int)
 }
 
-// fill adds the rows from first up to end to the builder of the exact column. Most are empty.
+// encodeRows appends one entry to dst for each row of c in [first, end). The entry is the original value as tagged
+// JSON if a round trip through Arrow changes the value, and is empty otherwise.
 func (x *exact) fill(to *builder, c *Column, first, end int) error {
 	if err := x.trial.addRows(c, first, end); err != nil {
 		return err
@@ -46,8 +48,8 @@ func (x *exact) fill(to *builder, c *Column, first, end int) error {
 	return nil
 }
 
-// original returns the value that a row must have. Column.Value gives the rows of a ragged piece as lists. If the
-// key has tensors, that would lose the shape of an empty one.
+// originalValue returns the encoded value that the given row of c must have when it is read back. It is like c.Value,
+// but encodes the rows of a tensor column as tensors, because a list would lose the shape of an empty tensor.
 func (x *exact) original(c *Column, row int, scratch *value.Buffer) []byte {
 	cell := c.Cell(row)
 	if cell.Piece < 0 || !x.trial.field.Meaning.Tensor {

@@ -90,7 +90,7 @@ func FromArrow(stream []byte, rows int) (Rows, error) {
 	var chunks []Rows
 	err := arrow.ReadWhole("the table", bytes.NewReader(stream), rows, func(columns []format.Column, declared []coltype.Type) error {
 		for i, c := range columns {
-			if c.HasNullLists() { // a tensor would have lists of nulls in their place
+			if c.HasNullLists() { // as a tensor, each null list would become a list of nulls
 				columns[i] = c.As(format.BytesColumn(c.Name, ipcfile.JSON).Empty())
 			}
 		}
@@ -124,7 +124,8 @@ func appendCells(cells []Cell, piece, rows int) []Cell {
 	return cells
 }
 
-// rowsOf returns the rows of some columns that are whole.
+// rowsFromColumns wraps decoded, unflattened columns in a Rows value. declared holds their types in the source
+// schema, and may be nil.
 func rowsOf(columns []format.Column, declared []coltype.Type) Rows {
 	rows := Rows{Len: columns[0].Rows}
 	for i, c := range columns {
@@ -146,7 +147,7 @@ func (c *Column) Cell(row int) Cell {
 	return c.Cells[row]
 }
 
-// null is the value of a cell without a piece.
+// encodedNull is the value of a cell that refers to no piece.
 var null = func() (v value.Buffer) {
 	v.Add(value.Null, nil)
 	return v
@@ -161,7 +162,7 @@ func (c *Column) Value(row int, scratch *value.Buffer) []byte {
 	return c.Pieces[cell.Piece].value(int(cell.Row), scratch)
 }
 
-// bytes returns a row of a ragged column of uint8.
+// rowData returns the bytes of the given row. p must be a ragged uint8 column.
 func (p *Piece) bytes(row int) []byte { return p.Data[p.Offsets[row]:p.Offsets[row+1]] }
 
 func (p *Piece) isNull(row int) bool { return p.Kind == "" || p.Null != nil && p.Null[row] }
@@ -195,7 +196,8 @@ func (p *Piece) value(row int, scratch *value.Buffer) []byte {
 	return *scratch
 }
 
-// valuesOf returns the index of the first number of a row, and how many it has.
+// elementRange returns the index of the row's first element in the column data, and the number of elements in the
+// row.
 func (p *Piece) valuesOf(row int) (first, n int) {
 	if !p.Ragged() {
 		return row * p.Values(), p.Values()
@@ -278,17 +280,17 @@ func (c *Column) typeOf(first, end int) (all coltype.Type, err error) {
 	return all, nil
 }
 
-// addTo adds a row to a type.
+// addRowType widens t so that it can represent the given row of p.
 func (p *Piece) addTo(t *coltype.Type, row int, scratch *value.Buffer) {
 	switch {
 	case p.hasNumbers() && p.NullValues == nil && !p.isNull(row):
 		p.addArray(t, p.array(row))
-	case p.Kind != "string" || t.Kind != coltype.Text: // more text changes nothing
+	case p.Kind != "string" || t.Kind != coltype.Text: // another string cannot change a Text type
 		t.Add(p.value(row, scratch), p.Origin)
 	}
 }
 
-// array returns a row of numbers as a column with one row and a fixed shape.
+// rowAsArray returns the given numeric row as a fixed-shape column with a single row.
 func (p *Piece) array(row int) batch.Column {
 	numbers := p.Row(row)
 	if len(p.Shape) > 0 {
@@ -298,7 +300,7 @@ func (p *Piece) array(row int) batch.Column {
 	return numbers
 }
 
-// addArray adds some rows that have one shape.
+// addArrayType widens t so that it can represent rows, a fixed-shape numeric or boolean column taken from p.
 func (p *Piece) addArray(t *coltype.Type, rows batch.Column) {
 	if p.Kind == "bool" {
 		rows.Type = value.Bool
@@ -310,16 +312,18 @@ func (p *Piece) addArray(t *coltype.Type, rows batch.Column) {
 	}
 }
 
-// completed returns the type of some values of the piece, with all that its origin says about them.
+// completeType returns t, a type inferred from the values of p, with the given name and with the details that only
+// p.Origin provides, such as the source's declared type.
 func (p *Piece) completed(t coltype.Type, name string) coltype.Type {
 	t.Facts |= p.Origin.Facts
 	if p.Origin.Facts&coltype.Made == 0 {
 		t.Complete(p.Origin.Declared)
 	}
-	if p.Origin.Facts&coltype.FromJSON != 0 && t.Kind != coltype.Struct { // JSON files keep only these as text
+	// In JSON files, only objects are flattened; other nested values stay JSON.
+	if p.Origin.Facts&coltype.FromJSON != 0 && t.Kind != coltype.Struct {
 		t.Facts |= coltype.AsJSON
 	}
-	if p.Origin.Declared != nil && p.Origin.Declared.Name != name { // under another key, pandas' index is a feature
+	if p.Origin.Declared != nil && p.Origin.Declared.Name != name { // a renamed pandas index is an ordinary column
 		t.Facts &^= coltype.Index
 	}
 	if p.Feature != "" {

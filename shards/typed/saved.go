@@ -20,11 +20,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// These files lie beside the directory of an unfinished table.
+// The names of the checkpoint files, which are stored next to the directory of an unfinished table.
 const (
-	// savedName has a line of JSON with a Saved, its pending rows, and the CRC-32C of both.
+	// checkpointName contains a Saved as one line of JSON, followed by the pending rows and a CRC-32C of both.
 	savedName = "saved"
-	// keptName is the open shard, once it was taken from its Writer.
+	// partialShardName is the unfinished shard, after it has been moved out of its Writer's directory.
 	keptName = "kept.arrow"
 )
 
@@ -51,7 +51,7 @@ func Save(table string, w *Writer, note json.RawMessage) (err error) {
 		return err
 	}
 	if rows.File != "" {
-		if rows.File, err = filepath.Rel(dir, rows.File); err != nil { // other machines may mount it elsewhere
+		if rows.File, err = filepath.Rel(dir, rows.File); err != nil { // other machines may mount the directory at a different path
 			return err
 		}
 	}
@@ -100,7 +100,8 @@ func Restore(table string) (*Saved, error) {
 	return s, nil
 }
 
-// take reads the Saved in dir, and moves its file out of the Writer's directory. It returns nil if there is none.
+// claimCheckpoint reads the checkpoint in dir, and moves the unfinished shard out of the Writer's directory so that
+// cleanup does not remove it. It returns nil if the checkpoint is missing or corrupt.
 func take(dir string) (*Saved, error) {
 	content, err := os.ReadFile(filepath.Join(dir, savedName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -122,7 +123,8 @@ func take(dir string) (*Saved, error) {
 	if !filepath.IsLocal(s.File) {
 		return s, nil
 	}
-	if err := os.Rename(filepath.Join(dir, s.File), filepath.Join(dir, keptName)); err != nil && !errors.Is(err, fs.ErrNotExist) { // or it was moved before
+	// The file may already have been moved.
+	if err := os.Rename(filepath.Join(dir, s.File), filepath.Join(dir, keptName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	return s, nil
@@ -160,7 +162,8 @@ func (w *Writer) copyShard(ctx context.Context, name string, rows int) error {
 	return w.copyFile(ctx, name, file, rows)
 }
 
-// copyFile appends the first rows of an Arrow file that a Writer has written. It needs no footer.
+// copyFile appends the first numRows rows of an Arrow file created by a Writer. The file may be unfinished, because
+// its footer is not read.
 func (w *Writer) copyFile(ctx context.Context, name string, file io.Reader, rows int) error {
 	if rows == 0 {
 		return nil

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// withExact returns the columns of a shard: each key, followed by its exact column if it has one.
+// withExactColumns returns the columns to store for the given top-level fields. Each field that has Exact set is
+// followed by a text column for the values that its Arrow type cannot represent.
 func withExact(keys []coltype.Field) (columns []coltype.Field) {
 	for _, key := range keys {
 		columns = append(columns, key)
@@ -27,7 +28,7 @@ func withExact(keys []coltype.Field) (columns []coltype.Field) {
 	return columns
 }
 
-// schemaOf returns the schema of a shard with these columns.
+// arrowSchema returns the Arrow schema for a shard with the given columns.
 func schemaOf(columns []coltype.Field) (*arrow.Schema, error) {
 	fields := make([]arrow.Field, len(columns))
 	features := map[string]any{}
@@ -114,12 +115,14 @@ func arrowType(f coltype.Field) arrow.DataType {
 	return arrow.Null
 }
 
-// needsFeature reports whether datasets knows more about a field than its Arrow type says.
+// needsFeature reports whether f needs Hugging Face feature metadata in addition to its Arrow type, as images and
+// class labels do.
 func needsFeature(f coltype.Field) bool {
 	return f.Feature != "" || f.Kind == coltype.Image || slices.ContainsFunc(f.Of, needsFeature)
 }
 
-// featureOf describes a field as datasets does, in a form that its versions from 2 on read. Only Json is newer.
+// huggingFaceFeature returns the Hugging Face datasets feature that describes f, ready for JSON encoding. The result
+// is compatible with datasets 2.0 and later, except for the newer Json feature.
 func featureOf(f coltype.Field) any {
 	switch {
 	case f.Feature != "":
@@ -128,7 +131,8 @@ func featureOf(f coltype.Field) any {
 		return map[string]string{"_type": "Image"}
 	case f.Kind == coltype.JSON || f.Kind == coltype.Tagged:
 		return map[string]string{"_type": "Json"}
-	case f.Kind == coltype.List && f.Size > 0 && f.Of[0].Kind != coltype.Struct: // a Sequence of structs is a struct of lists
+	// datasets would read a Sequence of structs as a struct of lists
+	case f.Kind == coltype.List && f.Size > 0 && f.Of[0].Kind != coltype.Struct:
 		return map[string]any{"_type": "Sequence", "feature": featureOf(f.Of[0]), "length": f.Size}
 	case f.Kind == coltype.List:
 		return []any{featureOf(f.Of[0])}
@@ -138,7 +142,7 @@ func featureOf(f coltype.Field) any {
 	return map[string]string{"_type": "Value", "dtype": typeName(arrowType(f))}
 }
 
-// fieldFeatures is an object in JSON, whose members keep their order.
+// fieldFeatures marshals struct fields as a JSON object of Hugging Face features, preserving their order.
 type fieldFeatures []coltype.Field
 
 // MarshalJSON implements json.Marshaler.
@@ -157,8 +161,8 @@ func (fields fieldFeatures) MarshalJSON() ([]byte, error) {
 	return append(text, '}'), nil
 }
 
-// typeName returns the name that datasets has for a type. It has none for maps and bytes of one size, so it
-// takes the features of their column from the Arrow type.
+// huggingFaceDtype returns the dtype name that Hugging Face datasets uses for t. Maps and fixed-size binary have no
+// dtype and are reported as "binary"; the library then derives their features from the Arrow type.
 func typeName(t arrow.DataType) string {
 	switch t := t.(type) {
 	case *arrow.StringType:

@@ -38,17 +38,17 @@ type Writer struct {
 	columns []output
 }
 
-// output is a column of the shards.
+// outputColumn holds the buffers for writing one column of a shard.
 type output struct {
 	*builder
-	exact *exact // is set for an exact column
-	// If the column goes to package mapped as encoded values, these have them.
+	exact *exact // non-nil if this column preserves the exact values of the previous column
+	// If isEncoded is true, rows are passed to mapped.Writer as encoded values, buffered in values and offsets.
 	isEncoded bool
 	values    value.Buffer
 	ends      []int32
 }
 
-// Create returns a Writer of a new table. The caller calls Close or Abort.
+// Create returns a Writer for a new table. The caller must call Close or Abort.
 func Create(dir string, cfg Config) (*Writer, error) {
 	fields := slices.Clone(withExact(cfg.Keys))
 	for i := range fields {
@@ -71,7 +71,7 @@ func Create(dir string, cfg Config) (*Writer, error) {
 		c.isEncoded = f.Meaning.Typed || f.Named
 		shards.Meanings[f.Name] = f.Meaning.String()
 		if f.Kind == coltype.List && !c.isEncoded {
-			shards.Kinds[f.Name] = string(ipcfile.Number) // so that its lengths are counted
+			shards.Kinds[f.Name] = string(ipcfile.Number) // makes mapped.Writer record the list lengths
 		}
 		if f.Index {
 			shards.Index = append(shards.Index, f.Name)
@@ -134,7 +134,7 @@ func (w *Writer) Write(rows Rows, first, end int) (err error) {
 	return w.shards.Write(columns, null)
 }
 
-// column returns the column with a name, or one of nulls. It looks at index guess first.
+// findColumn returns the named column, or an all-null column if it does not exist. hint is the index to check first.
 func (r Rows) column(name string, guess int) *Column {
 	if guess < len(r.Columns) && r.Columns[guess].Name == name {
 		return &r.Columns[guess]
@@ -145,7 +145,8 @@ func (r Rows) column(name string, guess int) *Column {
 	return &Column{Name: name, Pieces: []Piece{{}}}
 }
 
-// convert returns some rows as package mapped gets them. They are valid until the next call.
+// convert returns rows [first, end) of c and their null mask, in the form that mapped.Writer expects. The results are
+// valid until the next call.
 func (o *output) convert(c *Column, first, end int) (_ batch.Column, null []bool, err error) {
 	switch {
 	case o.exact != nil:
@@ -168,7 +169,8 @@ func (o *output) convert(c *Column, first, end int) (_ batch.Column, null []bool
 	return o.flat(), null, err
 }
 
-// isStoredAs reports whether a piece has the bytes of a plain key, whose column in batches is flat.
+// matchesLayout reports whether p can be written to field f without conversion, because it already has the element
+// type and shape of flat, the batch representation of f.
 func (p *Piece) isStoredAs(f coltype.Field, flat batch.Field) bool {
 	if p.Kind == "" || p.Kind == "value" || f.Kind == coltype.Tagged || p.NullValues != nil {
 		return false
@@ -176,7 +178,7 @@ func (p *Piece) isStoredAs(f coltype.Field, flat batch.Field) bool {
 	return p.Type == flat.Type && slices.Equal(p.Shape, flat.Shape)
 }
 
-// slice returns some rows of a column, as a column with the given field.
+// sliceRows returns rows [first, end) of c as a column described by f. The result shares its data with c.
 func (o *output) slice(c batch.Column, f batch.Field, first, end int) batch.Column {
 	some := batch.Column{Field: f, Rows: end - first}
 	if !c.Ragged() {
@@ -193,7 +195,8 @@ func (o *output) slice(c batch.Column, f batch.Field, first, end int) batch.Colu
 	return some
 }
 
-// encoded returns some rows as a column of values.
+// encodeRows returns rows [first, end) of c as a byte column with one encoded value per row. The null mask is always
+// nil, because nulls are encoded in the values.
 func (o *output) encoded(c *Column, first, end int) (batch.Column, []bool, error) {
 	o.values = o.values[:0]
 	o.ends = append(o.ends[:0], 0)
@@ -208,7 +211,7 @@ func (o *output) encoded(c *Column, first, end int) (batch.Column, []bool, error
 	return batch.Column{Field: field, Rows: end - first, Data: o.values, Offsets: o.ends}, nil, nil
 }
 
-// addRows replaces the values by some rows of a column.
+// setRows replaces the builder's contents with rows [first, end) of c.
 func (b *builder) addRows(c *Column, first, end int) error {
 	b.reset()
 	var scratch value.Buffer
@@ -220,7 +223,8 @@ func (b *builder) addRows(c *Column, first, end int) error {
 	return nil
 }
 
-// arrayOf implements ipcfile.Typed.Data.
+// buildArray converts the encoded values in rows to an Arrow array for the given column. It returns nil if the column
+// does not use encoded values. It is the callback for ipcfile.Typed.Data.
 func (w *Writer) arrayOf(column int, rows batch.Column) (arrow.ArrayData, error) {
 	o := &w.columns[column]
 	if !o.isEncoded {
@@ -238,7 +242,8 @@ func (w *Writer) Close() error { return w.shards.Close() }
 // Abort removes all files of the Writer. After Close it does nothing.
 func (w *Writer) Abort() error { return w.shards.Abort() }
 
-// recordedFormat returns the Config.Format with which a shard was written. The shard may lack some of the keys.
+// recordedFormat returns the source file format (Config.Format) recorded in a shard's column metadata, or "" if there
+// is none. It checks each column in keys, because the shard may not contain all of them.
 func recordedFormat(ctx context.Context, shard string, keys []coltype.Field) (traits.Format, error) {
 	file, err := ipcfile.Open(ctx, shard, nil)
 	if err != nil {
@@ -253,7 +258,7 @@ func recordedFormat(ctx context.Context, shard string, keys []coltype.Field) (tr
 	return "", nil
 }
 
-// Rewrite copies a table that a Writer has made to a new one with wider keys.
+// Rewrite copies a table created by a Writer to a new table, whose keys may have wider types.
 func Rewrite(ctx context.Context, from, to string, cfg Config) error {
 	index, err := manifest.Read(from)
 	if err != nil {

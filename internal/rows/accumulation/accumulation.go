@@ -1,8 +1,9 @@
-// Package accumulation writes and reads what a cursor records of gradient accumulation.
+// Package accumulation encodes and parses the gradient accumulation settings that a cursor records.
 //
-// A run that accumulates has the order and the global batch of its optimizer, and its cursors count
-// batches. Their Order begins with the run's Shape. A release without accumulation takes all before
-// the first " over " for the name of an order, so it refuses them, also if a recorded run state follows.
+// With gradient accumulation, the sampling order and the global batch refer to optimizer steps, but cursors count
+// batches. A cursor's Order then starts with the run's Shape. Releases that do not support accumulation treat
+// everything before the first " over " as the name of a sampling order, so they reject these cursors, even if a
+// recorded run state follows.
 package accumulation
 
 import (
@@ -15,14 +16,14 @@ const (
 	format = name + "1(batches=%d ranks=%d epoch=%d) over "
 )
 
-// Shape says how a run divides its optimizer steps into batches.
+// Shape describes how a run divides its optimizer steps into batches.
 type Shape struct {
-	Batches int // of a rank in a whole optimizer step; 1 if the run doesn't accumulate
+	Batches int // batches per rank in a full optimizer step; 1 without accumulation
 	Ranks   int
-	Epoch   int // the batches of a rank in an epoch; 0 if that never ends
+	Epoch   int // batches per rank in an epoch; 0 if the epoch is endless
 }
 
-// Order returns the sampler.Cursor.Order of a run, given its optimizer's order.
+// Order returns the sampler.Cursor.Order of a run. optimizer is the sampling order of its optimizer steps.
 func (s Shape) Order(optimizer string) string {
 	if s.Batches <= 1 {
 		return optimizer
@@ -30,7 +31,7 @@ func (s Shape) Order(optimizer string) string {
 	return fmt.Sprintf(format, s.Batches, s.Ranks, s.Epoch) + optimizer
 }
 
-// Parse undoes Shape.Order.
+// Parse is the inverse of Shape.Order.
 func Parse(order string) (s Shape, optimizer string, err error) {
 	if !strings.HasPrefix(order, name) {
 		return Shape{Batches: 1}, order, nil
@@ -46,8 +47,8 @@ func Parse(order string) (s Shape, optimizer string, err error) {
 	return s, optimizer, nil
 }
 
-// Steps returns how many optimizer steps are over after some batches of an epoch, and how many
-// batches of the next one.
+// Steps converts done, the number of batches consumed in an epoch, to the number of completed optimizer steps and the
+// number of batches consumed within the current step.
 func (s Shape) Steps(done int) (steps, within int) {
 	if s.Batches <= 1 {
 		return done, 0

@@ -1,17 +1,17 @@
-// Package bestfit packs items into rows of one length. An item goes into the fullest row that
-// has room for it. That wastes least if the longest items come first.
+// Package bestfit implements best-fit bin packing of items into fixed-length rows. Each item is placed in the fullest
+// row that has enough free space. The least space is wasted if the longest items are added first.
 package bestfit
 
 import "math/bits"
 
-// Rows says which row each item goes into.
+// Rows assigns items to rows. It keeps the rows in stacks, one for each amount of free space.
 type Rows struct {
-	top   []int // a stack of rows for each amount of free room; rows count from 1
-	below []int // for each row, the one below it in its stack
+	top   []int // the top row of each stack, indexed by free space; rows are numbered from 1
+	below []int // for each row, the next row in its stack, or 0
 	some  bitset
 }
 
-// NewRows returns no rows of this length.
+// NewRows returns an empty Rows whose rows will have the given length.
 func NewRows(length int) *Rows {
 	return &Rows{top: make([]int, length+1), some: make(bitset, length/64+1)}
 }
@@ -19,7 +19,7 @@ func NewRows(length int) *Rows {
 // Len returns the number of rows.
 func (r *Rows) Len() int { return len(r.below) }
 
-// Add adds an item of size n, which must fit a row, and returns its row.
+// Add places an item of size n, which must not exceed the row length, and returns the index of its row.
 func (r *Rows) Add(n int) int {
 	free := r.some.next(n)
 	if free < 0 {
@@ -35,11 +35,11 @@ func (r *Rows) Add(n int) int {
 	return row - 1
 }
 
-// Count returns how many rows of the length len(items)-1 hold items[n] items of each size n,
-// added from the longest to size 1. Its time doesn't grow with their number.
+// Count returns the number of rows needed to pack a set of items, longest first. items[n] is the number of items of
+// size n, and the row length is len(items)-1. The running time does not grow with the number of items.
 func Count(items []int) (rows int) {
 	length := len(items) - 1
-	have, some := make([]int, length+1), make(bitset, length/64+1) // rows by their free room
+	have, some := make([]int, length+1), make(bitset, length/64+1) // the number of rows with each amount of free space
 	for n := length; n > 0; n-- {
 		for left := items[n]; left > 0; {
 			free := some.next(n)
@@ -47,7 +47,7 @@ func Count(items []int) (rows int) {
 				free, have[length] = length, max(1, left/(length/n))
 				rows += have[length]
 			}
-			// The row that took an item stays the best one, until it has no room.
+			// The row that received an item remains the best fit until no more items of this size fit in it.
 			each := min(left, free/n)
 			filled := min(have[free], left/each)
 			have[free] -= filled
@@ -68,7 +68,7 @@ func (s bitset) set(i int, on bool) {
 	}
 }
 
-// next returns the first bit that is set, from bit i on, or -1.
+// next returns the index of the first set bit at or after i, or -1 if there is none.
 func (s bitset) next(i int) int {
 	word := i / 64
 	for rest := s[word] >> (i % 64) << (i % 64); ; rest = s[word] {

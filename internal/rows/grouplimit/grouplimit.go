@@ -1,8 +1,9 @@
-// Package grouplimit chooses replacements that keep a bucket or a packed row within its limit.
+// Package grouplimit chooses replacements for bad samples so that their group stays within its size limit. A group is
+// a length bucket or a packed row.
 //
-// Of all choices that fit, [Limit.Replace] takes the one that replaces the most samples, and then the one
-// whose candidates come first. This order doesn't depend on which samples are known to be bad. So once a
-// choice can be read, it is the one that full knowledge would give, no matter which bad samples earlier steps have found.
+// Among all choices that fit, [Limit.Replace] prefers the one that replaces the most samples, and then the one with
+// the earliest candidates. This ranking does not depend on which samples are known to be bad. So the first choice
+// that can be read is always the same, regardless of which bad samples earlier steps have found.
 package grouplimit
 
 import (
@@ -13,30 +14,32 @@ import (
 	"slices"
 )
 
-// Limit says how much a group of samples may hold.
+// Limit describes the capacity of a group of samples.
 type Limit struct {
-	// Packed says that a group takes the sum of its lengths. Otherwise all are padded to the longest.
+	// Packed is true if a group's size is the sum of its sample lengths. Otherwise, every sample is padded to the
+	// longest.
 	Packed bool
-	Size   func(sample int) float64 // the room in the group that has a sample
+	Size   func(sample int) float64 // returns the capacity of the group that contains sample
 	Length func(sample int) float64
 }
 
-// load describes the samples that a group has so far.
+// groupStats holds the number of samples in a group, and their total and maximum length.
 type load struct {
 	samples      int
 	sum, longest float64
 }
 
-// with returns the load with n more samples of a length.
+// add returns a copy of l that also counts n samples of the given length.
 func (l load) with(n int, length float64) load {
 	if n == 0 {
 		return l
 	}
-	return load{l.samples + n, l.sum + float64(float64(n)*length), max(l.longest, length)} // unfused, so that all processors agree
+	// The conversion prevents a fused multiply-add, so that all CPUs get the same result.
+	return load{l.samples + n, l.sum + float64(float64(n)*length), max(l.longest, length)}
 }
 
-// Replace puts other samples in place of the bad ones of a group. candidates yields the samples that may
-// replace one, the best first. If the group has no room to replace them all, the last bad ones stay.
+// Replace replaces the bad samples in group, in place. candidates yields the possible replacements for a sample, best
+// first. If not all replacements fit in the group, the last bad samples are left unchanged.
 func (l *Limit) Replace(group []int, isBad func(sample int) bool, candidates func(sample int) iter.Seq[int]) {
 	var good, bad, places []int
 	for i, sample := range group {
@@ -55,7 +58,8 @@ func (l *Limit) Replace(group []int, isBad func(sample int) bool, candidates fun
 	}
 }
 
-// fill returns replacements for as many of the bad samples as fit beside the good ones.
+// chooseReplacements returns replacements for as many bad samples as possible, in order, so that the replacements and
+// the good samples together stay within the group's size limit.
 func (l *Limit) fill(good, bad []int, candidates func(sample int) iter.Seq[int]) []int {
 	size := l.Size(bad[0])
 	fits := func(group load) bool {
@@ -68,7 +72,8 @@ func (l *Limit) fill(good, bad []int, candidates func(sample int) iter.Seq[int])
 	for _, sample := range good {
 		kept = kept.with(1, l.Length(sample))
 	}
-	// choose replaces the first n bad samples. Each leaves room for the later ones, if they have the length shortest.
+	// choose picks replacements for the first n bad samples. Each pick leaves space for the remaining replacements,
+	// assuming that they have the length shortest.
 	choose := func(n int, shortest float64) (chosen []int) {
 		group := kept
 		for i, sample := range bad[:n] {
@@ -85,7 +90,7 @@ func (l *Limit) fill(good, bad []int, candidates func(sample int) iter.Seq[int])
 		}
 		return chosen
 	}
-	if chosen := choose(len(bad), 0); len(chosen) == len(bad) { // the usual case needs no look at all candidates
+	if chosen := choose(len(bad), 0); len(chosen) == len(bad) { // fast path: avoid scanning all candidates
 		return chosen
 	}
 	shortest := math.Inf(1)
@@ -99,9 +104,9 @@ func (l *Limit) fill(good, bad []int, candidates func(sample int) iter.Seq[int])
 	return choose(n, shortest)
 }
 
-// FittingFirst reorders the candidates for one of the samples in a bucket of so many rows, for a caller
-// that can't make the bucket smaller. Those that fit come first. The others follow from the shortest
-// to the longest, after a call of exceeds.
+// FittingFirst reorders the replacement candidates for sample, for a caller that cannot shrink the sample's bucket.
+// rows is the number of rows in the bucket. The candidates that fit are yielded first. If any candidates remain, it
+// calls exceeds, and then yields them from shortest to longest.
 func (l *Limit) FittingFirst(candidates iter.Seq[int], sample, rows int, exceeds func()) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		var longer []int
@@ -122,13 +127,13 @@ func (l *Limit) FittingFirst(candidates iter.Seq[int], sample, rows int, exceeds
 
 type limitKey struct{}
 
-// With returns a context for reading steps whose groups may have a limit. limit is called only after a
+// With returns a copy of ctx that carries the size limit for the groups being read. limit is called only after a
 // sample has failed, and may return nil.
 func With(ctx context.Context, limit func() *Limit) context.Context {
 	return context.WithValue(ctx, limitKey{}, limit)
 }
 
-// Of returns the limit in a context, or nil.
+// FromContext returns the Limit that ctx carries, or nil.
 func Of(ctx context.Context) *Limit {
 	if limit, ok := ctx.Value(limitKey{}).(func() *Limit); ok {
 		return limit()

@@ -1,8 +1,9 @@
-// Package match finds the rows of a batch again after a program has dropped, repeated or reordered them.
+// Package match maps the rows of a batch back to their original positions after a program has dropped, repeated or
+// reordered them.
 package match
 
-// Rows returns the index in before of each sample in after, or -1. If before has a sample several
-// times, its indices are used in order, and the last one for all further repeats.
+// Rows returns, for each sample in after, its index in before, or -1 if it is not there. If a sample occurs several
+// times in before, its indices are used in order, and the last index is reused for any further repeats.
 func Rows(after, before []int) []int {
 	rowsOf := make(map[int][]int, len(before))
 	for row, sample := range before {

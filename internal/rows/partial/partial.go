@@ -14,8 +14,8 @@ import (
 	"weak"
 )
 
-// Attempt holds what a failed read found besides its first failure. It must not refer to that failure,
-// or neither would be garbage collected.
+// Attempt holds the results of a failed read, other than its first error. It must not refer to that error, or neither
+// would be garbage collected.
 type Attempt struct {
 	Samples []int   // the samples that were requested
 	Others  []error // one error for each further bad sample

@@ -1,10 +1,11 @@
-// Package runs compares two ways to divide the same rows into runs.
+// Package runs aligns two partitions of the same rows. A run is a range of consecutive rows in the first partition,
+// and a unit is a range in the second.
 package runs
 
-// Join adds up the values of neighbouring runs, unless a unit ends between them. rows has the
-// length of each run, and units has the length of each unit.
+// Join merges adjacent runs unless a unit ends exactly between them, and returns the sum of values for each merged
+// run. values and rows hold the value and the row count of each run, and units holds the row count of each unit.
 func Join(values, rows, units []int) (sums []int) {
-	left := 0 // the rows to the end of the unit
+	left := 0 // the number of rows remaining in the current unit
 	for i, value := range values {
 		if left == 0 {
 			sums = append(sums, 0)

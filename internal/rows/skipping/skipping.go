@@ -1,5 +1,5 @@
-// Package skipping has what the packages that replace bad samples share: the order in which other
-// samples are tried, and what a caller of Read says about them in its context.
+// Package skipping contains the code shared by the packages that replace bad samples: the order in which replacements
+// are tried, and the context values with which a caller of Read controls replacement.
 package skipping
 
 import (
@@ -8,10 +8,11 @@ import (
 	"math"
 )
 
-// None is the result of a [From] if no allowed sample is left.
+// None is returned by a [From] when no allowed sample remains.
 const None = math.MaxInt
 
-// From describes the samples that a run may read. It returns the first one that isn't below sample, or None.
+// From describes the set of samples that a run may read. It returns the first allowed sample at or after sample, or
+// None.
 type From func(sample int) int
 
 // Below returns the From that allows all samples from 0 to n-1.
@@ -24,8 +25,8 @@ func Below(n int) From {
 	}
 }
 
-// After yields the allowed samples that may replace one, the best first: those after the sample,
-// and then those before it. Resumed runs rely on this order.
+// After yields the allowed replacements for sample, best first: the samples after it, and then the samples before it.
+// Resumed runs rely on this order.
 func (from From) After(sample int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for _, span := range [][2]int{{sample + 1, None}, {0, sample}} {
@@ -47,10 +48,10 @@ type Bits []byte
 // Add adds a sample to the set. b must be long enough to hold its bit.
 func (b Bits) Add(sample int) { b[sample/8] |= 1 << (sample % 8) }
 
-// Has reports whether the set has a sample.
+// Has reports whether the set contains sample.
 func (b Bits) Has(sample int) bool { return sample/8 < len(b) && b[sample/8]>>(sample%8)&1 == 1 }
 
-// From is the [From] that allows the samples of the set.
+// From returns the first member of the set at or after sample, or None. It can be used as a [From].
 func (b Bits) From(sample int) int {
 	for ; sample/8 < len(b); sample++ {
 		if b.Has(sample) {
@@ -60,10 +61,10 @@ func (b Bits) From(sample int) int {
 	return None
 }
 
-// Sampler is a sampler outside the pipeline, such as Python's, in one of its epochs.
+// Sampler represents one epoch of a sampler that runs outside the pipeline, such as a Python sampler.
 type Sampler struct {
-	// Allowed returns the samples that the sampler allows, or an empty set for all. It is called
-	// only if a sample of the step with this index has to be replaced.
+	// Allowed returns the samples that the sampler allows. An empty set means all samples. It is called only when a
+	// sample has to be replaced, with the index of that sample's step.
 	Allowed func(ctx context.Context, index int) (Bits, error)
 }
 
@@ -72,12 +73,12 @@ type (
 	onceKey    struct{}
 )
 
-// WithSampler returns a context for reading the steps of a sampler.
+// WithSampler returns a copy of ctx that carries s, the sampler whose steps are being read.
 func WithSampler(ctx context.Context, s *Sampler) context.Context {
 	return context.WithValue(ctx, samplerKey{}, s)
 }
 
-// SamplerOf returns the argument of WithSampler, or nil.
+// SamplerOf returns the Sampler that ctx carries, or nil.
 func SamplerOf(ctx context.Context) *Sampler {
 	s, _ := ctx.Value(samplerKey{}).(*Sampler)
 	return s
@@ -89,5 +90,5 @@ func WithEachOnce(ctx context.Context) context.Context {
 	return context.WithValue(ctx, onceKey{}, true)
 }
 
-// EachOnce reports whether the context comes from WithEachOnce.
+// EachOnce reports whether ctx was derived from WithEachOnce.
 func EachOnce(ctx context.Context) bool { return ctx.Value(onceKey{}) != nil }

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Format is the kind of file that values came from. It decides which methods of a type batch.Scan calls. For values
-// from several kinds, it is a sorted list with commas. The zero value means Unknown.
+// Format is the file format that values were read from. It determines which methods of a destination type batch.Scan
+// calls. For values from several formats, it is a sorted, comma-separated list. The zero value means Unknown.
 type Format string
 
 // The formats. Shards store these names.
@@ -17,7 +17,8 @@ const (
 	CSV     Format = "csv"
 	Binary  Format = "binary" // Parquet, Arrow and other files that store typed values
 	Unknown Format = "unknown"
-	// StatedUnknown is Unknown for the columns of an Arrow record, where a column without a format counts as Binary.
+	// StatedUnknown explicitly marks a column of an Arrow record as Unknown. Without it, the column would default to
+	// Binary.
 	StatedUnknown Format = "none"
 )
 
@@ -25,7 +26,7 @@ const (
 // releases that don't know it ignore it.
 const FormatKey = "format"
 
-// Split returns the single formats in f. There is at least one.
+// Split returns the individual formats in f. There is at least one.
 func (f Format) Split() (formats []Format) {
 	for name := range strings.SplitSeq(string(cmp.Or(f, Unknown)), ",") {
 		formats = append(formats, Format(name))
@@ -46,7 +47,7 @@ func (f Format) Merge(other Format) Format {
 // Format returns the format that is recorded for a column, or "".
 func (e Encodings) Format() Format { return Format(e[FormatKey]) }
 
-// statedFormat is Format with Unknown in place of StatedUnknown.
+// normalizedFormat is like Format, but maps StatedUnknown to Unknown.
 func (e Encodings) statedFormat() Format {
 	if format := e.Format(); format != StatedUnknown {
 		return format
@@ -54,7 +55,8 @@ func (e Encodings) statedFormat() Format {
 	return Unknown
 }
 
-// WithFormat returns a copy of the encodings that records a format, or none if that is unknown. An empty result is nil.
+// WithFormat returns a copy of e that records format. If format is unknown, the copy records no format. It returns
+// nil if the copy would be empty.
 func (e Encodings) WithFormat(format Format) Encodings {
 	isUnknown := format == "" || format == Unknown
 	if isUnknown && (len(e) == 0 || len(e) == 1 && e.Format() != "") {
@@ -74,7 +76,8 @@ func (t Traits) FormatOf(column string) Format {
 	return cmp.Or(t.Encodings[column].statedFormat(), t.Format, Unknown)
 }
 
-// CombinedFormat returns the formats that any column came from. Shards record a format for all their columns, or for none.
+// CombinedFormat returns the union of the formats of all columns. Shards record a format either for all their columns
+// or for none.
 func (t Traits) CombinedFormat() (all Format) {
 	for _, encodings := range t.Encodings {
 		if format := encodings.statedFormat(); format != "" {

@@ -27,6 +27,6 @@ func TextFloat32(x float64) (_ float32, ok bool) {
 	return float32(x), err == nil
 }
 
-// IgnoredTypeWarning is the format of the start of a table's warning that it cannot apply Options.Types to a column.
-// A pipeline recognizes that warning, because it may convert the column itself.
+// IgnoredTypeWarning is the format string that starts the warning issued when a table cannot apply Options.Types to a
+// column. A pipeline recognizes that warning, because it may convert the column itself.
 const IgnoredTypeWarning = "Options.Types has no effect on column %q"

@@ -1,5 +1,5 @@
-// Package traits says what the values of a batch mean, if its columns don't tell: the unit of a time, or that
-// a float was a decimal. Tables know that, and batch.Scan needs it.
+// Package traits defines batch metadata that column types cannot express, such as the unit of a timestamp, or whether
+// a float was originally a decimal. Tables provide this metadata, and batch.Scan uses it.
 package traits
 
 import (
@@ -10,43 +10,50 @@ import (
 	"time"
 )
 
-// Traits describe the batches of one source. The zero value says nothing. Batches share the maps.
+// Traits holds the metadata for the batches of one source. The zero value means that nothing is known. The maps are
+// shared between batches.
 type Traits struct {
-	// Tag is the struct tag that names the columns of the files' format: "json", "parquet" or "csv". It may be "".
+	// Tag is the struct tag key that names columns in the source's file format: "json", "parquet" or "csv". It may be
+	// "".
 	Tag string
 	// Format is the default file format of the columns. A column's Encodings may override it: see FormatOf.
 	Format Format
-	// SourceFormats has the format of each source that batch.Batch.Sources refers to. It may be nil, and is never stored.
+	// SourceFormats holds the format of each source that batch.Batch.Sources refers to. It may be nil, and is never
+	// stored.
 	SourceFormats []Format
-	// FromStructs says that batch.FromStructs has encoded the values, so the format of a transform's input doesn't apply.
+	// FromStructs is true if batch.FromStructs encoded the values, in which case the format of a transform's input
+	// does not apply.
 	FromStructs bool
-	// HasKey is set if the rows are JSON objects, and a key without a column has no value in any of them. It reports
-	// whether the first rows have a top-level key, in any case of letters. The first call reads them.
+	// HasKey reports whether the first rows contain the top-level key name, ignoring case. The first call reads those
+	// rows. It is non-nil only if the rows are JSON objects, and every key that ever has a value is read as a column.
 	HasKey func(name string) bool
-	// HasText is set for CSV. It reports whether the first rows of a column have any text, such as NA, which is
-	// null unless other text stands beside it. The first call for a column reads them.
+	// HasText reports whether the first rows of a CSV column contain any text. That includes markers such as NA,
+	// which are read as null unless the column also contains other text. The first call for a column reads those
+	// rows. It is nil for other formats.
 	HasText func(column string) bool
-	// HasUnknownTime says that the files are on a mount that doesn't show when they change. Nothing that is computed
-	// from their rows may be cached for a later run.
+	// HasUnknownTime is true if the files are on a mount that does not report real modification times. Results
+	// computed from their rows must not be cached for a later run.
 	HasUnknownTime bool
-	// Unnumbered says that batch.FromStructs got no samples, and has numbered the rows from 0.
+	// Unnumbered is true if the batch was built without sample indices, as batch.FromStructs allows, so that its rows
+	// are numbered from 0.
 	Unnumbered bool
-	Units      map[string]time.Duration // of the columns that have times
-	Encodings  map[string]Encodings     // by column
+	Units      map[string]time.Duration // the unit of each date, time or duration column
+	Encodings  map[string]Encodings     // the encodings of each column
 	Filled     map[string]bool          // the names in Options.Fill, which may include "*"
-	FilledText map[string]bool          // the same for Options.FillText
+	FilledText map[string]bool          // the names in Options.FillText, which may include "*"
 	Members    map[string][]string      // the columns of each matrix
 	Booleans   []string                 // the columns, including matrices, that contained booleans when they were read
-	Moves      *Moves                   // nil unless a stream delivers its columns in another order than the stored one
+	Moves      *Moves                   // nil unless a stream's column order differs from the stored order
 	// Delivery is set on the batches that a pipeline with streams yields.
 	Delivery *Delivery
 }
 
-// Moves lead from the order of JSON's keys back to the stored order, in which a column comes at its first value that isn't null.
+// Moves maps columns from JSON key order back to the stored order, in which each column appears at its first non-null
+// value.
 type Moves struct {
-	Places map[string]int // of each column of a batch
-	Matrix string         // whose members have moved, or ""
-	Bytes  []int          // for each byte of a row of that matrix in the stored order, its offset in the delivered row
+	Places map[string]int // a sort key for each batch column that restores the stored order
+	Matrix string         // the name of the matrix whose members were reordered, or ""
+	Bytes  []int          // for each byte of a Matrix row in stored order, its offset in the delivered row
 }
 
 // New returns traits with empty maps.
@@ -54,7 +61,7 @@ func New() Traits {
 	return Traits{Units: map[string]time.Duration{}, Encodings: map[string]Encodings{}, Filled: map[string]bool{}, FilledText: map[string]bool{}}
 }
 
-// Add notes the unit and the encodings of a column, if it has any.
+// Add records the time unit and the encodings of column, if they are set.
 func (t Traits) Add(column string, unit time.Duration, encodings Encodings) {
 	if unit != 0 {
 		t.Units[column] = unit
@@ -64,26 +71,28 @@ func (t Traits) Add(column string, unit time.Duration, encodings Encodings) {
 	}
 }
 
-// SameSource reports whether both describe the columns of one source. Each source has a map of units of its own.
+// SameSource reports whether t and other describe the same source. Each source allocates a separate Units map, so the
+// map's address identifies the source.
 func (t Traits) SameSource(other Traits) bool {
 	return t.Tag == other.Tag && t.Format == other.Format && reflect.ValueOf(t.Units).Pointer() == reflect.ValueOf(other.Units).Pointer() && (t.HasKey == nil) == (other.HasKey == nil)
 }
 
-// Encodings lists the values of a column that had another type in their file. The key is "" for the column's own
-// values or the items of its lists. Within JSON objects it is a path, such as ".value.photo". See also FormatKey.
+// Encodings records which values of a column had a different type in their file. The key "" refers to the column's
+// top-level values or list items. Other keys are paths within JSON objects, such as ".value.photo". See also
+// FormatKey.
 type Encodings map[string]Encoding
 
-// Encoding says what has become of a value.
+// Encoding describes how a value was converted from its original type.
 type Encoding string
 
 // The encodings.
 const (
-	Base64  Encoding = "base64"  // bytes within JSON
-	Decimal Encoding = "decimal" // a decimal as a number with a fraction
-	Mixed   Encoding = "mixed"   // the sources differ
+	Base64  Encoding = "base64"  // bytes stored as a base64 string within JSON
+	Decimal Encoding = "decimal" // a decimal converted to a floating-point number
+	Mixed   Encoding = "mixed"   // the sources use different encodings
 )
 
-// Merge returns the encodings of a column that has the rows of both.
+// Merge returns the encodings of a column that combines rows described by e with rows described by other.
 func (e Encodings) Merge(other Encodings) Encodings {
 	if maps.Equal(e, other) {
 		return e
@@ -99,7 +108,8 @@ func (e Encodings) Merge(other Encodings) Encodings {
 	return both.WithFormat(e.statedFormat().Merge(other.statedFormat()))
 }
 
-// Merge returns the traits of batches with the rows of both sources. Their times have the finer unit.
+// Merge returns the traits of batches that combine rows from the sources of t and other. Each time column gets the
+// finer of its two units.
 func (t Traits) Merge(other Traits) Traits {
 	both := New()
 	both.Format = t.Format.Merge(other.Format)

@@ -14,19 +14,22 @@ import (
 
 // Origin describes the source of a value.
 type Origin struct {
-	// Facts are true of the value and of all values in it: Made or FromJSON, or none for a copy.
+	// Facts apply to the value and to everything nested in it: FromPython, FromJSON, or none for a value copied from
+	// the source.
 	Facts Facts
-	// Declared is the type of the source's column with the same name, or nil. Python has one type for all
-	// integers, one for floats and one unit for times. So a time that it has made takes the declared
-	// unit, and a field the declared type of number, if that changes no value.
+	// Declared is the type of the source column with the same name, or nil. Python has only one integer type, one
+	// float type and one time unit. So a time created in Python gets the declared unit, and a struct field gets the
+	// declared numeric type, provided that no value changes.
 	Declared *Type
-	// StoredTimes says that Python has moved times of the source into the value. They keep their nanoseconds.
+	// StoredTimes is true if Python moved times from the source into the value. These times keep their nanosecond
+	// precision.
 	StoredTimes bool
 
 	isField bool
 }
 
-// item returns the origin of item i of a List or a Map.
+// forItem returns the Origin for the elements of a List or Map. i is 0 for list items and map keys, and 1 for map
+// values.
 func (o Origin) item(kind Kind, i int) Origin {
 	if o.Declared == nil || o.Declared.Kind != kind {
 		o.Declared = nil
@@ -36,7 +39,7 @@ func (o Origin) item(kind Kind, i int) Origin {
 	return o
 }
 
-// field returns the origin of a field, which is probably at this index.
+// forField returns the Origin for the named struct field. hint is the field index to check first.
 func (o Origin) field(name string, guess int) Origin {
 	o.isField = true
 	if o.Declared == nil || o.Declared.Kind != Struct {
@@ -49,15 +52,16 @@ func (o Origin) field(name string, guess int) Origin {
 
 func (o Origin) declares(kind Kind) bool { return o.Declared != nil && o.Declared.Kind == kind }
 
-// isUntyped reports whether the value has lost the types that its source's batches have.
+// isUntyped reports whether the value may have lost its original numeric type or time unit, because it was created in
+// Python or its source has no schema.
 func (o Origin) isUntyped() bool {
 	return o.Facts&Made != 0 || o.Declared != nil && o.Declared.Has(Guessed)
 }
 
-// Add widens t to hold a value. t must share no memory with another type.
+// Add widens t so that it can represent the encoded value v. t must not share memory with another Type.
 func (t *Type) Add(v []byte, from Origin) { t.add(v, from, 0) }
 
-// mostDepth is how deeply types may be nested. Arrow's readers stop at 64 levels, and a Map has two.
+// maxDepth limits the nesting depth of types. Arrow readers support 64 levels, and a Map uses two.
 const mostDepth = 30
 
 func (t *Type) add(v []byte, from Origin, depth int) {
@@ -78,7 +82,7 @@ func (t *Type) add(v []byte, from Origin, depth int) {
 	case tag == value.Pair:
 		t.addList(v, Varying|Inexact, from, depth)
 	case tag == value.Tensor:
-		tensor, _ := value.TensorOf(v) // a malformed one fails when it is written
+		tensor, _ := value.TensorOf(v) // a malformed tensor fails when it is written
 		t.AddArray(tensor, Tensor, from)
 	case tag == value.Number && len(body) > 1:
 		t.addNumbers(batch.Type(body[0]), body[1:], from)
@@ -88,7 +92,8 @@ func (t *Type) add(v []byte, from Origin, depth int) {
 	}
 }
 
-// see merges the type of one value into t, without the types in it. It reports whether t has its kind.
+// observe merges valueType, the type of a single value, into t, without merging child types. It reports whether t and
+// valueType have the same Kind afterwards.
 func (t *Type) see(own *Type, from Origin) bool {
 	own.Name = t.Name
 	own.Facts |= Seen | from.Facts
@@ -101,15 +106,15 @@ func (t *Type) see(own *Type, from Origin) bool {
 	return t.Kind == own.Kind
 }
 
-// AddArray is Add for some rows of numbers at once. shape has their facts: Tensor, Fixed or Varying.
-// The type of booleans is value.Bool.
+// AddArray is like Add for all rows of the numeric column c at once. shape is Tensor, Fixed or Varying. Boolean
+// columns must have the type value.Bool.
 func (t *Type) AddArray(c batch.Column, shape Facts, from Origin) {
 	for level, size := range c.Shape {
 		own := Type{Base: Base{Kind: List, Size: size}, Facts: shape}
 		if level > 0 && shape == Tensor {
 			own.Facts = Fixed
 		}
-		if size == 0 && shape == Tensor { // empty lists wouldn't tell its shape
+		if size == 0 && shape == Tensor { // empty lists would lose the tensor's shape
 			own.Facts |= Inexact
 		}
 		if !t.see(&own, from) {
@@ -125,7 +130,7 @@ func (t *Type) AddArray(c batch.Column, shape Facts, from Origin) {
 	}
 }
 
-// item returns type i of the n types in a List or a Map.
+// child returns the i'th child type of a List or Map. If t has no children yet, it first allocates n of them.
 func (t *Type) item(n, i int) *Type {
 	if t.Of == nil {
 		t.Of = make([]Type, n)
@@ -161,7 +166,8 @@ func (t *Type) addList(v []byte, facts Facts, from Origin, depth int) {
 	}
 }
 
-// isMap reports whether a list has the entries of a map that the source declares.
+// isMap reports whether an encoded list represents a map: the source schema declares a map, and every item is a
+// key-value pair with a non-null key.
 func isMap(items []byte, from Origin) bool {
 	if !from.declares(Map) {
 		return false
@@ -196,7 +202,7 @@ func (t *Type) addStruct(fields []byte, from Origin, depth int) {
 	isFirst := !t.Has(Seen)
 	own := Type{Base: Base{Kind: Struct}}
 	if from.Declared != nil && from.Facts&Made == 0 {
-		own.Facts = from.Declared.Facts & AsJSON // it lowers the limit for fields
+		own.Facts = from.Declared.Facts & AsJSON // AsJSON lowers the maximum number of fields
 	}
 	if from.Facts&Made != 0 && isFile(fields) {
 		own.Facts |= AsBytes
@@ -226,7 +232,8 @@ func (t *Type) addStruct(fields []byte, from Origin, depth int) {
 	t.limitFields()
 }
 
-// fieldIndex returns the index of a field, which it adds if it is new.
+// findOrAddField returns the index of the named struct field, adding the field if it is new. Unless this is the first
+// value seen (isFirst), a new field is marked Absent, because earlier values lacked it.
 func (t *Type) fieldIndex(name string, isFirst bool) int {
 	if i := index(t.Of, name, 0); i >= 0 {
 		return i
@@ -239,7 +246,7 @@ func (t *Type) fieldIndex(name string, isFirst bool) int {
 	return len(t.Of) - 1
 }
 
-// markAbsent marks the fields of t that the body of a struct lacks.
+// markAbsent sets the Absent flag on each field of t that is missing from the encoded struct body fields.
 func (t *Type) markAbsent(fields []byte) {
 	for i := range t.Of {
 		if field := &t.Of[i]; !field.Has(Absent) && value.Field(fields, field.Name) == nil {
@@ -248,7 +255,8 @@ func (t *Type) markAbsent(fields []byte) {
 	}
 }
 
-// isFile reports whether a struct has bytes and a path, as datasets stores audio and video.
+// isFileStruct reports whether an encoded struct has exactly the fields "bytes" and "path", which is how Hugging Face
+// datasets stores audio and video files.
 func isFile(fields []byte) bool {
 	content, path := value.Field(fields, "bytes"), value.Field(fields, "path")
 	if content == nil || path == nil || value.Tag(content[0]) != value.Bytes {
@@ -267,7 +275,7 @@ func numberBase(number batch.Type) Base {
 	return Base{Kind: Number, Number: number}
 }
 
-// addNumbers adds at least one number or boolean.
+// addNumbers widens t to represent the numbers or booleans in data, which must not be empty.
 func (t *Type) addNumbers(number batch.Type, data []byte, from Origin) {
 	own := Type{Base: numberBase(number)}
 	if from.isField && from.declares(Number) && from.isUntyped() && holdsAll(from.Declared.Number, number, data) {
@@ -282,7 +290,8 @@ func (t *Type) addNumbers(number batch.Type, data []byte, from Origin) {
 	t.see(&own, from)
 }
 
-// holdsAll reports whether a narrow type has some of Python's numbers. Floats stay floats.
+// canNarrow reports whether the numbers in data can be converted from srcType to dstType without loss. srcType must
+// be int64 or float64, and conversions between integers and floats are not allowed.
 func holdsAll(narrow, number batch.Type, data []byte) bool {
 	if number != batch.Int64 && number != batch.Float64 || value.IsFloat(narrow) != value.IsFloat(number) {
 		return false
@@ -295,7 +304,8 @@ func holdsAll(narrow, number batch.Type, data []byte) bool {
 	return true
 }
 
-// noteIntegers sets Large and the fact Negative.
+// recordIntegerRange scans the integers in data. It sets the Negative flag if any is negative, and stores in t.Large
+// the first integer that float64 cannot represent exactly.
 func (t *Type) noteIntegers(number batch.Type, data []byte) {
 	isSigned := value.IsSigned(number)
 	for size := number.Size(); len(data) >= size; data = data[size:] {
@@ -315,7 +325,7 @@ func (t *Type) noteIntegers(number batch.Type, data []byte) {
 
 var timeKinds = map[value.Tag]Kind{value.Timestamp: Timestamp, value.Date: Date, value.Time: Time, value.Duration: Duration}
 
-// scalar returns the type of a value that has no others in it.
+// scalarType returns the Type of the non-container value with the given tag and body.
 func scalar(tag value.Tag, body []byte, from Origin) Type {
 	var t Type
 	switch tag {
@@ -353,14 +363,14 @@ func scalar(tag value.Tag, body []byte, from Origin) Type {
 	return t
 }
 
-// isRGB reports whether rows surely have an image file as RGB.
+// isRGB reports whether an image file is known to decode to RGB, which is assumed for JPEG and truecolor PNG files.
 func isRGB(file []byte) bool {
-	const colorType, trueColor = 25, 2 // in the header of a PNG file
+	const colorType, trueColor = 25, 2 // the offset of the PNG color type, and its value for RGB
 	isPNG := bytes.HasPrefix(file, []byte("\x89PNG")) && len(file) > colorType
 	return bytes.HasPrefix(file, []byte("\xff\xd8")) || isPNG && file[colorType] == trueColor
 }
 
-// bigInteger returns the type of an integer that int64 lacks.
+// bigIntegerType returns the Type of an encoded integer that overflows int64.
 func bigInteger(body []byte) Type {
 	_, digits, _, _ := value.Next(body)
 	n, err := strconv.ParseUint(string(digits), 10, 64)
@@ -380,7 +390,7 @@ func decimal(body []byte) Type {
 	t.Scale = scale
 	t.Digits = len(significant) - scale
 	switch {
-	case !ok: // such as NaN, which no precision holds
+	case !ok: // for example NaN, which no decimal precision can represent
 		t.Digits = math.MaxInt32
 	case significant == "" && digits[0] == '-':
 		t.Facts = Inexact
@@ -394,7 +404,7 @@ func timeType(kind Kind, body []byte, from Origin) Type {
 	if count > math.MaxInt64/int64(unit) || count < math.MinInt64/int64(unit) {
 		t.Facts = Far
 	}
-	if len(zone) > 0 && (zone[0] == '+' || zone[0] == '-') && !strings.Contains(zone, ":") { // Python's offset
+	if len(zone) > 0 && (zone[0] == '+' || zone[0] == '-') && !strings.Contains(zone, ":") { // a UTC offset in Python's format
 		if len(zone) == len("+0100") {
 			t.Zone = zone[:3] + ":" + zone[3:]
 		} else {
@@ -402,17 +412,17 @@ func timeType(kind Kind, body []byte, from Origin) Type {
 			t.Facts |= Inexact
 		}
 	}
-	hasUnit := from.declares(kind) || from.declares(Number) && from.Declared.Unit > 0 // batches have times as numbers
+	hasUnit := from.declares(kind) || from.declares(Number) && from.Declared.Unit > 0 // batches store times as numbers
 	if from.isUntyped() && hasUnit && fitsUnit(count, unit, from.Declared.Unit) {
 		t.Unit = from.Declared.Unit
-	} else if from.Facts&Made != 0 && unit < time.Microsecond && !from.StoredTimes { // of pandas
+	} else if from.Facts&Made != 0 && unit < time.Microsecond && !from.StoredTimes { // a pandas time with nanoseconds
 		t.Unit = time.Microsecond
 		t.Facts |= Inexact
 	}
 	return t
 }
 
-// fitsUnit reports whether int64 can count a time in another unit.
+// fitsUnit reports whether the time count*unit can be expressed exactly as an int64 multiple of newUnit.
 func fitsUnit(count int64, unit, other time.Duration) bool {
 	if other >= unit {
 		return count%int64(other/unit) == 0

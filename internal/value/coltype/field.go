@@ -11,22 +11,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// Field says how a type is stored. Its Size is 0 unless its Arrow type has one. It has no kind Integer.
+// Field describes how a Type is stored. Size is 0 unless the Arrow type has a fixed size. Kind is never Integer.
 type Field struct {
 	Base
 	Meaning value.Meaning
 	Of      []Field
 
-	// These are only set for keys.
+	// The following fields are set only for keys (top-level fields).
 	Exact bool // whether the key needs an exact column
-	Index bool // whether it is the index of a pandas DataFrame
-	Named bool // whether its images have the names of their files
+	Index bool // whether the key is the index of a pandas DataFrame
+	Named bool // whether the images are stored with their file names
 }
 
 // Equal reports whether two tables have the same schema.
 func Equal(a, b []Field) bool { return reflect.DeepEqual(a, b) }
 
-// Flat returns the column that batches have for a key, unless its Meaning is Typed.
+// Flat returns the batch column that represents the key f. It does not apply if f.Meaning.Typed is set.
 func (f Field) Flat() batch.Field {
 	flat := batch.Field{Name: f.Name, Type: batch.Uint8}
 	for ; f.Kind == List; f = f.Of[0] {
@@ -44,20 +44,21 @@ func (f Field) Flat() batch.Field {
 	return flat
 }
 
-// Fields says how the keys of a table are stored. With tensors, lists of numbers that all have one length
-// get that length in their type, so that batches need no padding.
+// Fields determines how the keys of a table are stored. If tensors is true, numeric lists that all have the same
+// length become fixed-size lists, so that batches need no padding.
 //
-// Numbers, text, bytes and images, and lists of numbers that can be a column of a batch, are plain. They
-// are stored as batches have them. All other keys are Typed.
+// Numbers, text, bytes, images, and numeric lists that fit in a batch column are called plain. They are stored in the
+// same form as in batches. All other keys are marked Typed.
 //
-// Objects whose keys differ, such as the arguments of tool calls, don't fit a struct: other programs would
-// see the keys of all objects in each. So they are stored as JSON, if batches have them as JSON anyway.
+// Objects with varying keys, such as the arguments of tool calls, are a poor fit for a struct, because other programs
+// would see every key in every object. So they are stored as JSON, if batches represent them as JSON anyway.
 //
-// An unfinished write records its types, and not its fields. The fields of a recorded type must therefore never
-// change. That rule for objects, and the one for tensors of many shapes, apply only to keys that are Revised.
+// An unfinished write records its Types, not its Fields, so the Field for a recorded Type must never change between
+// releases. The rules for objects with varying keys and for tensors with varying shapes therefore apply only to keys
+// marked Revised.
 func Fields(keys []Type, tensors bool) []Field {
 	fields := make([]Field, len(keys))
-	uses := map[string]int{} // of the names in batches
+	uses := map[string]int{} // the number of batch columns with each name
 	for i := range keys {
 		fields[i] = keyField(&keys[i], tensors)
 		fields[i].eachColumn(keys[i].Name, func(name string) { uses[name]++ })
@@ -79,7 +80,7 @@ func Fields(keys []Type, tensors bool) []Field {
 	return fields
 }
 
-// hasRaggedNumbers reports whether batches have a list of numbers in this field whose rows differ in length.
+// hasRaggedNumbers reports whether f, or a field nested in it, appears in batches as a variable-length numeric list.
 func (f Field) hasRaggedNumbers() bool {
 	if f.Meaning.AsJSON || f.Meaning.Hidden {
 		return false
@@ -94,8 +95,9 @@ func (f Field) hasRaggedNumbers() bool {
 	return f.Size == 0 && (item.Kind == Number || item.Kind == Bool)
 }
 
-// fixLengths gives lists of one length a fixed shape. Beside lists that differ in length, they are no
-// tokens, but such things as embeddings, which a limit on the length must not cut.
+// markFixedLength recursively marks equal-length lists as fixed-shape, which exempts them from truncation. It is used
+// when the table also has variable-length lists, because the equal-length lists are then likely to be embeddings
+// rather than tokens.
 func fixLengths(fields []Field) {
 	for i := range fields {
 		fields[i].Meaning.Varies = false
@@ -103,7 +105,8 @@ func fixLengths(fields []Field) {
 	}
 }
 
-// eachColumn calls use with the name of each column that batches have for a field.
+// forEachColumn calls visit with the name of each batch column that f is flattened into. name is the dotted path of
+// f.
 func (f *Field) eachColumn(name string, use func(name string)) {
 	switch {
 	case f.Meaning.Hidden:
@@ -130,7 +133,7 @@ func keyField(key *Type, tensors bool) Field {
 		isPlain = f.Size == 0
 	}
 	if r.isRevised && key.Has(FromJSON) && !key.Has(AsJSON) && key.Kind == Struct && len(key.Of) == 0 {
-		f.Meaning.Hidden = true // as in a JSON file, objects that are all empty give no column
+		f.Meaning.Hidden = true // as in a JSON file, objects that are all empty produce no column
 		isPlain = false
 	}
 	f.Index = key.Has(Index)
@@ -143,7 +146,7 @@ func keyField(key *Type, tensors bool) Field {
 	return f
 }
 
-// isNumeric reports whether a type has numbers or booleans, perhaps in lists without nulls.
+// isNumeric reports whether t describes numbers or booleans, possibly nested in lists that contain no nulls.
 func (t *Type) isNumeric() bool {
 	if t.Kind != List {
 		return (t.Kind == Number || t.Kind == Bool) && !t.overflows()
@@ -153,13 +156,13 @@ func (t *Type) isNumeric() bool {
 	return !item.Has(Nulls) && (isEmpty || item.isNumeric())
 }
 
-// hasVaryingKeys reports whether the values are objects that differ in their keys, or in the order of those.
+// hasVaryingKeys reports whether t describes objects that differ in their keys or key order.
 func (t *Type) hasVaryingKeys() bool {
 	return t.Kind == Struct && (t.Has(Inexact) || slices.ContainsFunc(t.Of, isOptional))
 }
 
-// fitsJSON reports whether other programs can read the values from JSON as well as from Arrow's types. That isn't
-// so for images, bytes, times and tensors, which would need tags.
+// fitsJSON reports whether values of type t can be stored as ordinary JSON that other programs can read. It returns
+// false for types that need a special encoding, such as images, bytes, times and tensors.
 func (t *Type) fitsJSON() bool {
 	switch t.Kind {
 	case Null, Bool, Number, Integer, Text, JSON, Tagged, List, Struct:
@@ -169,26 +172,26 @@ func (t *Type) fitsJSON() bool {
 	return false
 }
 
-// rules computes the Field of one key.
+// fieldBuilder chooses how one top-level column is stored, given its inferred Type.
 type rules struct {
-	tensors   bool
-	isRevised bool
-	isInexact bool
-	isRounded bool
+	tensors   bool // store equal-length numeric lists as fixed-size lists
+	isRevised bool // apply the storage rules introduced after v0.4.0
+	isInexact bool // set if the chosen type cannot reproduce every value
+	isRounded bool // set if integers are stored as floats
 }
 
-// place is the position of a type within a key's nested type.
+// typeContext describes where a type is nested within a top-level column.
 type place struct {
-	isKey     bool
-	isPlain   bool   // whether the key has plain numbers
-	isItem    bool   // whether it is the item of a list
-	inList    bool   // whether a list is around it
-	inJSON    bool   // whether batches have a type around it as JSON
-	inTensor  bool   // whether it is part of a tensor that rows give back
-	isDense   bool   // whether it is an inner level of lists that batches have as a tensor
-	inNull    bool   // whether it or a struct around it is null in some row
-	extension string // of it or of a type around it, which dictates the sizes of its lists
-	origin    Facts  // of the nearest type that has seen a value
+	isKey     bool   // the type is the top-level column itself
+	isPlain   bool   // the column is stored as plain numbers
+	isItem    bool   // the type is a list item
+	inList    bool   // the type is nested in a list
+	inJSON    bool   // an enclosing type appears as JSON in batches
+	inTensor  bool   // the type is part of a value that rows return as a tensor
+	isDense   bool   // the type is an inner level of lists that batches store as a tensor
+	inNull    bool   // the value or an enclosing struct is null in at least one row
+	extension string // the Arrow extension of this or an enclosing type, which dictates list sizes
+	origin    Facts  // the facts of the nearest type that has seen a value
 }
 
 func (r *rules) field(t *Type, at place) Field {
@@ -221,7 +224,7 @@ func (r *rules) field(t *Type, at place) Field {
 		r.isInexact = r.isInexact || t.Has(Photo) && t.Has(OwnMode)
 	case t.Kind == Decimal:
 		r.decimal(&f, t)
-	case t.Has(Far) && t.Has(Widened): // the finer unit may not hold them
+	case t.Has(Far) && t.Has(Widened): // the times may overflow in the finer unit
 		f.Unit = max(f.Unit, time.Microsecond)
 		r.isInexact = true
 	case t.Kind == List:
@@ -230,7 +233,8 @@ func (r *rules) field(t *Type, at place) Field {
 		r.fields(&f, t, at)
 	}
 	r.isInexact = r.isInexact || t.Has(Inexact) && !(at.isPlain && t.Has(Tensor|Fixed)) || at.inTensor && t.Has(Widened)
-	hasCounts := slices.ContainsFunc(f.Of, func(inner Field) bool { return inner.Meaning.AsCount }) // Arrow's reader drops the meanings in maps
+	// Arrow's reader drops field metadata inside maps
+	hasCounts := slices.ContainsFunc(f.Of, func(inner Field) bool { return inner.Meaning.AsCount })
 	f.Meaning.AsCount = hasCounts || f.Kind == Duration && t.Has(AsCount) && at.inList
 	r.isRounded = r.isRounded || t.Has(Rounded)
 	if at.origin&FromJSON != 0 && !at.isKey {
@@ -243,7 +247,8 @@ func tagged(name string) Field {
 	return Field{Base: Base{Name: name, Kind: Tagged}, Meaning: value.Meaning{Tagged: true}}
 }
 
-// nullField gives values that were all null the type that batches have for them.
+// setAllNullType chooses the storage type for a field whose values were all null, to match the type that batches use
+// for it.
 func nullField(f *Field, at place) {
 	switch {
 	case at.origin&(Made|FromJSON) == 0 || at.inJSON:
@@ -258,7 +263,7 @@ func nullField(f *Field, at place) {
 	}
 }
 
-// The digits of Arrow's decimals.
+// The maximum precision of Arrow's 128-bit and 256-bit decimals.
 const (
 	Digits128 = 38
 	Digits256 = 76
@@ -280,7 +285,7 @@ func (r *rules) decimal(f *Field, t *Type) {
 
 func (r *rules) list(f *Field, t *Type, at place) {
 	isArray := t.isNumeric() && t.isRectangular()
-	isColumn := isArray && !(at.origin&FromJSON != 0 && t.innermost().Kind == Bool) // as JSON files are read
+	isColumn := isArray && !(at.origin&FromJSON != 0 && t.innermost().Kind == Bool) // matches how JSON files are read
 	hasManyShapes := r.isRevised && t.Has(Tensor) && !t.isRectangular()
 	if !at.inJSON && !at.inList && (t.Has(AsJSON) || hasManyShapes || at.origin&(Made|FromJSON) != 0 && !isColumn) {
 		f.Meaning.AsJSON = true
@@ -289,17 +294,19 @@ func (r *rules) list(f *Field, t *Type, at place) {
 	}
 	isOuter := isArray && !at.inList && !at.inJSON && at.extension == ""
 	switch {
-	case t.Size <= 0 || strings.HasPrefix(at.extension, "datasets."): // which stores tensors as lists of any length
+	case t.Size <= 0 || strings.HasPrefix(at.extension, "datasets."): // Hugging Face stores tensors as variable-length lists
 	case t.Has(Fixed|Tensor) && !t.Has(Varying), at.isDense:
 		f.Size = t.Size
-	case isOuter && r.tensors && t.Has(Seen) && (t.Has(Made) || !at.inNull): // a fill leaves the source's null lists empty
+	// filling turns the source's null lists into empty lists
+	case isOuter && r.tensors && t.Has(Seen) && (t.Has(Made) || !at.inNull):
 		f.Size = t.Size
 		f.Meaning.Varies = true
 	}
 	if at.isPlain {
 		f.Meaning.List = at.isKey && f.Size > 0 && !t.Has(Tensor)
 	} else if t.Has(Tensor) {
-		areArrays := isArray || r.isRevised && t.isNumeric()                                           // each may have a shape of its own
+		// The arrays may differ in shape.
+		areArrays := isArray || r.isRevised && t.isNumeric()
 		f.Meaning.Tensor = !t.Has(Varying) && (areArrays && !t.Has(Fixed) || t.innermost().Has(Nulls)) // rows with nulls are lists
 		r.isInexact = r.isInexact || !f.Meaning.Tensor
 		at.inTensor = true
@@ -309,13 +316,13 @@ func (r *rules) list(f *Field, t *Type, at place) {
 	at.isItem = true
 	at.inList = true
 	f.Of = []Field{r.field(&t.Of[0], at)}
-	if at.isPlain { // only the key has a meaning
+	if at.isPlain { // only the top-level field has a Meaning
 		f.Meaning.Bool = f.Of[0].Meaning.Bool
 		f.Of[0].Meaning = value.Meaning{}
 	}
 }
 
-// fields sets the types in a Struct or a Map.
+// buildStructOrMap fills in the child fields and metadata of f from t, which is a Struct or Map type.
 func (r *rules) fields(f *Field, t *Type, at place) {
 	f.Meaning.AsJSON = !at.inJSON && !at.inList && (t.Has(AsJSON) || t.Kind == Map && t.Has(Made))
 	f.Meaning.AsBytes = t.Has(AsBytes) && len(t.Of) == 2 && t.Of[0].Name == "bytes" && t.Of[0].Kind == Bytes && t.Of[1].Name == "path"

@@ -7,9 +7,9 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// WidenKeys returns the types of a table's keys after some more rows. A key that some rows lack is null
-// there. New keys go to the end. A key stays Revised only if all its rows are, so that an unfinished write
-// goes on with its recorded types.
+// WidenKeys merges more, the key types of additional rows, into keys, and returns the result. A key is null in rows
+// that lack it. New keys are appended. A key stays Revised only if it is Revised on both sides, so that an unfinished
+// write resumes with its recorded types.
 func WidenKeys(keys, more []Type) ([]Type, error) {
 	keys = slices.Clone(keys)
 	for guess, key := range more {
@@ -27,16 +27,16 @@ func WidenKeys(keys, more []Type) ([]Type, error) {
 			return nil, err
 		}
 		old.Facts = old.Facts&^Revised | recorded&Revised
-		if !old.Has(Revised) { // v0.4.0 often lost this mark
+		if !old.Has(Revised) { // v0.4.0 often lost the Index flag
 			old.Facts = old.Facts&^Index | recorded&Index
 		}
 	}
 	return keys, nil
 }
 
-// Widen is Merge for a key of the rows. Batches need one type there, so values that only JSON could hold
-// together are probably a mistake, and an error. They are allowed if all are lists or dicts, if all are
-// Python's integers, or if the source has any types in this key.
+// Widen is like Merge for a key. Batches need a single type per key, so a mix of values that only JSON could
+// represent is probably a mistake, and Widen returns an error. The mix is allowed if all values are lists or dicts,
+// if all are Python integers, or if the source allows any type for this key.
 func Widen(old, now Type) (Type, error) {
 	if !old.Has(Seen) || !now.Has(Seen) || old.Has(Mixed) || now.Has(Mixed) {
 		return Merge(old, now), nil
@@ -63,7 +63,7 @@ func Widen(old, now Type) (Type, error) {
 	return both, nil
 }
 
-// innermost returns the type in a type's lists, or else the type itself.
+// elementType returns the innermost element type of a possibly nested list, or t itself if t is not a list.
 func (t *Type) innermost() *Type {
 	for t.Kind == List {
 		t = &t.Of[0]
@@ -71,7 +71,8 @@ func (t *Type) innermost() *Type {
 	return t
 }
 
-// isRectangular reports whether all lists in a list have one length on each level.
+// isRectangular reports whether the inner lists of t have a single, nonzero length at each nesting level. The
+// outermost list may vary in length.
 func (t *Type) isRectangular() bool {
 	for t.Kind == List {
 		t = &t.Of[0]
@@ -82,7 +83,7 @@ func (t *Type) isRectangular() bool {
 	return true
 }
 
-// isContainer reports whether the values are lists or dicts, and no tensors.
+// isContainer reports whether t describes lists, dicts or arbitrary JSON. Tensors do not count as lists.
 func (t *Type) isContainer() bool {
 	return t.Kind == List && !t.Has(Tensor) || t.Kind == Struct || t.Kind == Map || t.Kind == Tagged
 }
@@ -95,7 +96,8 @@ func (t Type) withBooleansAsNumbers() Type {
 	return t
 }
 
-// clash returns the error for two types that no column holds together.
+// typeConflictError returns the error for a column whose current type is incompatible with old, its type in earlier
+// rows.
 func clash(old, now Type) error {
 	a, b := old.innermost(), now.innermost()
 	isNumeric := func(t *Type) bool { return t.Kind == Number || t.Kind == Bool || !t.Has(Seen) }
@@ -108,7 +110,7 @@ func clash(old, now Type) error {
 	return fmt.Errorf("column %q is %s, but was %s in earlier rows; convert the values to the same type", old.Name, now.describe(), old.describe())
 }
 
-// shape returns the length of the lists on each level.
+// shape returns the list length at each nesting level of t, outermost first.
 func (t *Type) shape() []int {
 	shape := []int{}
 	for ; t.Kind == List; t = &t.Of[0] {
@@ -123,7 +125,7 @@ var descriptions = map[Kind]string{
 	List: "a list", Map: "a list", Struct: "a dict",
 }
 
-// describe names a type in Python's words.
+// describe returns the name of t in Python terms, for error messages.
 func (t *Type) describe() string {
 	if items := t.innermost(); items.Kind == Number && (t == items || t.Has(Tensor)) {
 		return items.Number.String()

@@ -1,24 +1,24 @@
-// Package coltype has the rules that write and convert use to choose the types of their columns.
+// Package coltype infers the column types of the shards that write and convert produce. A key is a top-level field of
+// a row.
 //
-// Rows have no schema that can be trusted in advance: a transform may return anything, and JSON has
-// none. So the values decide. A [Type] is a tree that sums up the values of a column so far. [Type.Add]
-// takes one more value, in the encoding of package value. [Merge] joins two types, and the order in which
-// values come doesn't change the result, except for the order of fields. A type only ever widens: from
-// int32 to int64 to float64, from lists of one length to lists of any, and at last to tagged JSON, which
-// holds everything. [Widen] is Merge for a key of the rows: it rejects some mixtures instead of merging them.
+// Rows have no reliable schema in advance: a transform may return anything, and JSON has no schema. So types are
+// inferred from the values. A [Type] is a tree that summarizes the values seen so far in a column. [Type.Add] adds
+// one value, encoded by package value, and [Merge] combines two types. The order of the values affects only the order
+// of struct fields. A type only ever widens: from int32 to int64 to float64, from fixed-length to variable-length
+// lists, and finally to tagged JSON, which can represent anything. [Widen] is like Merge for a key, but rejects
+// certain combinations.
 //
-// A value has its own type of numbers and its own unit, so a copied one keeps them. What it can't tell,
-// such as the type of a null or the precision of a decimal, comes from the type that its source
-// declares: see [Type.Complete]. A declared type is a Type that has seen no value.
+// An encoded value carries its numeric type and time unit, so copying preserves them. Other details, such as the type
+// of a null or the precision of a decimal, come from the type that the source declares: see [Type.Complete]. A
+// declared type is a Type that has seen no value.
 //
-// [Fields] says how the types of a table's keys are stored. A [Field] has only what a file's schema has.
-// Most new values change at most the [Facts] of a Type. If they change its Field, the rows so far have to
-// be written again.
+// [Fields] determines how the keys of a table are stored. A [Field] contains only the information in a file's schema.
+// Most new values change at most the [Facts] of a Type. If they change its Field, the earlier rows must be rewritten.
 //
-// For example, {"a": 1} and {"a": 2.5, "b": "x"} give a struct whose field a is a float64 with the fact
-// Rounded, and whose field b is text with the fact Absent. It is stored as struct<a: float64, b: string>.
-// A null in b then means that the key is missing. But the 1 would come back as 1.0, so the key also gets
-// an exact column, which has the first row as tagged JSON, and is empty in the second.
+// For example, {"a": 1} and {"a": 2.5, "b": "x"} produce a struct whose field a is a float64 with the fact Rounded,
+// and whose field b is text with the fact Absent. It is stored as struct<a: float64, b: string>, where a null in b
+// means that the field is missing. The 1 would be read back as 1.0, so the key also gets an exact column, which
+// stores the first row as tagged JSON and is empty for the second.
 package coltype
 
 import (
@@ -38,7 +38,7 @@ const (
 	Null      Kind = ""
 	Bool      Kind = "bool"
 	Number    Kind = "number"
-	Integer   Kind = "integer" // of any size
+	Integer   Kind = "integer" // an integer of arbitrary size
 	Text      Kind = "string"
 	Bytes     Kind = "binary"
 	Image     Kind = "image"
@@ -54,45 +54,45 @@ const (
 	Struct    Kind = "struct"
 )
 
-// Facts is a set of things that are true of some value of a type. Unfinished writes store it, so new
-// facts go to the end.
+// Facts is a set of flags, each of which is true of at least one value of a Type. Unfinished writes store the bits,
+// so new flags must be added at the end.
 type Facts uint32
 
-// The facts.
+// The facts. Each comment describes a value that sets the flag.
 const (
-	Seen     Facts = 1 << iota // it isn't null
-	Nulls                      // it is null
-	Absent                     // its struct lacks this field
-	Made                       // Python has made it
-	FromJSON                   // it comes from JSON text, which has no types of its own
-	Mixed                      // the source allows any type in this key
-	Inexact                    // the type can't give it back as it was
-	Rounded                    // it is an integer among floats
-	Widened                    // it has a narrower type of number
-	Negative                   // it is an integer below 0
-	Sized                      // it is a number with a type of its own, unlike Python's
-	Far                        // it is a time that int64 can't count in nanoseconds
-	Tensor                     // it is a tensor
-	Fixed                      // its length is part of its type
-	Varying                    // it is a list that might have had another length
-	Named                      // it is an image with the name of its file
-	Photo                      // it is an image of a class folder, which rows convert to RGB
-	OwnMode                    // it is another image, which mustn't be converted
-	AsJSON                     // its source's batches have it as one column of JSON
-	AsBytes                    // they have only its field bytes
-	Hidden                     // they don't have it
-	Index                      // it is the index of a pandas DataFrame
-	Guessed                    // the declared type is known only from the columns of batches
-	AsCount                    // it is a duration that JSON in its source's batches has as a number
-	Revised                    // it is a key of a write that began after v0.4.0: see [Fields]
+	Seen     Facts = 1 << iota // a non-null value
+	Nulls                      // a null
+	Absent                     // a field that is missing from its struct
+	Made                       // a value created in Python
+	FromJSON                   // a value parsed from JSON text, which declares no types
+	Mixed                      // a value of a key for which the source allows any type
+	Inexact                    // a value that the type cannot reproduce exactly
+	Rounded                    // an integer among floats
+	Widened                    // a value with a narrower numeric type or a coarser time unit
+	Negative                   // a negative integer
+	Sized                      // a number with an explicit width, unlike Python's int and float
+	Far                        // a time that overflows int64 nanoseconds
+	Tensor                     // a tensor
+	Fixed                      // a value whose length is part of its type
+	Varying                    // a variable-length list
+	Named                      // an image with a file name
+	Photo                      // an image from a per-class directory, which rows convert to RGB
+	OwnMode                    // an image whose color mode must be preserved
+	AsJSON                     // a value that the source's batches store as one JSON column
+	AsBytes                    // a struct of which the source's batches keep only the field "bytes"
+	Hidden                     // a value that the source's batches omit
+	Index                      // the index of a pandas DataFrame
+	Guessed                    // a value whose declared type was inferred from batch columns
+	AsCount                    // a duration that the source's batches store as a JSON number
+	Revised                    // a key of a write that was started after v0.4.0: see [Fields]
 )
 
 // Varies is the Size of lists or bytes that differ in length.
 const Varies = -1
 
-// Base is what a Type and a Field have in common.
+// Base holds the attributes shared by Type and Field.
 type Base struct {
-	Name      string        `json:"name,omitempty"` // of a key or a field
+	Name      string        `json:"name,omitempty"` // the name of the key or struct field
 	Kind      Kind          `json:"kind,omitempty"`
 	Number    batch.Type    `json:"number,omitempty"`
 	Unit      time.Duration `json:"unit,omitempty"`
@@ -103,27 +103,28 @@ type Base struct {
 	Notes
 }
 
-// Notes are what a source tells other programs about a type. They stay only while all values are copies.
+// Notes holds type metadata that a source provides for other programs. It is preserved only if all values are copied
+// unchanged from the source.
 type Notes struct {
-	Feature       string `json:"feature,omitempty"` // of Python's datasets, as JSON
+	Feature       string `json:"feature,omitempty"` // the Hugging Face datasets feature, as JSON
 	Extension     string `json:"extension,omitempty"`
 	ExtensionData string `json:"extension_data,omitempty"`
 }
 
-// Type sums up some values. The zero Type has seen none.
+// Type summarizes the values seen so far in a column or field. The zero Type has seen no values.
 type Type struct {
 	Base
 	Facts  Facts  `json:"facts,omitempty"`
-	Digits int    `json:"digits,omitempty"` // the most that a decimal has before its point
+	Digits int    `json:"digits,omitempty"` // the maximum number of digits before a decimal's point
 	Large  string `json:"large,omitempty"`  // an integer that float64 would round
-	// Of has the item of a List, the key and the value of a Map, or the fields of a Struct.
+	// Of holds the child types: the item of a List, the key and value of a Map, or the fields of a Struct.
 	Of []Type `json:"of,omitempty"`
 }
 
-// Has reports whether any of some facts is true.
+// Has reports whether any of the given facts is set.
 func (t *Type) Has(facts Facts) bool { return t.Facts&facts != 0 }
 
-// Clone returns a copy that shares no memory.
+// Clone returns a deep copy of t.
 func (t Type) Clone() Type {
 	t.Of = slices.Clone(t.Of)
 	for i := range t.Of {
@@ -132,7 +133,7 @@ func (t Type) Clone() Type {
 	return t
 }
 
-// Find returns the type with a name, or nil. It looks at index guess first.
+// Find returns the element of types with the given name, or nil. hint is the index to check first.
 func Find(types []Type, name string, guess int) *Type {
 	if i := index(types, name, guess); i >= 0 {
 		return &types[i]
@@ -147,10 +148,10 @@ func index(types []Type, name string, guess int) int {
 	return slices.IndexFunc(types, func(t Type) bool { return t.Name == name })
 }
 
-// Merge returns a type that holds the values of both. It has the name of a. The result may share memory
-// with both.
+// Merge returns a type that can represent the values of both a and b. The result has the name of a, and may share
+// memory with both arguments.
 func Merge(a, b Type) Type {
-	const ofNulls = Nulls | Absent | Mixed // all that counts of a side without values
+	const ofNulls = Nulls | Absent | Mixed // the facts to keep from a type that has seen no values
 	b.Name = a.Name
 	switch {
 	case !b.Has(Seen) && (a.Has(Seen) || a.Kind != Null || b.Kind == Null && !a.Has(Made)):
@@ -176,7 +177,7 @@ func Merge(a, b Type) Type {
 	return a
 }
 
-// mergeOwn is Merge for two types that have seen values, without the types in them.
+// mergeShallow merges other into t without merging their child types. Both must describe at least one non-null value.
 func (t *Type) mergeOwn(other *Type) {
 	t.Facts |= other.Facts
 	t.Large = cmp.Or(t.Large, other.Large)
@@ -208,7 +209,7 @@ func (t *Type) mergeOwn(other *Type) {
 	}
 }
 
-// become drops all that is particular to the present kind.
+// resetKind changes the kind of t, and clears its child types and kind-specific attributes.
 func (t *Type) become(kind Kind) {
 	t.Base = Base{Name: t.Name, Kind: kind}
 	t.Of = nil
@@ -218,7 +219,8 @@ func (t *Type) isInteger() bool {
 	return t.Kind == Integer || t.Kind == Number && !value.IsFloat(t.Number)
 }
 
-// mergeNumber chooses float64 if one type has floats, and else a type of 64 bits.
+// mergeNumber widens the numeric type of t to also cover other. If the two types differ, the result is float64 if
+// either is a float, and a 64-bit integer otherwise.
 func (t *Type) mergeNumber(other batch.Type) {
 	if t.Number == other {
 		return
@@ -237,7 +239,7 @@ func (t *Type) mergeNumber(other batch.Type) {
 	}
 }
 
-// mergeTime chooses the finer unit, and UTC for several zones.
+// mergeTime merges the time type other into t. It keeps the finer unit, and switches to UTC if the time zones differ.
 func (t *Type) mergeTime(other *Type) {
 	if t.Zone != other.Zone {
 		t.Zone = "UTC"
@@ -249,7 +251,8 @@ func (t *Type) mergeTime(other *Type) {
 	}
 }
 
-// mergeFields is Merge for the fields of a struct. New ones go to the end.
+// mergeFields merges fields into the struct type t, matching them by name. New fields are appended, and a field that
+// only one side has is marked Absent.
 func (t *Type) mergeFields(others []Type) {
 	own := len(t.Of)
 	t.Of = slices.Clone(t.Of)
@@ -264,7 +267,7 @@ func (t *Type) mergeFields(others []Type) {
 			t.Of[i] = Merge(t.Of[i], field)
 			found++
 		}
-		if i < last { // rows would get their keys in another order
+		if i < last { // rows would be read back with a different key order
 			t.Facts |= Inexact
 		}
 		last = i
@@ -277,7 +280,8 @@ func (t *Type) mergeFields(others []Type) {
 	t.limitFields()
 }
 
-// The most fields of a struct. The keys of a larger one are probably data, so it becomes tagged JSON.
+// Limits on the number of struct fields. The field names of a larger struct are probably data, so it is stored as
+// tagged JSON.
 const (
 	mostMadeFields     = 256
 	mostOptionalFields = 1000
@@ -296,13 +300,14 @@ func (t *Type) limitFields() {
 
 func isOptional(field Type) bool { return field.Has(Absent) }
 
-// overflows reports whether the type of numbers that Merge has chosen would change one.
+// overflows reports whether the numeric type of t cannot represent one of the values seen: a large integer in a
+// float64 column, or a negative integer in a uint64 column.
 func (t *Type) overflows() bool {
 	return t.Kind == Number && (t.Number == batch.Float64 && t.Large != "" || t.Number == batch.Uint64 && t.Has(Negative))
 }
 
-// Complete adds what the values of a column don't tell, from the type that its source declares.
-// They must be copies. declared may be nil.
+// Complete fills in the details that cannot be inferred from values, using the type that the source declares. The
+// values must have been copied unchanged from that source. declared may be nil.
 func (t *Type) Complete(declared *Type) {
 	if declared == nil {
 		return
@@ -321,7 +326,7 @@ func (t *Type) Complete(declared *Type) {
 	t.Notes = declared.Notes
 	switch t.Kind {
 	case Number:
-		if declared.Has(Guessed) && declared.Number == batch.Float64 { // other rows of the source have fractions
+		if declared.Has(Guessed) && declared.Number == batch.Float64 { // other rows of the source contain floats
 			t.mergeNumber(batch.Float64)
 		}
 	case Decimal:
