@@ -99,7 +99,8 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 		}
 		key.fills = x.fillsOf(key.columns, flat.columns)
 		alone := len(key.columns) == 1 && flat.columns[key.columns[0]].Name == c.Name
-		if c.Kind != "value" && (c.Kind != "json" || alone && len(key.fills) == 0) {
+		isUnchangedJSON := c.Kind == "json" && alone && len(key.fills) == 0
+		if !isNested(c) || isUnchangedJSON {
 			continue
 		}
 		if alone && flat.columns[key.columns[0]].Kind != "json" {

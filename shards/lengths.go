@@ -48,7 +48,8 @@ func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(s
 	var groups [][]histogram.Shard
 	if c.Ragged() {
 		stored, err := t.histograms(ctx)
-		if groups = histogram.Group(stored, rows); err != nil || groups == nil || !slices.Contains(histogram.Columns(stored), column) {
+		groups = histogram.Group(stored, rows)
+		if err != nil || groups == nil || !slices.Contains(histogram.Columns(stored), column) {
 			return nil, err
 		}
 	}

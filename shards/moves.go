@@ -23,7 +23,9 @@ func movesOf(columns []schema.Column, types []format.Column, opts Options) *trai
 	// Options.Columns or, without that option, of all columns except matrices.
 	run, object := 0, ""
 	for _, c := range columns {
-		if c.Members != nil || len(opts.Columns) > 0 && (!strings.HasPrefix(c.Name, object+".") || slices.Contains(opts.Columns, c.Name)) {
+		isMatrix := c.Members != nil
+		startsSelection := len(opts.Columns) > 0 && (!strings.HasPrefix(c.Name, object+".") || slices.Contains(opts.Columns, c.Name))
+		if isMatrix || startsSelection {
 			run++
 			for object = c.Name; object != "" && !slices.Contains(opts.Columns, object); {
 				object = object[:max(0, strings.LastIndexByte(object, '.'))]

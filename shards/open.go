@@ -145,7 +145,8 @@ func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 	finding.Streaming = use == forStream
 	finding.SkipBad = opts.SkipBad
 	found, err := discover.Find(opts.Context, path, finding)
-	if err == nil && found.Index != nil && !source.IsRemote(path) && source.IsRemote(found.Index.Files.Base) {
+	isLocalIndex := err == nil && found.Index != nil && !source.IsRemote(path)
+	if isLocalIndex && source.IsRemote(found.Index.Files.Base) {
 		err = opts.connect()
 	}
 	if err == nil && use != forStream { // a stream counts missing files itself

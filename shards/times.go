@@ -27,7 +27,8 @@ func (t *Table) meaningsOfCopy() (map[string]string, error) {
 		maps.Copy(meanings, t.exact.meanings)
 	}
 	for _, c := range t.columns {
-		if units[c.Name] != 0 && c.Kind == "number" && (c.Type == batch.Int32 || c.Type == batch.Int64) {
+		canHoldTimes := c.Kind == "number" && (c.Type == batch.Int32 || c.Type == batch.Int64)
+		if units[c.Name] != 0 && canHoldTimes {
 			m := value.ParseMeaning(meanings[c.Name])
 			m.Unit = units[c.Name]
 			meanings[c.Name] = m.String()

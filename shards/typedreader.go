@@ -47,7 +47,11 @@ func (t *Table) TypedReader() (_ *TypedReader, err error) {
 	if r.whole, err = Open(x.path, opts); err != nil {
 		return nil, err
 	}
-	if r.whole.Len() != t.Len() || len(r.whole.Paths()) > 0 && r.hasFields() || !r.chooseKeys(x) {
+	if r.whole.Len() != t.Len() {
+		return nil, r.Close()
+	}
+	selectsStructFields := len(r.whole.Paths()) > 0 && r.hasFields()
+	if selectsStructFields || !r.chooseKeys(x) {
 		return nil, r.Close()
 	}
 	var names []string

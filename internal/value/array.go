@@ -114,12 +114,14 @@ func (a *array) tensor(body []byte) error {
 	_, a.Data, body, _ = Next(body)
 	for len(body) > 0 {
 		var n []byte
-		if _, n, body, _ = Next(body); len(n) != 1+8 {
+		_, n, body, _ = Next(body)
+		if len(n) != 1+8 {
 			return ErrMalformed
 		}
 		a.Shape = append(a.Shape, int(binary.NativeEndian.Uint64(n[1:])))
 	}
-	if a.Type = batch.Uint8; string(name) == "bool" {
+	a.Type = batch.Uint8
+	if string(name) == "bool" {
 		return nil
 	}
 	return a.Type.UnmarshalText(name)

@@ -103,8 +103,13 @@ func (c Changes) fill(to *Buffer, body []byte, name string) bool {
 func IsNumeric(values []byte, depth int) bool {
 	for len(values) > 0 {
 		tag, body, rest, _ := Next(values) // a malformed value has no tag
-		isList := (tag == List || tag == Fixed) && depth < MaxDepth
-		if tag != Null && tag != Number && tag != Numbers && !(isList && IsNumeric(body, depth+1)) {
+		switch tag {
+		case Null, Number, Numbers:
+		case List, Fixed:
+			if depth >= MaxDepth || !IsNumeric(body, depth+1) {
+				return false
+			}
+		default:
 			return false
 		}
 		values = rest

@@ -67,12 +67,21 @@ func (p *parser) value(depth int) bool {
 func (p *parser) items(tag Tag, end byte, depth int) bool {
 	defer p.to.End(p.to.Begin(tag))
 	for first := true; !p.skip(end); first = false {
-		if !first && !p.skip(',') || tag == Struct && !(p.skip('"') && p.string() && p.skip(':')) || !p.value(depth+1) {
+		if !first && !p.skip(',') {
+			return false
+		}
+		if tag == Struct && !p.parseKey() {
+			return false
+		}
+		if !p.value(depth + 1) {
 			return false
 		}
 	}
 	return true
 }
+
+// parseKey parses an object key and the colon after it, and reports whether it succeeded.
+func (p *parser) parseKey() bool { return p.skip('"') && p.string() && p.skip(':') }
 
 // parseString parses a JSON string whose opening quote has been consumed, and reports whether it succeeded.
 func (p *parser) string() bool {

@@ -39,7 +39,8 @@ func Size(v []byte) int {
 		n := 0
 		for i := 0; len(body) > 0; i++ {
 			var part []byte
-			if part, body = Split(body); tag != Struct || i%2 == 1 { // skip field names
+			part, body = Split(body)
+			if tag != Struct || i%2 == 1 { // skip field names
 				n += Size(part)
 			}
 		}

@@ -54,7 +54,13 @@ func (p *parser) tag(depth int) bool {
 		}
 	}
 	begin := len(*p.to)
-	if tag == 0 || !p.skip(':') || !p.skip('[') || !p.items(tag, ']', depth) || !p.skip('}') {
+	if tag == 0 {
+		return false
+	}
+	if !p.skip(':') || !p.skip('[') {
+		return false
+	}
+	if !p.items(tag, ']', depth) || !p.skip('}') {
 		return false
 	}
 	_, first, others, err := Next((*p.to)[begin+header:])

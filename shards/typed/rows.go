@@ -169,6 +169,12 @@ func (p *Piece) isNull(row int) bool { return p.Kind == "" || p.Null != nil && p
 
 func (p *Piece) hasNumbers() bool { return p.Kind == "number" || p.Kind == "bool" }
 
+// isDenseArray reports whether p is a fixed-shape numeric or boolean column without null masks.
+func (p *Piece) isDenseArray() bool {
+	hasNullMask := p.Null != nil || p.NullValues != nil
+	return p.hasNumbers() && !hasNullMask && !p.Ragged()
+}
+
 var tags = map[string]value.Tag{"string": value.Text, "binary": value.Bytes, "image": value.Image, "photo": value.Photo, "json": value.JSON}
 
 func (p *Piece) value(row int, scratch *value.Buffer) []byte {
@@ -254,7 +260,9 @@ func (r Rows) FirstClash(types []coltype.Type) (row int, err error) {
 
 func (c *Column) typeOf(first, end int) (all coltype.Type, err error) {
 	types := make([]coltype.Type, len(c.Pieces))
-	if p := &c.Pieces[0]; c.Cells == nil && first == 0 && end == p.Rows && end > 0 && p.hasNumbers() && p.Null == nil && p.NullValues == nil && !p.Ragged() {
+	p := &c.Pieces[0]
+	coversPiece := c.Cells == nil && first == 0 && end == p.Rows
+	if coversPiece && end > 0 && p.isDenseArray() {
 		p.addArray(&types[0], p.Column) // all rows at once
 		end = 0
 	}

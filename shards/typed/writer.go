@@ -163,7 +163,8 @@ func (o *output) convert(c *Column, first, end int) (_ batch.Column, null []bool
 		}
 		return o.slice(p.Column, flat, first, end), null, nil
 	}
-	if err = o.addRows(c, first, end); slices.Contains(o.null, true) {
+	err = o.addRows(c, first, end)
+	if slices.Contains(o.null, true) {
 		null = o.null
 	}
 	return o.flat(), null, err
@@ -172,7 +173,8 @@ func (o *output) convert(c *Column, first, end int) (_ batch.Column, null []bool
 // matchesLayout reports whether p can be written to field f without conversion, because it already has the element
 // type and shape of flat, the batch representation of f.
 func (p *Piece) isStoredAs(f coltype.Field, flat batch.Field) bool {
-	if p.Kind == "" || p.Kind == "value" || f.Kind == coltype.Tagged || p.NullValues != nil {
+	needsConversion := p.Kind == "" || p.Kind == "value" || f.Kind == coltype.Tagged
+	if needsConversion || p.NullValues != nil {
 		return false
 	}
 	return p.Type == flat.Type && slices.Equal(p.Shape, flat.Shape)

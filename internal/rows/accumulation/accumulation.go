@@ -41,7 +41,8 @@ func Parse(order string) (s Shape, optimizer string, err error) {
 	}
 	_, _ = fmt.Sscanf(order, format, &s.Batches, &s.Ranks, &s.Epoch) // the next line checks the result
 	optimizer, ok := strings.CutPrefix(order, s.Order(""))
-	if !ok || s.Batches < 2 || s.Ranks < 1 || s.Epoch < 0 {
+	isInRange := s.Batches >= 2 && s.Ranks >= 1 && s.Epoch >= 0
+	if !ok || !isInRange {
 		return Shape{}, "", fmt.Errorf("sampler: the saved state is corrupt: invalid gradient accumulation settings in %.60q", order)
 	}
 	return s, optimizer, nil
@@ -54,7 +55,8 @@ func (s Shape) Steps(done int) (steps, within int) {
 		return done, 0
 	}
 	steps, within = done/s.Batches, done%s.Batches
-	if s.Epoch > 0 && done >= s.Epoch && within > 0 { // the last optimizer step was short
+	isEpochOver := s.Epoch > 0 && done >= s.Epoch
+	if isEpochOver && within > 0 { // the last optimizer step was short
 		return steps + 1, 0
 	}
 	return steps, within

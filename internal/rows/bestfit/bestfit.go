@@ -63,7 +63,8 @@ func Count(items []int) (rows int) {
 type bitset []uint64
 
 func (s bitset) set(i int, on bool) {
-	if s[i/64] &^= 1 << (i % 64); on {
+	s[i/64] &^= 1 << (i % 64)
+	if on {
 		s[i/64] |= 1 << (i % 64)
 	}
 }
@@ -75,7 +76,8 @@ func (s bitset) next(i int) int {
 		if rest != 0 {
 			return word*64 + bits.TrailingZeros64(rest)
 		}
-		if word++; word == len(s) {
+		word++
+		if word == len(s) {
 			return -1
 		}
 	}

@@ -31,7 +31,8 @@ func (from From) After(sample int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for _, span := range [][2]int{{sample + 1, None}, {0, sample}} {
 			for other := span[0]; other < span[1]; other++ {
-				if other = from(other); other >= span[1] {
+				other = from(other)
+				if other >= span[1] {
 					break
 				}
 				if !yield(other) {

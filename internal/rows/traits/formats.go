@@ -59,7 +59,8 @@ func (e Encodings) statedFormat() Format {
 // nil if the copy would be empty.
 func (e Encodings) WithFormat(format Format) Encodings {
 	isUnknown := format == "" || format == Unknown
-	if isUnknown && (len(e) == 0 || len(e) == 1 && e.Format() != "") {
+	hasOnlyFormat := len(e) == 1 && e.Format() != ""
+	if isUnknown && (len(e) == 0 || hasOnlyFormat) {
 		return nil
 	}
 	changed := Encodings{}

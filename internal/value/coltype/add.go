@@ -176,7 +176,8 @@ func isMap(items []byte, from Origin) bool {
 		tag, pair, rest, _ := value.Next(items)
 		key, _, others, _ := value.Next(pair)
 		_, _, more, err := value.Next(others)
-		if tag != value.Pair || key == value.Null || err != nil || len(more) > 0 {
+		isPair := tag == value.Pair && err == nil && len(more) == 0
+		if !isPair || key == value.Null {
 			return false
 		}
 		items = rest
@@ -278,7 +279,8 @@ func numberBase(number batch.Type) Base {
 // addNumbers widens t to represent the numbers or booleans in data, which must not be empty.
 func (t *Type) addNumbers(number batch.Type, data []byte, from Origin) {
 	own := Type{Base: numberBase(number)}
-	if from.isField && from.declares(Number) && from.isUntyped() && holdsAll(from.Declared.Number, number, data) {
+	prefersDeclaredType := from.isField && from.declares(Number) && from.isUntyped()
+	if prefersDeclaredType && holdsAll(from.Declared.Number, number, data) {
 		own.Number = from.Declared.Number
 	}
 	if from.Facts&(Made|FromJSON) == 0 || from.Facts&Sized != 0 {
@@ -404,7 +406,8 @@ func timeType(kind Kind, body []byte, from Origin) Type {
 	if count > math.MaxInt64/int64(unit) || count < math.MinInt64/int64(unit) {
 		t.Facts = Far
 	}
-	if len(zone) > 0 && (zone[0] == '+' || zone[0] == '-') && !strings.Contains(zone, ":") { // a UTC offset in Python's format
+	hasSign := len(zone) > 0 && (zone[0] == '+' || zone[0] == '-')
+	if hasSign && !strings.Contains(zone, ":") { // a UTC offset in Python's format
 		if len(zone) == len("+0100") {
 			t.Zone = zone[:3] + ":" + zone[3:]
 		} else {

@@ -132,7 +132,9 @@ func keyField(key *Type, tensors bool) Field {
 	case Bytes:
 		isPlain = f.Size == 0
 	}
-	if r.isRevised && key.Has(FromJSON) && !key.Has(AsJSON) && key.Kind == Struct && len(key.Of) == 0 {
+	isFlattenedJSON := key.Has(FromJSON) && !key.Has(AsJSON)
+	isEmptyStruct := key.Kind == Struct && len(key.Of) == 0
+	if r.isRevised && isFlattenedJSON && isEmptyStruct {
 		f.Meaning.Hidden = true // as in a JSON file, objects that are all empty produce no column
 		isPlain = false
 	}
@@ -203,13 +205,16 @@ func (r *rules) field(t *Type, at place) Field {
 	f := Field{Base: t.Base}
 	f.Size = 0
 	isContainer := t.Kind == List || t.Kind == Map || t.Kind == Struct
+	isEmptyStruct := t.Kind == Struct && len(t.Of) == 0
+	lacksArrowType := t.Kind == Tagged || t.Kind == Integer || t.overflows() || isEmptyStruct
+	isJSONScalar := t.Has(AsJSON) && !isContainer && t.Kind != JSON
+	isJSONInBatches := at.inJSON || t.Has(AsJSON) && !at.inList
+	mayStoreAsJSON := r.isRevised && isJSONInBatches
 	switch {
 	case t.Has(Hidden) && !t.Has(Seen):
 		f.Base = Base{Name: t.Name}
 		f.Meaning.Hidden = true
-	case t.Kind == Tagged || t.Kind == Integer || t.overflows() || t.Kind == Struct && len(t.Of) == 0,
-		t.Has(AsJSON) && !isContainer && t.Kind != JSON,
-		r.isRevised && (at.inJSON || t.Has(AsJSON) && !at.inList) && t.hasVaryingKeys() && t.fitsJSON():
+	case lacksArrowType, isJSONScalar, mayStoreAsJSON && t.hasVaryingKeys() && t.fitsJSON():
 		return tagged(t.Name)
 	case t.Kind == Null:
 		nullField(&f, at)
@@ -287,7 +292,10 @@ func (r *rules) list(f *Field, t *Type, at place) {
 	isArray := t.isNumeric() && t.isRectangular()
 	isColumn := isArray && !(at.origin&FromJSON != 0 && t.innermost().Kind == Bool) // matches how JSON files are read
 	hasManyShapes := r.isRevised && t.Has(Tensor) && !t.isRectangular()
-	if !at.inJSON && !at.inList && (t.Has(AsJSON) || hasManyShapes || at.origin&(Made|FromJSON) != 0 && !isColumn) {
+	isOutermost := !at.inJSON && !at.inList
+	isSchemaless := at.origin&(Made|FromJSON) != 0
+	needsJSON := t.Has(AsJSON) || hasManyShapes || isSchemaless && !isColumn
+	if isOutermost && needsJSON {
 		f.Meaning.AsJSON = true
 		f.Meaning.AsArrays = r.isRevised && !t.isRectangular() && (t.Has(Tensor) || t.Of[0].Has(Tensor))
 		at.inJSON = true

@@ -38,7 +38,9 @@ func WidenKeys(keys, more []Type) ([]Type, error) {
 // represent is probably a mistake, and Widen returns an error. The mix is allowed if all values are lists or dicts,
 // if all are Python integers, or if the source allows any type for this key.
 func Widen(old, now Type) (Type, error) {
-	if !old.Has(Seen) || !now.Has(Seen) || old.Has(Mixed) || now.Has(Mixed) {
+	bothHaveValues := old.Has(Seen) && now.Has(Seen)
+	allowsAnyType := old.Has(Mixed) || now.Has(Mixed)
+	if !bothHaveValues || allowsAnyType {
 		return Merge(old, now), nil
 	}
 	if a, b := old.innermost(), now.innermost(); a.Has(Seen) && b.Has(Seen) {
@@ -50,9 +52,10 @@ func Widen(old, now Type) (Type, error) {
 	}
 	both := Merge(old, now)
 	items := both.innermost()
+	hasNonNumericItems := items.Kind != Number && items.Kind != Bool && items.Has(Seen)
 	switch {
 	case old.isContainer() && now.isContainer():
-	case both.Kind == Tagged || both.Has(Tensor) && items.Kind != Number && items.Kind != Bool && items.Has(Seen):
+	case both.Kind == Tagged || both.Has(Tensor) && hasNonNumericItems:
 		return old, clash(old, now)
 	case items.overflows() && items.Number == batch.Float64:
 		return old, fmt.Errorf("column %q mixes floats with the integer %s, which float64 cannot represent exactly; "+
@@ -102,7 +105,8 @@ func clash(old, now Type) error {
 	a, b := old.innermost(), now.innermost()
 	isNumeric := func(t *Type) bool { return t.Kind == Number || t.Kind == Bool || !t.Has(Seen) }
 	hasShapes := old.Kind == now.Kind || old.Has(Tensor) || now.Has(Tensor)
-	if hasShapes && isNumeric(a) && isNumeric(b) && len(old.shape()) != len(now.shape()) {
+	areArrays := hasShapes && isNumeric(a) && isNumeric(b)
+	if areArrays && len(old.shape()) != len(now.shape()) {
 		const text = "column %q has shape %v, but earlier rows have shape %v; " +
 			"all rows must have the same number of dimensions (add one with value[..., None])"
 		return fmt.Errorf(text, old.Name, now.shape(), old.shape())

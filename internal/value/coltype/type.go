@@ -293,7 +293,10 @@ func (t *Type) limitFields() {
 	if n <= mostMadeFields || !t.Has(Made|FromJSON) {
 		return
 	}
-	if t.Has(Made|AsJSON) || n > mostJSONFields || n > mostOptionalFields && slices.ContainsFunc(t.Of, isOptional) {
+	switch {
+	case t.Has(Made | AsJSON), n > mostJSONFields:
+		t.become(Tagged)
+	case n > mostOptionalFields && slices.ContainsFunc(t.Of, isOptional):
 		t.become(Tagged)
 	}
 }
