@@ -16,10 +16,10 @@ import (
 // Until all parts are done, a hidden directory next to the output contains these files:
 //
 //	job.json        the plan, if the job is announced or repeatable
-//	3/part.json     the record of part 3, which also has the keys of the plan
+//	3/part.json     the record of part 3, merged with the plan
 //	3/0/table/      the table of its segment 0
 //	3/0/shard.json  the record of that segment
-//	3/0/fitted/     the table again, after Rewrite
+//	3/0/fitted/     the replacement table created by Rewrite
 //	joined/         becomes the output
 const (
 	planName   = "job.json"
@@ -31,15 +31,16 @@ const (
 	RecordName = "shard.json"
 )
 
-// record is a file of a part or of a segment. Its own keys are in one object with those of the note.
+// record is the content of the JSON progress file of a part or segment. In the file, these fields are merged into one
+// object with the caller's note.
 type record struct {
 	Parts    int    `json:"parts,omitempty"`
 	Done     bool   `json:"done,omitempty"`
-	Segments int    `json:"shards,omitempty"` // of a part that is done
-	Table    string `json:"table,omitempty"`  // of a segment
+	Segments int    `json:"shards,omitempty"` // the number of segments in a completed part
+	Table    string `json:"table,omitempty"`  // the table that a segment belongs to
 
-	text json.RawMessage // the whole object; nil if the file is missing
-	file fs.FileInfo     // set by Status
+	text json.RawMessage // the raw file content; nil if the file is missing
+	file fs.FileInfo     // set by Status, to detect changes to the file
 }
 
 func readRecord(name string) (r record, err error) {
@@ -54,14 +55,15 @@ func readRecord(name string) (r record, err error) {
 	return r, nil
 }
 
-// folder is a Target on a file system.
+// folder implements Target for an output directory on a file system.
 type folder struct {
 	Job
-	dir  string         // the hidden directory
-	seen map[int]record // by Status
+	dir  string         // the hidden work directory next to the output
+	seen map[int]record // the records read by the last call to Status, by part
 }
 
-// writeRecord replaces a file atomically. Of equal keys in objects and r, the last one counts.
+// writeRecord merges objects and r into one JSON object, and writes it atomically to the file name. For duplicate
+// keys, later objects override earlier ones, and r overrides them all.
 func (f *folder) writeRecord(name string, r record, objects ...json.RawMessage) error {
 	own, err := json.Marshal(r)
 	all := map[string]json.RawMessage{}
@@ -90,7 +92,8 @@ func (f *folder) segmentDir(part, segment int) string {
 	return filepath.Join(f.partDir(part), strconv.Itoa(segment))
 }
 
-// receipt returns nil unless the output is finished.
+// readReceipt returns the content of the receipt file, which identifies the job that wrote the output. It returns nil
+// if the output is unfinished or the job is temporary.
 func (f *folder) receipt() ([]byte, error) {
 	if f.Temporary {
 		return nil, nil
@@ -111,7 +114,7 @@ func (f *folder) Check(context.Context) (finished bool, err error) {
 			return false, Occupied(f.Out)
 		}
 	}
-	first := f.Out // the first directory that the job creates
+	first := f.Out // the outermost directory that the job must create
 	for !exists(filepath.Dir(first)) && filepath.Dir(first) != first {
 		first = filepath.Dir(first)
 	}
@@ -119,7 +122,7 @@ func (f *folder) Check(context.Context) (finished bool, err error) {
 	if err != nil {
 		return false, atomicdir.Unwritable(f.Out, err)
 	}
-	_ = trial.Remove() // or the next job does
+	_ = trial.Remove() // on failure, the next job removes it
 	return false, atomicdir.Check(first)
 }
 
@@ -146,11 +149,12 @@ func (f *folder) Status(context.Context) (Status, error) {
 		}
 	}
 	f.seen = seen
-	status.Receipt, err = f.receipt() // last, since a join removes the records after it has written this
+	status.Receipt, err = f.receipt() // read last, because a join writes the receipt before it removes the records
 	return status, err
 }
 
-// latest reads the record of a part, unless that is done and its file is the one that Status has seen.
+// loadPartRecord returns the progress record of part. It reuses the record cached by Status if the part is done and
+// its file is unchanged.
 func (f *folder) latest(part int) (record, error) {
 	file, _ := os.Stat(f.partFile(part)) // readRecord reports the error
 	if old := f.seen[part]; old.Done && os.SameFile(old.file, file) && old.file.ModTime().Equal(file.ModTime()) {
@@ -173,7 +177,7 @@ func (f *folder) Announce(context.Context) error {
 	return f.checkPlan()
 }
 
-// checkPlan fails unless the job's plan is the stored one.
+// checkPlan returns an error if the stored plan (the job's settings) is missing or incompatible with this job.
 func (f *folder) checkPlan() error {
 	plan, err := readRecord(filepath.Join(f.dir, planName))
 	if err != nil {
@@ -188,7 +192,7 @@ func (f *folder) checkPlan() error {
 }
 
 func (f *folder) Discard(context.Context) error {
-	if err := os.RemoveAll(filepath.Join(f.dir, planName)); err != nil { // so no more parts begin
+	if err := os.RemoveAll(filepath.Join(f.dir, planName)); err != nil { // prevent more parts from starting
 		return err
 	}
 	numbers, err := numbersIn(f.dir)
@@ -202,12 +206,13 @@ func (f *folder) Discard(context.Context) error {
 		if err := f.empty(i); err != nil {
 			return errors.Join(err, atomicdir.Unlock(f.partDir(i)))
 		}
-		_ = atomicdir.RemoveLocked(f.partDir(i)) // RemoveAll takes what is left
+		_ = atomicdir.RemoveLocked(f.partDir(i)) // RemoveAll below removes any leftovers
 	}
 	return os.RemoveAll(f.dir)
 }
 
-// lock locks a part. While another process has it, lock calls waiting until that fails.
+// lock acquires the lock on part's directory. While another process holds the lock, it calls wait between retries,
+// and gives up if wait returns an error.
 func (f *folder) lock(part int, waiting func(why error) error) error {
 	for {
 		err := os.MkdirAll(f.partDir(part), 0o777)
@@ -219,7 +224,7 @@ func (f *folder) lock(part int, waiting func(why error) error) error {
 			return nil
 		case errors.Is(err, atomicdir.ErrBusy):
 			err = waiting(err)
-		case errors.Is(err, fs.ErrNotExist) && exists(filepath.Dir(f.dir)): // the other process has removed it
+		case errors.Is(err, fs.ErrNotExist) && exists(filepath.Dir(f.dir)): // another process removed the directory
 			err = nil
 		}
 		if err != nil {
@@ -228,7 +233,8 @@ func (f *folder) lock(part int, waiting func(why error) error) error {
 	}
 }
 
-// empty removes the record and the segments of a part. The record goes first, in case of a kill.
+// clearPart removes the progress record and segments of part. The record is removed first, so that a crash cannot
+// leave it referring to missing segments.
 func (f *folder) empty(part int) error {
 	if err := os.RemoveAll(f.partFile(part)); err != nil {
 		return err
@@ -246,7 +252,7 @@ func (f *folder) removeSegments(part, first int) error {
 	return err
 }
 
-// numbersIn returns the names in dir that are numbers. dir may be missing.
+// listNumberedEntries returns the numeric entry names in dir as integers. It returns nil if dir does not exist.
 func numbersIn(dir string) (numbers []int, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

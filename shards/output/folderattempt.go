@@ -12,17 +12,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// folderAttempt writes its segments in place, and doesn't move them before the join.
+// folderAttempt implements Attempt on a file system. Segments stay in the directories where they were written until
+// all parts are joined.
 type folderAttempt struct {
 	*folder
 	ctx      context.Context
-	temp     *atomicdir.Dir    // is the hidden directory, if the job is temporary
-	done     bool              // whether the part's record says so
-	segments int               // how many are recorded
-	joined   [][]joinedSegment // by part
+	temp     *atomicdir.Dir    // the work directory of a temporary job; otherwise nil
+	done     bool              // whether the part is recorded as done
+	segments int               // the number of segments recorded so far
+	joined   [][]joinedSegment // the segments to join, indexed by part
 }
 
-// joinedSegment is the directory of a segment's table, and the one of Job.Tables that gets its shards.
+// joinInput is a segment to be joined into the output. dir contains its shards, and table names the destination in
+// Job.Tables.
 type joinedSegment struct{ dir, table string }
 
 func (f *folder) begin(ctx context.Context) (_ attempt, err error) {
@@ -59,7 +61,7 @@ func (a *folderAttempt) work(write func(Part) error) (err error) {
 			if err != nil && !a.done && !exists(a.Dir(0)) { // there is nothing to keep
 				_ = errors.Join(os.Remove(a.partFile(a.Part)), atomicdir.RemoveLocked(dir), os.Remove(a.dir))
 			}
-			_ = atomicdir.Unlock(dir) // so does the end of the process
+			_ = atomicdir.Unlock(dir) // on failure, the lock is released when the process exits
 		}()
 	}
 	if err != nil {
@@ -75,7 +77,8 @@ func (a *folderAttempt) work(write func(Part) error) (err error) {
 	return write(part)
 }
 
-// claim locks the part.
+// lockPart acquires the lock on this attempt's part. If another process holds the lock, lockPart waits, except in a
+// single-part job without Announced, where it returns an error.
 func (a *folderAttempt) claim() error {
 	if a.Announced {
 		if err := a.checkPlan(); err != nil {
@@ -91,7 +94,8 @@ func (a *folderAttempt) claim() error {
 	})
 }
 
-// resume returns what the part keeps of earlier attempts, and removes it if the part starts again.
+// resume returns the progress that earlier attempts recorded for this part. If the part must restart instead, resume
+// deletes that progress and returns an empty Part.
 func (a *folderAttempt) resume() (Part, error) {
 	r, err := readRecord(a.partFile(a.Part))
 	a.done = r.Done
@@ -102,7 +106,7 @@ func (a *folderAttempt) resume() (Part, error) {
 		return Part{}, err
 	}
 	part := Part{Name: a.partDir(a.Part), Done: r.Done, Note: r.text}
-	if r.Done && (a.Resume || a.Parts > 1) { // others may be joining it
+	if r.Done && (a.Resume || a.Parts > 1) { // other processes may be joining this part
 		return part, nil
 	}
 	if a.Repeatable || a.Resume && r.text != nil {
@@ -125,14 +129,15 @@ func (a *folderAttempt) resume() (Part, error) {
 	return Part{Name: part.Name}, a.Save(nil)
 }
 
-// admit fails if the part, whose record is r, or another part belongs to another job.
+// checkSameJob returns an error if the existing progress of this or another part was written by a different job. r is
+// this part's progress record.
 func (a *folderAttempt) admit(r record) error {
-	if a.Announced { // again, since a driver may have started over while this attempt waited
+	if a.Announced { // check again: the driver may have restarted the job while this attempt waited
 		if err := a.checkPlan(); err != nil {
 			return err
 		}
 	}
-	if finished, _, _ := a.finished(); finished && r.text == nil { // by the process that had the lock
+	if finished, _, _ := a.finished(); finished && r.text == nil { // the previous lock holder finished the output
 		return Occupied(a.Out)
 	}
 	replaces := a.Parts == 1 && r.Parts == 1 && !a.Resume
@@ -146,7 +151,7 @@ func (a *folderAttempt) admit(r record) error {
 	}
 	numbers, err := numbersIn(a.dir)
 	for _, i := range numbers {
-		other, _ := readRecord(a.partFile(i)) // parts checks all
+		other, _ := readRecord(a.partFile(i)) // completedParts reports unreadable records later
 		if i == a.Part || other.text == nil {
 			continue
 		}
@@ -217,11 +222,11 @@ func (a *folderAttempt) parts() ([]Part, error) {
 func (a *folderAttempt) Rewrite(part, segment int, write func(from, to string) error) error {
 	from, to := a.joined[part][segment].dir, filepath.Join(a.segmentDir(part, segment), fittedName)
 	err := write(from, to)
-	if err != nil && !exists(to) { // or else another attempt has written it
+	if err != nil && !exists(to) { // if to exists, another attempt has written it
 		return err
 	}
 	a.joined[part][segment].dir = to
-	_ = os.RemoveAll(from) // only to make room
+	_ = os.RemoveAll(from) // only to free disk space
 	return nil
 }
 
@@ -247,7 +252,7 @@ func (a *folderAttempt) join(receipt []byte) error {
 }
 
 func (a *folderAttempt) Clean() error {
-	_ = os.RemoveAll(a.dir) // if another attempt still adds files, it removes them
+	_ = os.RemoveAll(a.dir) // an attempt that is still adding files removes them itself
 	return nil
 }
 

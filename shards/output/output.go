@@ -84,7 +84,7 @@ type Status struct {
 	Parts   map[int]Part    // the parts that have a note, without their Segments
 }
 
-// Part is what a part has recorded.
+// Part describes the recorded progress of one part of a job.
 type Part struct {
 	Name     string // the path to remove in order to write the part again
 	Done     bool
@@ -113,18 +113,20 @@ type Attempt interface {
 	Clean() error
 }
 
-// attempt adds the methods that only Run calls.
+// attempt extends Attempt with the methods that only Job.Run calls.
 type attempt interface {
 	Attempt
-	// finished reports whether the output is complete, and returns its receipt.
+	// checkFinished reports whether the output is complete, and returns its receipt.
 	finished() (finished bool, receipt []byte, err error)
-	// work claims the part, keeps or removes what that has recorded, and calls write with the rest.
+	// writePart claims the part, resumes or discards its recorded progress, and calls write with the progress that
+	// remains.
 	work(write func(Part) error) error
-	// parts returns all parts, or nil if one isn't done.
+	// completedParts returns all parts, or nil if any part is not done.
 	parts() ([]Part, error)
-	// join makes the output of the segments that parts has found.
+	// join assembles the output from the segments found by completedParts.
 	join(receipt []byte) error
-	// close ends the attempt. With abort, a store removes the segments that no other attempt may need.
+	// close ends the attempt. If abort is set, an object store target also removes the segments that no other attempt
+	// can need.
 	close(err error, abort bool)
 }
 
@@ -173,7 +175,7 @@ func (j Job) Run(ctx context.Context, w Writer) (complete bool, err error) {
 			err = a.join(receipt)
 		}
 		if err == nil {
-			_, err = finished() // another job may have been faster
+			_, err = finished() // another job may have finished the output first
 		}
 		return true, err
 	}
@@ -195,7 +197,8 @@ func (o Occupied) Error() string {
 // Unwrap returns fs.ErrExist.
 func (Occupied) Unwrap() error { return fs.ErrExist }
 
-// optional drops the error of reading a file that doesn't exist.
+// ignoreNotExist passes through the result of reading a file, except that it returns nil, nil if the file does not
+// exist.
 func optional(content []byte, err error) ([]byte, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

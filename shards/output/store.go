@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// store is a Target in an object store. Package upload keeps its plan and its records.
+// store implements Target for an object store. It delegates to package upload, which stores the job's plan and
+// progress records.
 type store struct {
 	Job
 	watcher upload.Watcher
@@ -23,7 +24,8 @@ type store struct {
 
 func (s *store) Name() string { return s.Out }
 
-// receipt reads the receipt of an output that is known to be finished.
+// readReceipt reads the receipt file, which identifies the job that wrote a finished output. It returns an Occupied
+// error if there is no receipt.
 func (s *store) receipt(ctx context.Context) ([]byte, error) {
 	text, err := upload.ReadFile(ctx, s.Out, s.Receipt)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -51,11 +53,11 @@ func (s *store) Status(ctx context.Context) (Status, error) {
 			status.Parts[i] = s.partOf(p)
 		}
 	}
-	first := "" // the table whose index.json decides
+	first := "" // the table whose manifest marks the output as finished
 	if len(s.Tables) > 0 {
 		first = slices.Min(s.Tables)
 	}
-	// This comes last, since a join removes the records after it has written the index.
+	// Read the manifest last, because a join writes it before removing the records.
 	index, err := optional(upload.ReadFile(ctx, s.Out, path.Join(first, "index.json")))
 	if index != nil {
 		status.Receipt, err = s.receipt(ctx)
@@ -77,7 +79,7 @@ func (s *store) Discard(ctx context.Context) error { return upload.Discard(ctx, 
 
 func (s *store) begin(ctx context.Context) (attempt, error) {
 	a, err := upload.Begin(ctx, s.Out, s.Config)
-	if errors.Is(err, fs.ErrExist) && !s.Temporary { // if the job has other parts, say so as for a folder
+	if errors.Is(err, fs.ErrExist) && !s.Temporary { // prefer Agree's error for a plan mismatch, as a directory target does
 		if plan, _, _ := s.watcher.Status(ctx); plan != nil {
 			err = cmp.Or(s.Agree(plan), err)
 		}
@@ -88,7 +90,8 @@ func (s *store) begin(ctx context.Context) (attempt, error) {
 	return &storeAttempt{store: s, ctx: ctx, upload: a}, nil
 }
 
-// storeAttempt has only a few segments on the local disk at a time.
+// storeAttempt implements Attempt for an object store. It uploads each segment when it is added, so only a few
+// segments are on the local disk at a time.
 type storeAttempt struct {
 	*store
 	ctx    context.Context
@@ -123,7 +126,7 @@ func (a *storeAttempt) Dir(segment int) string {
 }
 
 func (a *storeAttempt) Add(segment int, table string, note json.RawMessage) error {
-	moved := a.Dir(segment) + "." + TableName // the upload removes it, so that no directory stays for each segment
+	moved := a.Dir(segment) + "." + TableName // the upload removes this directory, so nothing accumulates per segment
 	if err := os.Rename(filepath.Join(a.Dir(segment), TableName), moved); err != nil {
 		return err
 	}
@@ -171,7 +174,7 @@ func (a *storeAttempt) Clean() error {
 
 func (a *storeAttempt) close(_ error, abort bool) {
 	if abort {
-		_ = a.upload.Abort() // the next attempt takes what is left
+		_ = a.upload.Abort() // the next attempt handles any leftovers
 		return
 	}
 	_ = a.upload.Close() // as above

@@ -63,7 +63,7 @@ func (a *Attempt) Done(note json.RawMessage) error {
 	return a.err
 }
 
-// wait waits for the running Add, and returns the first error of any.
+// wait waits for the background upload started by Add, if any, and returns the attempt's first error.
 func (a *Attempt) wait() error {
 	if a.adding != nil {
 		a.err = <-a.adding
@@ -72,7 +72,8 @@ func (a *Attempt) wait() error {
 	return a.err
 }
 
-// readTable describes the shard of a local table, and returns its file.
+// readTable reads the single-shard table in dir, and returns the shard's metadata and local file path. table is the
+// name of the destination table.
 func readTable(table, dir string) (shard *storedShard, file string, err error) {
 	index, err := manifest.Read(dir)
 	if err != nil {
@@ -95,7 +96,8 @@ func readTable(table, dir string) (shard *storedShard, file string, err error) {
 
 func (s *storedShard) path() string { return path.Join(s.Table, s.Name) }
 
-// next returns the record of the next step. shard is nil for the end.
+// newRecord builds the log record that appends shard to the part, and assigns the shard its object name. If shard is
+// nil, the record marks the part as done.
 func (a *Attempt) next(shard *storedShard, note json.RawMessage) (r record, err error) {
 	r = record{Token: a.token, Step: len(a.steps), Plan: a.plan(), Shard: shard}
 	switch {
@@ -127,8 +129,9 @@ func (a *Attempt) overtaken() error {
 		"if the output is still incomplete after the other processes finish, retry the write", a.out, a.cfg.Part, ErrOvertaken)
 }
 
-// record makes r the next step of the part, or adopts an equal step of another attempt. file has its
-// shard. Each time that another attempt wins the next record, it compares r with the longer log.
+// appendRecord uploads r's shard, if any, from the local file and appends r to the part's log. If another attempt has
+// already logged an equivalent record, that record is adopted instead. Whenever another attempt appends first,
+// appendRecord checks r against the updated log and retries.
 func (a *Attempt) record(r record, file string) error {
 	uploaded := false
 	for {
@@ -176,17 +179,16 @@ func (a *Attempt) record(r record, file string) error {
 	}
 }
 
-// compareWithLog decides what becomes of r, given the records that were read so far. If the log has an
-// equal step at r's index, the attempt adopts that, and accepted is true. If r may be appended, as a
-// new step or to replace one from before Begin, it returns false. Otherwise another attempt has
-// overtaken this one.
+// compareWithLog checks r against the log records read so far. If the log already has an equivalent record at r.Step,
+// the attempt adopts it and adopted is true. If r may be appended, either as a new step or to replace a step recorded
+// before Begin, adopted is false. Otherwise the error wraps ErrOvertaken.
 func (a *Attempt) compareWithLog(r record) (accepted bool, err error) {
 	steps := a.log.steps
 	switch {
 	case a.cfg.Temporary:
 		return false, nil
 	case len(steps) < r.Step || r.Step > 0 && steps[r.Step-1].number != a.steps[r.Step-1].number:
-		// A new start has replaced this attempt's last step. Going on would mix the rows of both.
+		// Another attempt restarted the part and replaced this attempt's last step. Continuing would mix their rows.
 		return false, a.overtaken()
 	case len(steps) == r.Step:
 		return false, nil
@@ -203,7 +205,8 @@ func (a *Attempt) compareWithLog(r record) (accepted bool, err error) {
 	return false, nil
 }
 
-// checkRegistered fails if another attempt has cleaned the output, or someone has removed it.
+// checkRegistered returns an error if this attempt's registration object no longer exists, which means that another
+// attempt has cleaned up or the output was deleted.
 func (a *Attempt) checkRegistered() error {
 	_, err := a.out.get(a.ctx, attemptName(a.token))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -212,14 +215,14 @@ func (a *Attempt) checkRegistered() error {
 	return err
 }
 
-// upload stores a local file as a shard.
+// upload copies the local file to the object store as the shard s.
 func (a *Attempt) upload(s *storedShard, file string) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	a.ownShards[s.path()] = true // also after an error, which may be a lost answer
+	a.ownShards[s.path()] = true // the object may be created even if the request returns an error
 	err = source.Create(a.ctx, a.out.url(s.path()), io.NewSectionReader(f, 0, s.Bytes))
 	if errors.Is(err, fs.ErrExist) {
 		delete(a.ownShards, s.path())
@@ -229,7 +232,8 @@ func (a *Attempt) upload(s *storedShard, file string) error {
 	return err
 }
 
-// discard removes a shard of this attempt that no record names. If that fails, Clean does.
+// removeUnusedShard deletes a shard that this attempt uploaded but did not record in the log. Errors are ignored,
+// because Clean removes any leftovers.
 func (a *Attempt) discard(name string) {
 	if a.out.remove(a.ctx, name) == nil {
 		delete(a.ownShards, name)
@@ -266,7 +270,8 @@ func (a *Attempt) Rewrite(s *Shard, write func(from, to string) error) error {
 	return nil
 }
 
-// download makes a local table of a shard.
+// download copies the shard s into dir, verifies its checksum, and writes a manifest so that dir can be opened as a
+// table.
 func (a *Attempt) download(s *storedShard, dir string) error {
 	remote, err := source.Beside(a.ctx, source.File{Name: a.out.url(s.path())}, s.Name)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // Clean removes the records of all attempts, and their shards that no index.json lists. It does
 // nothing unless Join or Finished has found the output finished.
 func (a *Attempt) Clean() error {
-	_ = a.wait() // its shard is removed in any case
+	_ = a.wait() // the shard of a failed Add is removed anyway
 	if !a.finished {
 		return nil
 	}
@@ -27,7 +27,8 @@ func (a *Attempt) Clean() error {
 	return nil
 }
 
-// clean removes each object before the one that proves it to be ours, in case of a kill.
+// clean removes unused shards and the upload's bookkeeping objects. The markers that identify the upload's objects
+// are removed last, so that another attempt can finish cleaning up after a crash.
 func (a *Attempt) clean(ctx context.Context) error {
 	found, err := a.out.list(ctx, "")
 	if err != nil {
@@ -48,7 +49,8 @@ func (a *Attempt) clean(ctx context.Context) error {
 	return nil
 }
 
-// removeProofs removes the tokens, and then the commits.
+// removeMarkers removes the objects that identify which files belong to the upload: first the attempt registrations,
+// then the commits.
 func (o output) removeProofs(ctx context.Context, found *contents) error {
 	var attempts, commits []string
 	for token := range found.attempts {
@@ -63,7 +65,7 @@ func (o output) removeProofs(ctx context.Context, found *contents) error {
 	return o.remove(ctx, commits...)
 }
 
-// removeFiles removes the hidden files that commits have written, except those with a name in keep.
+// removeCommitFiles removes the files written by commits, except for manifests and the files named in keep.
 func (o output) removeFiles(ctx context.Context, commits []*commit, keep map[string][]byte) error {
 	for _, c := range commits {
 		for name := range c.Files {
@@ -115,8 +117,8 @@ func (o output) discard(ctx context.Context, found *contents) error {
 	return o.removeProofs(ctx, found)
 }
 
-// removeRecords removes the records of each part from the last to the first, so that a kill leaves
-// no gap. Then it removes the plan.
+// removeRecords removes the log records of every part, and then the plan. Each log is removed from newest to oldest,
+// so that a crash leaves no gap in it.
 func (o output) removeRecords(ctx context.Context, found *contents) error {
 	parts := slices.Collect(maps.Keys(found.records))
 	err := parallel.For(ctx, len(parts), parallel.Requests, func(ctx context.Context, i int) error {
@@ -137,7 +139,7 @@ func (o output) removeRecords(ctx context.Context, found *contents) error {
 	return o.remove(ctx, planName)
 }
 
-// unlisted returns those of some shards that the index.json beside them doesn't list.
+// findUnlistedShards returns the names in shards that are not listed in their directory's manifest.
 func (o output) unlisted(ctx context.Context, shards []string) (names []string, err error) {
 	byDir := map[string][]string{}
 	for _, name := range shards {
@@ -146,7 +148,7 @@ func (o output) unlisted(ctx context.Context, shards []string) (names []string, 
 	for dir, shards := range byDir {
 		name := path.Join(dir, manifest.Name)
 		text, err := o.get(ctx, name)
-		if errors.Is(err, fs.ErrNotExist) { // an attempt with other tables wrote them
+		if errors.Is(err, fs.ErrNotExist) { // the shards were written by an attempt with different tables
 			names = append(names, shards...)
 			continue
 		}
@@ -162,15 +164,16 @@ func (o output) unlisted(ctx context.Context, shards []string) (names []string, 
 	return names, nil
 }
 
-// withdraw is the end of Close and Abort. It removes the objects of this attempt that no later attempt
-// can resume from. The token stays for as long as a shard with it may exist.
+// cleanUpOnClose removes the objects of this attempt that a later attempt cannot resume from. If abort is set and
+// there are no other attempts, it also removes resumable progress. The attempt stays registered as long as any of its
+// shards may exist.
 func (a *Attempt) withdraw(ctx context.Context, abort bool) error {
 	switch {
 	case !a.registered:
 		return nil
 	case a.finished:
 		return a.clean(ctx)
-	case a.committing: // its index.json may still arrive
+	case a.committing: // the request that creates the manifest may still take effect
 		return nil
 	case a.cfg.Temporary:
 		if err := a.out.remove(ctx, slices.Collect(maps.Keys(a.ownShards))...); err != nil || a.cancelled {
@@ -201,7 +204,8 @@ func (a *Attempt) withdraw(ctx context.Context, abort bool) error {
 	return a.out.remove(ctx, planName)
 }
 
-// removeEmptyOutput removes the records of an output without shards, so that it can be written again.
+// removeEmptyOutput removes the plan and log records of an upload that produced no shards, so that the output can be
+// written again.
 func (a *Attempt) removeEmptyOutput() error {
 	if a.cfg.Temporary {
 		return nil

@@ -21,7 +21,7 @@ package upload
 // shard object. An unfinished output has these objects below its prefix:
 //
 //	part-00003-000001-TOKEN.arrow     an attempt's shard 1 of part 3
-//	.upload/attempt-TOKEN             proof that the shards with this token are ours
+//	.upload/attempt-TOKEN             registers the token, marking its shards as part of the upload
 //	.upload/plan.json                 the number of parts, and Config.Plan
 //	.upload/record-00003-000001.json  record 1 of part 3
 //	.upload/commit-TOKEN.json         the files that an attempt will write to finish the output

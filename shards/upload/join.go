@@ -19,9 +19,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// commit has all files that a Join is about to write, by name. It is stored before them, so that
-// another attempt can write the rest after a kill, and can tell these files from a stranger's. First
-// names the index.json that decides which commit wins.
+// commit is a write-ahead record of the files that Join is about to write. It lets another attempt finish writing
+// them after a crash, and distinguish them from unrelated objects. Files maps each name to its content. First names
+// the manifest that is written first; the commit that creates it wins.
 type commit struct {
 	Token string            `json:"token"`
 	Plan  json.RawMessage   `json:"plan,omitempty"`
@@ -29,7 +29,8 @@ type commit struct {
 	Files map[string][]byte `json:"files"`
 }
 
-// firstIndex returns the name of the object that decides whether the output is finished.
+// firstManifest returns the manifest path of the table whose name sorts first. The output is finished once this
+// object exists.
 func (a *Attempt) firstIndex() string { return path.Join(slices.Min(a.cfg.Tables), manifest.Name) }
 
 func isIndex(name string) bool { return path.Base(name) == manifest.Name }
@@ -47,7 +48,7 @@ func (o output) readCommits(ctx context.Context, found *contents) ([]*commit, er
 	return commits, err
 }
 
-// commits returns all stored commits.
+// loadCommits lists and reads all commit objects stored under the output prefix.
 func (o output) commits(ctx context.Context) ([]*commit, error) {
 	found, err := o.list(ctx, manifest.UploadDir+"commit-")
 	if err != nil {
@@ -141,7 +142,8 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	return c, nil
 }
 
-// commit stores c, and writes its files up to the first index.json.
+// commit stores c, writes its files other than manifests, and then creates the manifest c.First, which finishes the
+// output. checkFinished writes any remaining manifests.
 func (a *Attempt) commit(c *commit, shards []*storedShard) error {
 	if err := a.out.createJSON(a.ctx, commitName(a.token), c); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -164,7 +166,7 @@ func (a *Attempt) commit(c *commit, shards []*storedShard) error {
 	return a.out.create(a.ctx, c.First, c.Files[c.First])
 }
 
-// names returns the names of the files, each index.json after all others.
+// names returns the names of the commit's files in write order, with the manifests last.
 func (c *commit) names() []string {
 	var others, indexes []string
 	for _, name := range slices.Sorted(maps.Keys(c.Files)) {
@@ -177,8 +179,9 @@ func (c *commit) names() []string {
 	return append(others, indexes...)
 }
 
-// checkCommit fails unless c can be written. It runs after c was stored, so of two
-// commits that exclude each other, at least one sees the other.
+// checkCommit returns an error if c conflicts with existing objects or another commit, or if any of shards is
+// missing. It must run after c is stored, so that when two attempts commit concurrently, at least one detects the
+// conflict.
 func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents) error {
 	if !found.attempts[a.token] {
 		return a.overtaken()
@@ -221,8 +224,8 @@ func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents)
 	return nil
 }
 
-// putFile creates a file of a commit. If another commit has written the name, its file stays,
-// unless replace is set.
+// putFile creates the object name with the given content. If another commit has already written different content
+// there, the object is overwritten only if replace is set. An unrelated object with that name is an error.
 func (a *Attempt) putFile(name string, content []byte, replace bool) error {
 	err := a.out.create(a.ctx, name, content)
 	if !errors.Is(err, fs.ErrExist) {
@@ -254,7 +257,7 @@ func (a *Attempt) putFile(name string, content []byte, replace bool) error {
 	return err
 }
 
-// wrote reports whether one of the commits has a file with this content.
+// anyCommitContains reports whether any of commits includes a file with the given name and content.
 func wrote(commits []*commit, name string, content []byte) bool {
 	return len(content) > 0 && slices.ContainsFunc(commits, func(c *commit) bool { return bytes.Equal(c.Files[name], content) })
 }
@@ -266,7 +269,7 @@ func wrote(commits []*commit, name string, content []byte) bool {
 // If there is an index.json that no attempt wrote, the error wraps fs.ErrExist. If this attempt has completed the
 // only part, but the output contains different rows, the error wraps [ErrOvertaken].
 func (a *Attempt) Finished() (bool, error) {
-	_ = a.wait() // its error may be due to the end
+	_ = a.wait() // Add may have failed only because the output is finished
 	if err := a.checkFinished(); err != nil || !a.finished {
 		return false, err
 	}
@@ -279,13 +282,13 @@ func (a *Attempt) Finished() (bool, error) {
 	return err == nil, err
 }
 
-// checkRows fails if the finished output has other shards than this attempt has recorded. That can
-// happen only with a single part, which another attempt may start again even after it is done.
+// checkSameShards returns an error if the shards in the finished output differ from those that this attempt recorded.
+// That can happen only in a single-part upload, where another attempt may restart the part even after it is done.
 func (a *Attempt) checkRows() error {
 	if a.cfg.Parts > 1 || !isDone(a.steps) || a.winner != nil && a.winner.Token == a.token {
 		return nil
 	}
-	shards := a.joined // they may be rewritten
+	shards := a.joined // these reflect any calls to Rewrite
 	if shards == nil {
 		for _, s := range partOf(a.steps).Shards {
 			shards = append(shards, s.stored)
@@ -294,7 +297,7 @@ func (a *Attempt) checkRows() error {
 	for _, table := range a.cfg.Tables {
 		name := path.Join(table, manifest.Name)
 		text, err := a.out.get(a.ctx, name)
-		if errors.Is(err, fs.ErrNotExist) { // the other attempt has other tables
+		if errors.Is(err, fs.ErrNotExist) { // the winning attempt wrote different tables
 			return a.overtaken()
 		}
 		if err != nil {
@@ -317,8 +320,8 @@ func (a *Attempt) checkRows() error {
 	return nil
 }
 
-// checkFinished looks for the index.json that finishes the output. If there is one, it writes the files
-// that the winning commit still lacks, and sets a.finished and a.winner.
+// checkFinished checks whether any attempt has finished the output by creating its first manifest. If so, it writes
+// the remaining files of the winning commit, and sets a.finished and a.winner.
 func (a *Attempt) checkFinished() error {
 	if a.finished {
 		return nil
@@ -341,7 +344,7 @@ func (a *Attempt) checkFinished() error {
 			winner = c
 		}
 	}
-	if winner == nil { // Clean removes it only after all its files are written
+	if winner == nil { // Clean removes a commit only after all its files are written
 		err = a.checkUploaded(first, text)
 	} else {
 		err = a.complete(winner, commits)
@@ -353,7 +356,8 @@ func (a *Attempt) checkFinished() error {
 	return nil
 }
 
-// checkUploaded fails unless an index.json belongs to a finished upload.
+// checkUploadedManifest returns an error unless text, the content of the object name, is the manifest of a finished
+// upload.
 func (a *Attempt) checkUploaded(name string, text []byte) error {
 	index, err := manifest.Parse(name, text)
 	if err != nil || len(index.Shards) == 0 || manifest.TokenOf(index.Shards[0].Name) == "" {
@@ -366,13 +370,15 @@ func (a *Attempt) checkUploaded(name string, text []byte) error {
 	return err
 }
 
-// complete writes the files of the winner, and removes those that only other commits have.
+// completeCommit writes the remaining files of the winning commit, and removes files that belong only to the losing
+// commits.
 func (a *Attempt) complete(winner *commit, commits []*commit) error {
 	if err := a.out.removeFiles(a.ctx, commits, winner.Files); err != nil {
 		return err
 	}
 	for _, name := range winner.names() {
-		written := name == winner.First || !isIndex(name) && len(commits) == 1 // before the first index.json
+		// A lone commit wrote its other files before the first manifest.
+		written := name == winner.First || !isIndex(name) && len(commits) == 1
 		if written {
 			continue
 		}

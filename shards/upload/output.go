@@ -21,7 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/target"
 )
 
-// planName and the functions below name the hidden objects that doc.go lists.
+// planName is the name of the object that stores the upload's plan. See doc.go for all bookkeeping objects.
 const planName = manifest.UploadDir + "plan.json"
 
 func attemptName(token string) string { return manifest.UploadDir + "attempt-" + token }
@@ -35,7 +35,7 @@ func recordName(part, number int) string {
 var hiddenName = lazy.Regexp(`^` + regexp.QuoteMeta(manifest.UploadDir) +
 	`(?:plan\.json|attempt-(` + manifest.Token + `)|commit-(` + manifest.Token + `)\.json|record-(\d{5})-(\d{6,9})\.json)$`)
 
-// existsError is an error that wraps fs.ErrExist, with other words.
+// existsError is an error with a custom message that wraps fs.ErrExist.
 type existsError string
 
 func (e existsError) Error() string { return string(e) }
@@ -46,7 +46,8 @@ const (
 	errUnfinished = existsError("destination has an unfinished write")
 )
 
-// output is the URL of a prefix, without a slash at the end. Its methods take names below it.
+// output is the URL of an upload's destination prefix, without a trailing slash. Its methods take object names
+// relative to that prefix.
 type output string
 
 func parseOutput(url string) (output, error) {
@@ -56,12 +57,12 @@ func parseOutput(url string) (output, error) {
 
 func (o output) url(name string) string { return string(o) + "/" + name }
 
-// errTaken returns the error for an output that another write has finished.
+// alreadyExistsError returns the error for an output that was already finished by another write.
 func (o output) errTaken() error {
 	return fmt.Errorf("cannot write to %s: %w; choose a different prefix", o, errExists)
 }
 
-// errForeign returns the error for an object that is in the way.
+// unrelatedObjectError returns the error for an object under the output prefix that does not belong to the upload.
 func (o output) errForeign(name string) error {
 	return fmt.Errorf("found unrelated object %s: %w; choose a different prefix, or move the object elsewhere", o.url(name), errExists)
 }
@@ -108,20 +109,20 @@ func (o output) remove(ctx context.Context, names ...string) error {
 	})
 }
 
-// registerToken creates the object that proves a token to be ours. That also shows whether the prefix
-// can be written.
+// registerToken creates the marker object for an attempt's token, which identifies shards named with that token as
+// part of the upload. It also serves as a test of write access.
 func (o output) registerToken(ctx context.Context, token string) error {
 	return target.Probe(ctx, o.url(attemptName(token)))
 }
 
-// contents is a listing of an output.
+// listing contains the objects under an output prefix, classified by their role in the upload.
 type contents struct {
-	files          map[string]source.File // by name
-	attempts       map[string]bool        // by token
-	commits        []string               // their tokens
-	records        map[int]int            // by part, the number of its last record plus 1
-	planAndRecords []string               // the names of the plan and the records
-	others         []string               // the names of all that isn't listed above
+	files          map[string]source.File // all objects, by relative name
+	attempts       map[string]bool        // the tokens of the registered attempts
+	commits        []string               // the tokens of the attempts that stored a commit
+	records        map[int]int            // the length of each part's log (highest record number + 1)
+	planAndRecords []string               // the object names of the plan and the log records
+	others         []string               // the names of all remaining objects, such as shards
 }
 
 // list lists the objects whose names begin with prefix.
@@ -133,7 +134,7 @@ func (o output) list(ctx context.Context, prefix string) (*contents, error) {
 	c := &contents{files: map[string]source.File{}, attempts: map[string]bool{}, records: map[int]int{}}
 	for _, f := range files {
 		name := strings.TrimPrefix(f.Name, o.url(""))
-		if f.Size == 0 && strings.HasSuffix(f.Name, "/") { // consoles make these for folders
+		if f.Size == 0 && strings.HasSuffix(f.Name, "/") { // skip the folder markers that cloud consoles create
 			continue
 		}
 		c.files[name] = f
@@ -161,18 +162,19 @@ func (c *contents) has(name string) bool {
 	return ok
 }
 
-// isShard reports whether an object is a shard of a registered attempt.
+// isShard reports whether name is a shard uploaded by a registered attempt.
 func (c *contents) isShard(name string) bool { return c.attempts[manifest.TokenOf(path.Base(name))] }
 
-// inspect returns the contents of the output, unless that is finished. It fails if there are
-// objects that no attempt has made.
+// inspect lists the objects under the output prefix, and returns an error if any of them does not belong to the
+// upload. If the output is already finished, it sets a.finished and returns nil.
 func (a *Attempt) inspect() (*contents, error) {
 	found, unknown, err := a.listUnknown()
 	if err != nil {
 		return nil, err
 	}
 	if unknown != nil {
-		// A listing isn't atomic: it may have a new shard, and not the token that came before it.
+		// Listing is not atomic: it may include a new shard but miss the token that was registered before it. So
+		// report only objects that are unknown in two consecutive listings.
 		before := map[string]bool{}
 		for _, name := range unknown {
 			before[name] = true
@@ -194,8 +196,8 @@ func (a *Attempt) inspect() (*contents, error) {
 	return found, a.out.checkName(a.ctx)
 }
 
-// listUnknown lists the output, and returns the names of objects that belong to no unfinished attempt.
-// It doesn't look for them beside the first index.json.
+// listUnknown returns a listing of the output, and the names of the objects that no attempt accounts for. If the
+// manifest that finishes the output already exists, unknown is nil.
 func (a *Attempt) listUnknown() (found *contents, unknown []string, err error) {
 	found, err = a.out.list(a.ctx, "")
 	if err != nil {
@@ -217,9 +219,10 @@ func (a *Attempt) listUnknown() (found *contents, unknown []string, err error) {
 	return found, unknown, nil
 }
 
-// checkName fails if an object has the name of the prefix. Readers would open that.
+// checkNotObject returns an error if an object has the same name as the output prefix, because readers would open
+// that object instead of the dataset.
 func (o output) checkName(ctx context.Context) error {
-	if strings.Count(string(o), "/") == 2 { // it is a bucket
+	if strings.Count(string(o), "/") == 2 { // the output is a whole bucket
 		return nil
 	}
 	_, err := source.Beside(ctx, source.File{Name: string(o)}, path.Base(string(o)))
@@ -227,7 +230,7 @@ func (o output) checkName(ctx context.Context) error {
 		return fmt.Errorf("cannot write to %s, which is an object rather than a prefix: %w; choose a different prefix",
 			o, errExists)
 	}
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // as under a policy for the prefix
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // a policy may allow access only below the prefix
 		return nil
 	}
 	return err

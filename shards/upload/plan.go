@@ -8,10 +8,10 @@ import (
 	"io/fs"
 )
 
-// version is the format version of the hidden objects.
+// version is the format version of an upload's bookkeeping objects.
 const version = 1
 
-// plan is what the attempts at all parts have in common.
+// plan contains the settings that all attempts of an upload must agree on.
 type plan struct {
 	Version int             `json:"version"`
 	Parts   int             `json:"parts"`
@@ -20,10 +20,11 @@ type plan struct {
 
 func (a *Attempt) plan() plan { return plan{version, a.cfg.Parts, a.cfg.Plan} }
 
-// planTries limits how often storePlan finds the name of the plan taken, and then no plan.
+// maxPlanTries limits how often storePlan tries when the store reports that the plan exists, but then cannot find it.
 const planTries = 20
 
-// storePlan stores the plan, or checks the one that another attempt has stored.
+// storePlan stores this attempt's plan. If another attempt has already stored a plan, it checks that the two are
+// compatible.
 func (a *Attempt) storePlan() error {
 	for range planTries {
 		err := a.out.createJSON(a.ctx, planName, a.plan())
@@ -33,10 +34,10 @@ func (a *Attempt) storePlan() error {
 		var stored plan
 		err = a.out.getJSON(a.ctx, planName, &stored)
 		switch {
-		case errors.Is(err, fs.ErrNotExist): // its attempt has withdrawn
+		case errors.Is(err, fs.ErrNotExist): // the plan was just removed; try again
 		case err != nil:
 			return err
-		case a.cfg.Parts == 1 && !a.cfg.Announced: // a single part may start again with another plan, which its records have
+		case a.cfg.Parts == 1 && !a.cfg.Announced: // a single part may restart with a different plan, which is stored in its records
 			return a.checkParts(&stored)
 		default:
 			return a.agree(&stored)
@@ -46,7 +47,8 @@ func (a *Attempt) storePlan() error {
 		"check whether a proxy is serving stale responses", a.out.url(planName))
 }
 
-// checkPlan checks the stored plan without writing one.
+// checkPlan checks that the stored plan is compatible with this attempt, without writing anything. A missing plan is
+// an error only if Config.Announced is set.
 func (a *Attempt) checkPlan(found *contents) error {
 	var stored plan
 	err := fs.ErrNotExist
@@ -93,7 +95,8 @@ func (a *Attempt) agree(stored *plan) error {
 	return nil
 }
 
-// normalize returns JSON as it is after it was stored and read, so that bytes can be compared.
+// normalizeJSON re-encodes text as json.Marshal would store it, so that it can be compared byte for byte with a
+// stored copy.
 func normalize(text json.RawMessage) (json.RawMessage, error) {
 	if len(text) == 0 {
 		return nil, nil

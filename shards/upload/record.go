@@ -31,34 +31,35 @@ type Shard struct {
 	stored *storedShard
 }
 
-// storedShard describes a shard, for index.json and the file of lengths.
+// storedShard contains the metadata of an uploaded shard that is needed to write the manifest and the sequence length
+// file.
 type storedShard struct {
 	Table string `json:"table,omitempty"`
 	manifest.Shard
-	Version int                         `json:"version,omitempty"` // of its index.json, unless that is 1
+	Version int                         `json:"version,omitempty"` // the manifest version; 0 means version 1
 	Schema  []batch.Field               `json:"schema"`
 	Lengths map[string]histogram.Counts `json:"lengths,omitempty"`
 }
 
-// record is an entry of a part's log: a shard, or the end of the part.
+// record is an entry in a part's append-only log. It either adds a shard or marks the part as done.
 type record struct {
 	Token string `json:"token"`
-	// After is the Token of the previous record. A mismatch shows that the prefix was removed and
-	// written again, while an attempt from before still added a record.
+	// After is the Token of the previous record. A mismatch means that a stale attempt appended a record after the
+	// output was deleted and restarted.
 	After string `json:"after,omitempty"`
-	// Step is the record's index among the steps of the part. It equals the number in its name until an
-	// attempt starts the part again. Then it is lower, and the record replaces the steps from there on.
+	// Step is the record's position in the part. It equals number unless an attempt has restarted the part. In that
+	// case it is lower, and the record supersedes all earlier records from that step onward.
 	Step  int             `json:"step"`
 	Plan  plan            `json:"plan"`
-	Shard *storedShard    `json:"shard,omitempty"` // nil at the end
-	Rows  int             `json:"rows"`            // of the part so far
+	Shard *storedShard    `json:"shard,omitempty"` // nil if the record marks the part as done
+	Rows  int             `json:"rows"`            // the part's cumulative row count
 	Note  json.RawMessage `json:"note,omitempty"`
 
-	number int // the number in its name
+	number int // the sequence number in the record's object name
 }
 
-// same reports whether two records have the same shard, or both end the part. Notes don't count. For a
-// single part the plans must be equal too, since a new start may replace the plan.
+// isEquivalent reports whether r and other add identical shards, or both mark the part as done. Their Note fields are
+// ignored. In a single-part upload, the plans must also be equal, because a restart may change the plan.
 func (r record) same(other record) bool {
 	if r.Plan.Parts == 1 && !bytes.Equal(r.Plan.Plan, other.Plan.Plan) {
 		return false
@@ -74,7 +75,7 @@ func sameBytes(s, t manifest.Shard) bool {
 	return s.Rows == t.Rows && s.Bytes == t.Bytes && s.CRC32C == t.CRC32C
 }
 
-// progress returns the part up to this record, without its Shards.
+// progress returns the state of the part as of r. The Shards field is not set.
 func (r record) progress() Part {
 	return Part{Rows: r.Rows, Done: r.Token != "" && r.Shard == nil, Note: r.Note}
 }
@@ -91,14 +92,14 @@ func partOf(steps []record) (p Part) {
 	return p
 }
 
-// log is the state of a part after its first count records.
+// partLog is the state of one part of an upload, built by replaying its log records.
 type log struct {
-	count int      // how many records were applied
+	count int      // the number of records applied
 	last  string   // the Token of the last record
-	steps []record // the records that are in effect: no later one has replaced them
+	steps []record // the records that have not been superseded by a restart
 }
 
-// apply adds the next record.
+// apply validates r and appends it to the log, discarding any steps that it supersedes.
 func (l *log) apply(r record) error {
 	switch {
 	case r.After != l.last || r.Step < 0 || r.Step > len(l.steps) || isDone(l.steps[:r.Step]):
@@ -113,13 +114,13 @@ func (l *log) apply(r record) error {
 	return nil
 }
 
-// readLog reads the first count records of a part.
+// readLog reads and replays the first count log records of part.
 func (o output) readLog(ctx context.Context, part, count int) (log, error) {
 	logs, err := o.readLogs(ctx, map[int]int{part: count})
 	return logs[part], err
 }
 
-// readLogs reads the records of parts. counts says how many each has.
+// readLogs reads and replays the logs of several parts. counts maps each part to the number of records to read.
 func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]log, error) {
 	type recordID struct{ part, number int }
 	var ids []recordID
@@ -178,7 +179,7 @@ func (a *Attempt) Parts() ([]Part, error) {
 	}
 	for i := range parts {
 		steps := logs[i].steps
-		if !isDone(steps) { // Clean has removed the record that said so
+		if !isDone(steps) { // Clean has removed the part's final record
 			return nil, nil
 		}
 		if err := a.agree(&steps[0].Plan); err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// sessionKey is the key of a context of source.With. Only this package uses its settings, and not
-// the tables that the caller reads with the same context.
+// sessionKey is the context key for the upload session, whose value is a context created by source.With. Storing it
+// under a private key keeps its settings from affecting tables that the caller reads with the same context.
 type sessionKey struct{}
 
 // WithSession returns a context in which calls to this package share what they know about reachable buckets. Once a
@@ -33,7 +33,8 @@ func AssumeReachable(ctx context.Context, url string) { source.AssumeReachable(c
 
 func hasSession(ctx context.Context) bool { return ctx.Value(sessionKey{}) != nil }
 
-// connect returns the context for package source. It has the session of ctx, or a new one.
+// sourceContext returns a context for calls to package source. It applies the settings of the session in ctx, or of a
+// new session if ctx has none.
 func connect(ctx context.Context) context.Context {
 	session := WithSession(ctx, nil).Value(sessionKey{}).(context.Context)
 	return source.WithSettingsOf(ctx, session)

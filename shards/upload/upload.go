@@ -57,33 +57,33 @@ type Attempt struct {
 	token string
 	temp  *atomicdir.Dir
 
-	log            log      // of the part, as far as it was read
-	recordsAtBegin int      // how many records the log had at Begin
-	steps          []record // those that this attempt has recorded or adopted
-	start          Part     // see Attempt.Part
-	otherRecord    string   // the name of a record of another part, or "": see OtherNote
+	log            log      // the part's log, as read so far
+	recordsAtBegin int      // the length of the log at the time of Begin
+	steps          []record // the records that this attempt has written or adopted
+	start          Part     // the part's progress at the time of Begin
+	otherRecord    string   // the object name of another part's record, or ""; see OtherNote
 
-	adding    chan error      // gets the result of the running Add, or is nil
-	err       error           // of an earlier Add or Done
-	ownShards map[string]bool // the names of this attempt's shards, which may exist
+	adding    chan error      // receives the result of the background upload; nil if there is none
+	err       error           // the error from an earlier Add or Done
+	ownShards map[string]bool // the names of the shards that this attempt may have created
 
-	// The flags tell Close what it may remove: see withdraw. A request whose answer is lost may still have
-	// had its effect, so registered and committing are set before their requests are sent.
+	// These flags determine what Close may remove; see cleanUpOnClose. A request can take effect even if its
+	// response is lost, so registered and committing are set before their requests are sent.
 	//
 	//	from                       flag        Close then removes
 	//	newAttempt                 none        nothing, since nothing is stored
-	//	Begin stores the token     registered  what no later attempt can resume from
-	//	Join writes the output     committing  nothing, since an index.json that lists the shards may yet arrive
-	//	anyone finishes the output finished    what Clean would
+	//	Begin stores the token     registered  objects that no later attempt can resume from
+	//	Join writes the output     committing  nothing, since an index.json that lists the shards may still appear
+	//	anyone finishes the output finished    the same objects as Clean
 	//
-	// cancelled is no step of this sequence. If an upload was interrupted, its shard may appear after
-	// Close. The token then stays, so that a later attempt knows that shard as ours, and can remove it.
-	registered bool           // whether the object with its token may exist
-	cancelled  bool           // whether an upload was cancelled, which may still arrive
+	// cancelled is independent of this sequence. If an upload was interrupted, its shard may appear after
+	// Close. The token then stays registered, so that a later attempt can recognize the shard and remove it.
+	registered bool           // whether the attempt's registration object may exist
+	cancelled  bool           // whether a shard upload was cancelled but may still complete
 	committing bool           // whether Join may have written a file of the output
 	finished   bool           // whether any attempt has finished the output
-	winner     *commit        // the commit that has finished it; nil if Clean has removed that
-	joined     []*storedShard // the shards that Join was given
+	winner     *commit        // the commit that finished the output; nil if Clean has removed it
+	joined     []*storedShard // the shards passed to Join
 }
 
 func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
@@ -165,12 +165,12 @@ func Announce(ctx context.Context, url string, cfg Config) error {
 	if _, err := a.inspect(); err != nil || a.finished {
 		return err
 	}
-	if err := a.out.registerToken(a.ctx, a.token); err != nil { // while it stays, no attempt removes the plan
+	if err := a.out.registerToken(a.ctx, a.token); err != nil { // no attempt removes the plan while this token is registered
 		return err
 	}
 	a.cfg.Announced = true
 	if err := a.storePlan(); err != nil {
-		_ = a.out.remove(a.ctx, attemptName(a.token)) // the error says more
+		_ = a.out.remove(a.ctx, attemptName(a.token)) // err is the more useful error
 		return err
 	}
 	return nil
@@ -190,7 +190,7 @@ func Begin(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: cannot create a local staging directory: %w; set TMPDIR to a writable directory", a.out, err)
 	}
-	err = os.Chmod(a.temp.Name, 0o700) // other users share its parent
+	err = os.Chmod(a.temp.Name, 0o700) // the parent directory is shared with other users
 	if err == nil {
 		err = os.Mkdir(a.Dir(), 0o777)
 	}
@@ -198,7 +198,7 @@ func Begin(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 		err = a.begin()
 	}
 	if err != nil {
-		_ = a.Close() // the next attempt removes what is left
+		_ = a.Close() // the next attempt removes any leftovers
 		return nil, err
 	}
 	return a, nil
@@ -214,23 +214,24 @@ func (a *Attempt) begin() error {
 		if err == nil {
 			return nil
 		}
-		if a.checkFinished() != nil || !a.finished { // if it is finished, err came from another attempt's Clean
+		if a.checkFinished() != nil || !a.finished { // if the output is finished, err was caused by another attempt's Clean
 			return err
 		}
 	}
 	_, err = a.Finished()
 	if err != nil && a.winner != nil {
-		_ = a.Clean() // the error says more
+		_ = a.Clean() // err is the more useful error
 	}
 	return err
 }
 
-// register stores the attempt's token and the plan, and reads the records of its part.
+// register announces the attempt by storing its token and plan, and then loads the part's log so that the attempt can
+// resume. found is the current listing of the output.
 func (a *Attempt) register(found *contents) (err error) {
 	if err := a.checkPlan(found); err != nil {
 		return err
 	}
-	a.registered = true // also after an error, which may be a lost answer
+	a.registered = true // the object may be created even if the request returns an error
 	if err := a.out.registerToken(a.ctx, a.token); err != nil {
 		return err
 	}
@@ -244,7 +245,7 @@ func (a *Attempt) register(found *contents) (err error) {
 	}
 	for part, count := range found.records {
 		if name := recordName(part, count-1); part != a.cfg.Part && found.files[name].Size > found.files[a.otherRecord].Size {
-			a.otherRecord = name // the largest is the most likely to have a shard and a note
+			a.otherRecord = name // the largest record is the most likely to have a shard and a note
 		}
 	}
 	a.log, err = a.out.readLog(a.ctx, a.cfg.Part, found.records[a.cfg.Part])
@@ -260,7 +261,8 @@ func (a *Attempt) register(found *contents) (err error) {
 	return a.agree(&a.steps[0].Plan)
 }
 
-// sealed reports whether the part can't start again, since others may be joining it.
+// isSealed reports whether the part can no longer be restarted. A completed part of a multi-part upload is sealed,
+// because other attempts may be joining it into the output.
 func (a *Attempt) sealed() bool { return a.cfg.Parts > 1 && isDone(a.log.steps) }
 
 // Dir returns an empty local directory in which to write tables for Add. Close removes it. If the process is killed,
@@ -285,7 +287,7 @@ func (a *Attempt) close(abort bool) error {
 	if a.temp == nil {
 		return nil
 	}
-	_ = a.wait() // Done reports it
+	_ = a.wait() // Done reports this error
 	a.err = fmt.Errorf("%s: the upload has already been closed", a.out)
 	err := a.temp.Remove()
 	a.temp = nil

@@ -17,15 +17,15 @@ import (
 type Watcher struct {
 	URL string
 
-	seen sync.Map // of seen, by part
+	seen sync.Map // maps a part number to its cachedProgress
 
 	once    sync.Once
-	session context.Context // of connect, for callers that have none
+	session context.Context // the session used when the caller's context has none
 }
 
-// lastRecord is the last record of a part.
+// cachedProgress caches the progress read from a part's most recent log record.
 type lastRecord struct {
-	version string // its name and tag
+	version string // the record's object name and ETag
 	part    Part
 }
 
@@ -53,7 +53,7 @@ func (w *Watcher) Status(ctx context.Context) (planned json.RawMessage, parts []
 		return nil, nil, out.damaged(planName, fmt.Errorf("invalid number of parts (%d) in the upload's saved settings: "+
 			"must be between 1 and %d", stored.Parts, manifest.MaxParts))
 	}
-	if stored.Parts == 1 && found.records[0] > 0 { // a new start may have replaced the plan
+	if stored.Parts == 1 && found.records[0] > 0 { // a restart may have changed the plan
 		var last record
 		err := out.getJSON(ctx, recordName(0, found.records[0]-1), &last)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -65,7 +65,8 @@ func (w *Watcher) Status(ctx context.Context) (planned json.RawMessage, parts []
 	return stored.Plan, parts, err
 }
 
-// connect lets all calls of Status share a session.
+// sourceContext returns a context for calls to package source. If ctx has no session, it uses one that is shared by
+// all calls to w.Status.
 func (w *Watcher) connect(ctx context.Context) context.Context {
 	if hasSession(ctx) {
 		return connect(ctx)
@@ -74,7 +75,8 @@ func (w *Watcher) connect(ctx context.Context) context.Context {
 	return source.WithSettingsOf(ctx, w.session)
 }
 
-// latest returns what the last record of each part says.
+// readProgress returns the progress of each part, taken from its most recent log record in found. Records that are
+// unchanged since the previous call are not downloaded again.
 func (w *Watcher) latest(ctx context.Context, out output, found *contents, parts int) ([]Part, error) {
 	all := make([]Part, parts)
 	err := parallel.For(ctx, parts, parallel.Requests, func(ctx context.Context, part int) error {

@@ -10,14 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// warnOfArchiveClasses warns if the chosen archives number their classes differently from the training archives.
+// warnIfArchiveClassesDiffer warns if the archives in d assign different class indices than the archives of the
+// training split.
 func (s *search) warnOfArchiveClasses(ctx context.Context, d *Found, splits splitFiles) {
 	training := splits[splits.find("train")]
-	if len(splits) == 1 { // the path itself has chosen a split, so look beside it
+	if len(splits) == 1 { // the path already selects one split, so look for the training split next to it
 		training = nil
 		for _, keyword := range []string{"train", "training"} {
 			if sibling := s.siblingPath(keyword); sibling != "" && training == nil {
-				training, _ = source.List(ctx, strings.TrimSuffix(sibling, "/")) // it need not exist
+				training, _ = source.List(ctx, strings.TrimSuffix(sibling, "/")) // the sibling may not exist
 			}
 		}
 	}
@@ -27,14 +28,15 @@ func (s *search) warnOfArchiveClasses(ctx context.Context, d *Found, splits spli
 	}
 	classes, err := archiveClasses(ctx, d.Format, d.Files)
 	if err != nil || len(classes) == 0 {
-		return // reading the archives reports the error
+		return // any error is reported later, when the archives are read
 	}
 	trainingClasses, err := archiveClasses(ctx, d.Format, training)
 	if err != nil {
 		format.Warn(ctx, fmt.Sprintf(unlistedTraining, s.path, err))
 		return
 	}
-	// Classes beyond those of the training split are numbered after them, as in folders.
+	// Compare only the labels that both splits use. As with image folders, extra classes may follow the training
+	// classes.
 	for label := range min(len(classes), len(trainingClasses)) {
 		if classes[label] != trainingClasses[label] {
 			format.Warn(ctx, fmt.Sprintf("%s: label %d is the class %q, but it is %q in %s; "+
@@ -45,9 +47,10 @@ func (s *search) warnOfArchiveClasses(ctx context.Context, d *Found, splits spli
 	}
 }
 
-// archiveClasses calls Format.ArchiveClasses, and stores the result for offline use.
+// archiveClasses returns the class names found in archives, in label order. For remote files, the result is cached
+// for offline use.
 func archiveClasses(ctx context.Context, f *format.Format, archives []source.File) ([]string, error) {
-	ctx, _ = format.Collect(ctx) // reading the archives gives these warnings
+	ctx, _ = format.Collect(ctx) // suppress warnings, which are emitted again when the archives are read
 	key := archives[0]
 	for _, archive := range archives {
 		key.Name += fmt.Sprintf("#classes %q %d %q", archive.Name, archive.Size, archive.Version())

@@ -17,8 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// findShards sets d.Shards if all rows are in local Arrow files. complete is false if a split
-// or a config has chosen the files.
+// findShards sets d.Shards if the dataset consists of local Arrow files that can be memory-mapped. allSelected is
+// false if d.Files was filtered by a split or config.
 func (d *Found) findShards(ctx context.Context, complete bool) error {
 	mayBeShard := func(f source.File) bool {
 		return f.Root == f.Name || strings.HasSuffix(f.Name, ".arrow") || strings.HasSuffix(f.Name, "state.json")
@@ -26,7 +26,7 @@ func (d *Found) findShards(ctx context.Context, complete bool) error {
 	if !slices.ContainsFunc(d.Files, mayBeShard) || partitioned(d.Files) {
 		return nil
 	}
-	// Local shards and their index.json are opened without package source.
+	// Check for Git LFS pointers here, because local shards and their manifests are opened without package source.
 	mapped := source.Filter(d.Files, func(f *source.File) bool {
 		return !source.IsRemote(f.Name) && (strings.HasSuffix(f.Name, ".arrow") || filepath.Base(f.Name) == manifest.Name)
 	})
@@ -34,7 +34,7 @@ func (d *Found) findShards(ctx context.Context, complete bool) error {
 	if err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
-	saved := map[string]bool{} // the directories of Dataset.save_to_disk
+	saved := map[string]bool{} // directories written by Dataset.save_to_disk
 	for _, f := range d.Files {
 		if !complete && filepath.Base(f.Name) == "state.json" && !source.IsRemote(f.Name) {
 			saved[filepath.Dir(f.Name)] = true
@@ -55,7 +55,7 @@ func (d *Found) findShards(ctx context.Context, complete bool) error {
 	}
 	for _, root := range roots {
 		if filepath.Base(root) == manifest.Name && len(roots) > 1 {
-			continue // it isn't data, but a pattern such as train/* matches it
+			continue // a pattern such as train/* also matches the manifest, which is not data
 		}
 		more, err := d.shardsIn(ctx, below[root], complete, saved)
 		if more == nil || err != nil {
@@ -67,8 +67,9 @@ func (d *Found) findShards(ctx context.Context, complete bool) error {
 	return nil
 }
 
-// partitioned reports whether directories such as year=2026 have values of a column. They
-// aren't in the files, so these must be decoded. A single directory is memory-mapped.
+// isHivePartitioned reports whether files are in Hive partition directories, such as year=2026. The partition column
+// is not stored in the files, so they must be decoded instead of memory-mapped. A single partition directory that is
+// opened directly does not count.
 func partitioned(files []source.File) bool {
 	first := ""
 	for _, f := range files {
@@ -85,7 +86,9 @@ func partitioned(files []source.File) bool {
 	return false
 }
 
-// shardsIn returns the Arrow files among files with the same Root, or nil if there are none.
+// localArrowFiles returns the names of the local Arrow files in files, which must all have the same Root, or nil if
+// there are none. allSelected is false if a split or config filtered the files. savedDirs is the set of directories
+// written by Hugging Face's Dataset.save_to_disk.
 func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool, saved map[string]bool) (names []string, err error) {
 	root := files[0].Root
 	switch {
@@ -109,9 +112,9 @@ func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool
 			d.Indexes.Whole[filepath.Dir(f.Name)] = true
 		}
 	}
-	if len(names) < len(files) && names != nil && d.Indexes.ByDir[root] == nil { // the others may have rows, too
+	if len(names) < len(files) && names != nil && d.Indexes.ByDir[root] == nil { // the non-Arrow files may also contain rows
 		if _, _, err = all.Find(ctx, files, false); errors.Is(err, all.ErrUnknown) {
-			err = nil // opening the shards says more
+			err = nil // opening the shards produces a more specific error
 		} else if err != nil {
 			err = fmt.Errorf("shards: %w", err)
 		}
@@ -119,7 +122,7 @@ func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool
 	return names, err
 }
 
-// isArrow reports whether a file of this machine is an Arrow file, which can be damaged.
+// isArrow reports whether the local file f has the Arrow extension or magic bytes. It does not validate the file.
 func isArrow(ctx context.Context, f source.File) (bool, error) {
 	if strings.HasSuffix(f.Name, ".arrow") {
 		return true, nil
@@ -130,7 +133,7 @@ func isArrow(ctx context.Context, f source.File) (bool, error) {
 		defer r.Close()
 		_, err = r.ReadAt(head, 0)
 	}
-	if err != nil && err != io.EOF && !errors.Is(err, source.ErrPointer) { // the search for the format explains a pointer
+	if err != nil && err != io.EOF && !errors.Is(err, source.ErrPointer) { // format detection reports Git LFS pointers later
 		return false, fmt.Errorf("shards: %w", err)
 	}
 	return ipcfile.Is(head), nil

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// config is a subset of a data set, as its card describes it.
+// config is a named subset of a dataset, as declared in a Hugging Face dataset card (README.md).
 type config struct {
 	Name     string               `yaml:"config_name"`
 	Default  bool                 `yaml:"default"`
@@ -25,11 +25,11 @@ type config struct {
 	Patterns dataFiles            `yaml:"data_files"`
 	Others   map[string]yaml.Node `yaml:",inline"`
 
-	splits splitFiles    // nil if the card has no patterns
-	files  []source.File // of all splits
+	splits splitFiles    // the files of each split; nil if the config has no patterns
+	files  []source.File // the files of all splits
 }
 
-// patterns is one pattern or a list of them.
+// patterns is a list of glob patterns. In YAML, it can be written as a single string or as a list.
 type patterns []string
 
 // UnmarshalYAML implements yaml.Unmarshaler.
@@ -41,7 +41,7 @@ func (p *patterns) UnmarshalYAML(n *yaml.Node) error {
 	return n.Decode((*[]string)(p))
 }
 
-// dataFiles has the patterns of each split.
+// dataFiles is the data_files setting of a dataset card. It maps each split name to its glob patterns.
 type dataFiles map[string]patterns
 
 // UnmarshalYAML implements yaml.Unmarshaler.
@@ -78,7 +78,7 @@ func parseCard(text []byte) ([]config, error) {
 	if m == nil || !strings.Contains(string(m[1]), "config_name") || !strings.Contains(string(m[1]), "configs") {
 		return nil, nil
 	}
-	var header yaml.Node // not a struct, since Python allows repeated keys
+	var header yaml.Node // decoding into a struct would reject duplicate keys, which Python accepts
 	if err := yaml.Unmarshal(m[1], &header); err != nil || len(header.Content) == 0 {
 		return nil, err
 	}
@@ -97,10 +97,13 @@ func parseCard(text []byte) ([]config, error) {
 	return configs, nil
 }
 
-// converted matches the branch of a data set on the Hub that has a directory for each config.
+// parquetBranchURL matches the URL of the auto-converted Parquet branch of a dataset on the Hugging Face Hub. That
+// branch has one directory per config.
 var converted = lazy.Regexp(`^hf://.*@(~|refs(/|%2F)convert(/|%2F))parquet/$`)
 
-// configs returns the configs that have files. Without a card, Options.Config names a directory.
+// loadConfigs returns the configs in the dataset card that match at least one file. If no card declares configs,
+// Options.Config may name a subdirectory instead. If no config matches, the result is a single config named "default"
+// that contains all files.
 func (s *search) configs(ctx context.Context) (configs []config, err error) {
 	card, ok := s.file("README.md")
 	if ok && card.Size > 0 {
@@ -129,7 +132,7 @@ func (s *search) configs(ctx context.Context) (configs []config, err error) {
 	return configs, nil
 }
 
-// folderConfigs returns a config for each directory.
+// configsFromDirs returns one config for each top-level subdirectory of the dataset.
 func (s *search) folderConfigs() (configs []config) {
 	for _, f := range s.files {
 		name, rest, ok := strings.Cut(s.rel(f), "/")
@@ -145,7 +148,7 @@ func (s *search) folderConfigs() (configs []config) {
 	return configs
 }
 
-// resolve finds the files of a config.
+// resolveConfig matches the directory and patterns of c against the listed files, and sets c.files and c.splits.
 func (s *search) resolve(c *config) {
 	if c.Dir = strings.TrimPrefix(path.Clean("/"+c.Dir), "/"); c.Dir != "" {
 		c.Dir += "/"
@@ -175,12 +178,13 @@ func (s *search) resolve(c *config) {
 	c.files = c.splits.join(c.splits.names())
 }
 
-// globOf returns a pattern of the card in the syntax of source.Glob, from the card's directory on.
+// toGlob converts a pattern from the dataset card to source.Glob syntax. The result is relative to the card's
+// directory.
 func (c config) globOf(pattern string) string {
 	return strings.ReplaceAll(path.Join(c.Dir, pattern), "[!", "[^")
 }
 
-// choose returns the config that the options name, or the default one.
+// selectConfig returns the config named by Options.Config, or the default config if that option is empty.
 func (s *search) choose(configs []config) (config, error) {
 	var names []string
 	var fitting []config
@@ -205,7 +209,7 @@ func (s *search) choose(configs []config) (config, error) {
 		"choose one with Options.Config, or set Options.Split to %q to read every file", s.path, list, EveryFile)
 }
 
-// warnIgnored warns of the parts of a config that have no effect.
+// warnIgnoredSettings warns about settings in c that are not supported, and about splits that match no files.
 func (s *search) warnIgnored(ctx context.Context, c config) {
 	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Others)), func(key string) bool { return key == "description" || key == "version" })
 	if len(settings) > 0 {

@@ -18,16 +18,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// classify finds the classes of a folder of samples, and numbers them as the other splits do.
-// It moves the Root of each sample to the directory above its class.
+// assignClasses sets d.Classes for an ImageFolder-style dataset, with class indices that are consistent across
+// splits. It also sets the Root of each sample file to the parent of its class directory. dir is the config's data
+// directory.
 func (s *search) classify(ctx context.Context, d *Found, l splitFiles, dir string) {
 	if folder.HasMetadata(d.Files) {
 		return
 	}
-	if !s.dir && (s.Split == "" || s.Split == allSplits) { // a pattern joins its files
+	if !s.dir && (s.Split == "" || s.Split == allSplits) { // all files matched by a pattern form one split
 		l = splitFiles{"train": d.Files}
 		if root := d.Files[0].Root; !slices.ContainsFunc(d.Files, func(f source.File) bool { return f.Root != root }) && len(splitsOf(filepath.Base(root))) > 0 {
-			s = newSearch(root, d.Files) // data/val* is data/val
+			s = newSearch(root, d.Files) // treat data/val* as data/val
 		}
 	}
 	samples := splitFiles{}
@@ -57,7 +58,7 @@ func (s *search) classify(ctx context.Context, d *Found, l splitFiles, dir strin
 	classes := s.classesIn(samples, dir, maps.Clone(train))
 	for split, files := range samples {
 		if len(siblings) > 0 {
-			split = "" // it only has the default name
+			split = "" // this split is called "train" only by default
 		}
 		add(split, files, classes)
 	}
@@ -84,7 +85,8 @@ func (s *search) classify(ctx context.Context, d *Found, l splitFiles, dir strin
 	}
 }
 
-// warnOfNestedMasks looks for images and masks in the directories above and below the classes.
+// warnNestedMasks warns if directory names suggest that images and their segmentation masks are both read as samples.
+// It checks every directory level except that of the classes.
 func (s *search) warnOfNestedMasks(ctx context.Context, d *Found) {
 	if folder.HasMetadata(d.Files) {
 		return
@@ -106,14 +108,15 @@ func (s *search) warnOfNestedMasks(ctx context.Context, d *Found) {
 	}
 	for depth := range len(namesByDepth) {
 		names := slices.Sorted(maps.Keys(namesByDepth[depth]))
-		if !slices.Contains(d.Classes, names[0]) { // package folder checks the classes
+		if !slices.Contains(d.Classes, names[0]) { // package folder checks the class directories
 			folder.WarnOfMasks(ctx, names, "together")
 		}
 	}
 }
 
-// standIns returns one sample of each directory, since its files have the same class, and a function
-// that names the stand-in of a file. If splits share a directory, each file stands for itself.
+// pickRepresentatives returns one sample file per directory, which is enough to find the classes because all files in
+// a directory share a class. representativeOf maps any file name to the name of its representative. If two splits
+// share a directory, or the path is not a directory, each file represents itself.
 func (s *search) standIns(samples splitFiles) (some splitFiles, of func(name string) string) {
 	itself := func(name string) string { return name }
 	if !s.dir {
@@ -143,7 +146,9 @@ func (s *search) standIns(samples splitFiles) (some splitFiles, of func(name str
 	return some, func(name string) string { return inDir(filepath.ToSlash(name)) }
 }
 
-// number returns the classes of the training split, and then those of the others.
+// orderClasses returns the class names in label order: first the sorted training classes, then the sorted classes
+// that occur only in other splits. selected is the set of classes in the files being read. It modifies train and
+// nonTrain.
 func (s *search) number(ctx context.Context, own, train, others map[string]bool) []string {
 	delete(train, "")
 	maps.DeleteFunc(others, func(name string, _ bool) bool { return name == "" || train[name] })
@@ -163,11 +168,12 @@ func (s *search) number(ctx context.Context, own, train, others map[string]bool)
 	return names
 }
 
-// class is the class of a sample, and the directory above the class.
+// class holds a sample's class name and the parent (root) of its class directory.
 type class struct{ name, root string }
 
-// classesIn returns the class of each sample below a directory, by the name of its file.
-// known has the classes of other splits, and gets these.
+// classesByFile maps the file name of each sample to its class. dir is the config's data directory. known contains
+// the class names found in other splits; when classesByFile resolves the samples split by split, it adds their
+// classes to known.
 func (s *search) classesIn(samples splitFiles, dir string, known map[string]bool) map[string]class {
 	classes := map[string]class{}
 	if !s.dir && (s.Split == "" || s.Split == allSplits) {
@@ -194,8 +200,8 @@ func (s *search) classesIn(samples splitFiles, dir string, known map[string]bool
 	return classes
 }
 
-// fromClass returns the paths of the samples of a split without the directories above their
-// classes: the directory of the split, and those that hold all classes.
+// trimToClassDirs shortens the sample paths of a split so that each starts at its class directory. It removes the
+// split's directory and any parent directories shared by all classes. known is the set of class names found so far.
 func fromClass(rels []string, split string, known map[string]bool) []string {
 	rests := make([]string, len(rels))
 	above := map[string]bool{}
@@ -221,13 +227,15 @@ func fromClass(rels []string, split string, known map[string]bool) []string {
 	return belowCommon(rests, known)
 }
 
-// topicsDiffer reports whether the directories of some files differ by more than numbers and keywords.
+// topicsDiffer reports whether the directory names in relPaths differ by more than numbers, split keywords and
+// generic words such as "data".
 func topicsDiffer(rels []string) bool {
 	first := topic(path.Dir(rels[0]))
 	return slices.ContainsFunc(rels, func(rel string) bool { return topic(path.Dir(rel)) != first })
 }
 
-// belowCommon removes the directories that all paths have in common, if classes are below them.
+// trimCommonDirs removes the leading directories shared by all of relPaths, stopping at a known class name. It
+// returns relPaths unchanged if trimming would leave a file without a class directory.
 func belowCommon(rels []string, known map[string]bool) []string {
 	common, at := commonDir(rels), 0
 	for name := range strings.SplitSeq(common, "/") {
@@ -247,9 +255,9 @@ func belowCommon(rels []string, known map[string]bool) []string {
 
 var letters = lazy.Regexp(`\pL+`)
 
-// siblingPath returns the path with another keyword in its last directory: data/train2017 for
-// data/val2017. It returns "" if there is no keyword to replace, or if the path is the training
-// split, whose numbers depend on no other.
+// siblingPath returns the likely path of another split, by substituting keyword for the split keyword in the last
+// directory name. For example, "train" turns data/val2017 into data/train2017. It returns "" if there is no keyword
+// to replace, or if s is already the training split, whose class indices do not depend on other splits.
 func (s *search) siblingPath(keyword string) string {
 	dir := strings.TrimSuffix(strings.TrimSuffix(filepath.ToSlash(s.path), s.pattern), "/")
 	if whole, err := filepath.Abs(dir); err == nil && !source.IsRemote(dir) {
@@ -257,7 +265,7 @@ func (s *search) siblingPath(keyword string) string {
 	}
 	above, name := path.Split(dir)
 	if strings.HasPrefix(dir, "http") || source.IsRemote(dir) && strings.Count(above, "/") < 3 || strings.HasPrefix(dir, "hf://") && strings.Count(above, "/") < 5 {
-		return "" // other buckets and repositories are no siblings
+		return "" // do not look in other buckets or repositories
 	}
 	if splits := splitsOf(name); len(splits) != 1 || splits[0] == "train" {
 		return ""
@@ -281,7 +289,8 @@ func (s *search) siblingPath(keyword string) string {
 
 const unlistedTraining = "%s: class indices may not match the training split, which cannot be listed: %v"
 
-// siblings returns the samples of the splits beside the path, by keyword.
+// listSiblingSplits lists the split directories next to the dataset path, such as data/train next to data/val. It
+// returns their sample files, keyed by split keyword.
 func (s *search) siblings(ctx context.Context, f *format.Format) splitFiles {
 	var mu sync.Mutex
 	var group sync.WaitGroup

@@ -8,12 +8,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// compressionExts has the extensions that warnings use to recognize a compressed file. It has more than
-// format.Compressions, which decides the format of a name: a file is decompressed by its first bytes,
-// regardless of its name, and we can't decompress all of these.
+// compressionExts lists the extensions by which warnings recognize a compressed file. It is a superset of
+// format.Compressions, which is used to detect a format from a file name. The lists differ because decompression
+// depends on a file's magic bytes, not its name, and because some of these codecs are unsupported.
 var compressionExts = slices.Concat(format.Compressions[1:], strings.Fields(".gzip .zstd .zlib .zz .deflate .bz2 .xz .lz4"))
 
-// uncompressed is format.Uncompressed for all of compressionExts, also in capitals.
+// trimCompressionExt removes a compression extension from name. Unlike format.Uncompressed, it recognizes everything
+// in compressionExts, ignoring case.
 func uncompressed(name string) string {
 	if slices.Contains(compressionExts, strings.ToLower(path.Ext(name))) {
 		return format.TrimExt(name)

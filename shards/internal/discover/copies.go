@@ -13,19 +13,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// warnOfCopies warns if the names of some files differ only in their compression or extension, as
-// zstd -d and gunzip -k leave them. All are read nonetheless, since saved positions count their rows.
+// warnDuplicateFiles warns if selected contains files whose names differ only in their extension or compression
+// suffix, as happens after zstd -d or gunzip -k. The duplicates are still read, because saved iterator states count
+// their rows.
 func (s *search) warnOfCopies(ctx context.Context, f *format.Format, read []source.File) {
 	if s.namesOnlyFiles() || f.Listed || f.Folder && format.FilesWith(read, format.ByExt(isCompressed)) == nil || haveOneEnding(read) {
 		return
 	}
 	stem := stemOf
-	if f.Folder { // a.png beside a.jpg is more often a mask than a copy
+	if f.Folder { // a.png next to a.jpg is more often a mask than a copy
 		stem = uncompressed
 	}
 	files := source.Filter(f.RowFiles(read), func(f *source.File) bool { return f.Size != 0 })
 	above := copiesAbove(files)
-	key := func(name string) string { // which a file shares with its copies
+	key := func(name string) string { // a file and its copies have the same key
 		for above[name] != "" {
 			name = above[name]
 		}
@@ -56,9 +57,9 @@ func (s *search) warnOfCopies(ctx context.Context, f *format.Format, read []sour
 	format.Warn(ctx, message)
 }
 
-// copiesAbove maps a file to its copy in the directory above, as unpacked/a.jsonl to a.jsonl.gz. Only
-// one of the two is compressed. Partitions reuse their names, so a file is no copy if its directory is
-// named like day=1, or if a directory beside it has such a file too.
+// findCopiesInParent maps file names to their likely copies in the parent directory, such as unpacked/a.jsonl to
+// a.jsonl.gz. Exactly one file of each pair is compressed. Because partitions reuse file names, a file is ignored if
+// its directory has a name like day=1, or if a sibling directory contains a matching file too.
 func copiesAbove(files []source.File) map[string]string {
 	type name struct {
 		uncompressed string
@@ -86,7 +87,8 @@ func copiesAbove(files []source.File) map[string]string {
 	return above
 }
 
-// haveOneEnding quickly rules out copies among the files of most data sets.
+// haveSameExt reports whether all files have the same extension and compression suffix. It is a fast way to rule out
+// duplicates in most datasets.
 func haveOneEnding(files []source.File) bool {
 	if len(files) < 2 {
 		return true
@@ -95,11 +97,12 @@ func haveOneEnding(files []source.File) bool {
 	return !slices.ContainsFunc(files, func(f source.File) bool { return endingOf(f.Name) != ending })
 }
 
-// endingOf returns what stemOf removes from a name.
+// fullExt returns the extension of name together with any compression suffix, such as ".csv.gz". It is the complement
+// of fileStem.
 func endingOf(name string) string { return name[len(stemOf(name)):] }
 
-// stemOf returns a name without its compression and extension. An extension with digits stays, since it
-// may number the files, as in train.tfrecord-00001-of-00002.
+// fileStem returns name without its compression suffix and extension. An extension that contains digits is kept,
+// because it may hold a shard number, as in train.tfrecord-00001-of-00002.
 func stemOf(name string) string {
 	name = uncompressed(name)
 	if strings.ContainsFunc(path.Ext(name), unicode.IsDigit) {
@@ -108,8 +111,9 @@ func stemOf(name string) string {
 	return format.TrimExt(name)
 }
 
-// patternWithoutCopies returns a pattern that matches one file for each of so many keys, or "" if no
-// ending does that.
+// patternWithoutCopies returns a glob pattern that selects exactly one copy of each file by its extension, or "" if
+// there is no such pattern. key maps all copies of a file to the same string, and numKeys is the number of distinct
+// keys.
 func patternWithoutCopies(files []source.File, key func(name string) string, keys int) string {
 	byEnding := map[string][]source.File{}
 	for _, f := range files {
@@ -124,7 +128,7 @@ func patternWithoutCopies(files []source.File, key func(name string) string, key
 	return ""
 }
 
-// haveOwnKeys reports whether no two files have the same key.
+// haveUniqueKeys reports whether key returns a different value for every file.
 func haveOwnKeys(files []source.File, key func(name string) string) bool {
 	keys := map[string]bool{}
 	for _, f := range files {

@@ -1,63 +1,70 @@
-// Package discover turns a path into the files of a data set, in the order of their rows, and finds
-// their format. It reads listings, small files that describe the data, and the first bytes of data
-// files, but no rows. docs/formats/files.md has the rules for users.
+// Package discover resolves a dataset path to its files, in row order, and detects their format. It reads
+// listings, small metadata files and the first bytes of data files, but no rows. The rules are documented for
+// users in docs/formats/files.md.
 //
-// [Find] narrows a listing down in these steps:
+// The package uses these terms:
 //
-//  1. It lists the path with package source (search.go). A snapshot holds the listing to the files of
-//     an earlier search (snapshot.go). Uploaded shards count only if an index.json lists them
-//     (uploads.go, listed.go). If the path names an index, that is the result.
-//  2. It chooses a config, if a data set card has several (card.go).
-//  3. It divides the files into splits, by the card or by their names, and picks those that the options
-//     ask for (layout.go, splits.go).
-//  4. If all chosen files are local Arrow files, they become Found.Shards, which package mapped opens
-//     in place (arrow.go). Otherwise package format/all chooses the format, and package cache decodes
-//     them.
-//  5. It checks the result, for example against the log of a Delta table (logs.go), and finds the
-//     classes of a folder of images (classes.go).
+//   - A dataset card is a Hugging Face README.md. Its YAML header may declare configs, which are named subsets.
+//   - A split keyword is a word such as "train", "val" or "test" in a file or directory name.
+//   - A manifest is an index.json that lists the shards in a directory. An index is a file created by
+//     shardfeed index.
+//   - A snapshot records the files that a search found, so that a later search selects the same files.
 //
-// For example, a directory has README.md, train-0.csv, train-1.csv and test-0.csv. With Options.Split
-// "train", Find returns the two training files and the format csv. Without a split it fails with a
-// [SplitError], since reading all files would train on the test set.
+// [Find] works in these steps:
 //
-// No file that looks like data is left out silently. It is read, belongs to another split or config, or
+//  1. It lists the path with package source (search.go). A snapshot, if given, restricts the listing
+//     (snapshot.go). Uploaded shards are kept only if a manifest lists them (uploads.go, listed.go). If the
+//     path refers to an index, Find returns that index.
+//  2. It selects a config, if the dataset card has several (card.go).
+//  3. It groups the files into splits, using the card or the file names, and selects the requested splits
+//     (layout.go, splits.go).
+//  4. If all selected files are local Arrow files, they become Found.Shards, which package mapped opens
+//     in place (arrow.go). Otherwise package format/all detects the format, and package cache decodes
+//     the files.
+//  5. It validates the result, for example against the log of a Delta table (logs.go), and finds the
+//     classes of an image folder (classes.go).
+//
+// For example, suppose that a directory contains README.md, train-0.csv, train-1.csv and test-0.csv. With
+// Options.Split set to "train", Find returns the two training files and the format csv. Without a split, it
+// returns a [SplitError], because reading all files would train on the test set.
+//
+// A file that looks like data is never skipped silently. It is read, belongs to another split or config, or
 // is reported (unread.go). Warnings go to format.Warn.
 //
 // # Splits
 //
-// A data set card (card.go) or a saved DatasetDict names the splits. Otherwise, the names of the files do
-// (layout.go and splits.go). The rules follow Python's datasets, with these differences:
+// Splits are declared by a dataset card (card.go) or a saved DatasetDict, or else inferred from the file names
+// (layout.go and splits.go). The rules follow Hugging Face datasets, with these differences:
 //
-//   - Files are sorted by name, not by the patterns of a card.
-//   - Keywords may have capitals, and any character but a letter separates them: Train/ and split=test/ are
-//     splits.
-//   - Only data files decide: train.py doesn't.
-//   - The outermost directory with a keyword decides: val/train/ is in the validation split only.
-//   - More splits are found: in training_data/{train,test}.csv, in test.csv beside train/, and in
-//     unsupervised-00000-of-00001.csv beside such shards of train.
+//   - Files are sorted by name, not by the order of the patterns in a card.
+//   - Keywords are case-insensitive, and any non-letter delimits them: Train/ and split=test/ are splits.
+//   - Only data files are considered, so train.py does not create a split.
+//   - The outermost directory with a keyword wins: val/train/ is in the validation split only.
+//   - More layouts are recognized: training_data/{train,test}.csv, test.csv next to train/, and
+//     unsupervised-00000-of-00001.csv next to similarly named training shards.
 //   - A keyword may be an ordinary word. blood-test.csv and height.csv are read together, with a warning,
-//     but news_test.csv beside news_train.csv or news.csv is a split. Images in train/ beside bus/ are a
-//     class.
-//   - A class is the outermost directory, as in torchvision, and a single class also has a label. A class
-//     that the training split lacks doesn't renumber the others (classes.go).
-//   - The reader settings of a card, such as sep, are ignored with a warning. .huggingface.yaml isn't read.
-//   - Directories that begin with one underscore are left out, with a warning.
+//     but news_test.csv next to news_train.csv or news.csv is a split. An image directory train/ next to
+//     bus/ is a class.
+//   - The outermost directory is the class, as in torchvision, and a dataset with one class still has labels.
+//     A class that is absent from the training split does not renumber the other classes (classes.go).
+//   - Reader settings in a card, such as sep, are ignored with a warning. .huggingface.yaml is not read.
+//   - Directories whose names begin with a single underscore are skipped, with a warning.
 //
-// A config without files doesn't count, so that a partial download opens.
+// Configs that match no files are ignored, so that a partial download can be opened.
 //
-// # Files that may give wrong rows
+// # Files that may yield wrong rows
 //
-// Delta, Iceberg and Hudi keep deleted rows in their Parquet files. logs.go refuses such a directory unless
-// its log shows that all files are live:
+// Delta, Iceberg and Hudi tables keep deleted rows in their Parquet files. logs.go rejects these tables unless
+// the transaction log shows that all files are live:
 //
-//   - Delta: the last version has exactly these files, without deletion vectors or column mapping.
-//   - Iceberg: the current snapshot has this number and size of files, and no delete files.
+//   - Delta: the latest version contains exactly these files, without deletion vectors or column mapping.
+//   - Iceberg: the file count and total size match the current snapshot, which has no delete files.
 //   - Hudi: each file group has one file, from a commit in the active timeline.
 //
-// foreign.go refuses a directory whose rows would all come from the metadata or chunks of another library,
-// such as Zarr, Lance, litdata, TFDS, LeRobot or a tokenizer. copies.go warns of files that may be copies
-// of each other, and empty.go of files that have lost their content. numbering.go warns if shards with names
-// such as train-00001-of-00005 are missing or stale, and energon.go of splits that only Megatron Energon knows.
+// foreign.go rejects a directory whose rows would all come from the metadata or chunks of another library,
+// such as Zarr, Lance, litdata, TFDS, LeRobot or a tokenizer. Other checks warn about likely duplicates
+// (copies.go), unexpectedly empty files (empty.go), missing or stale shards with names such as
+// train-00001-of-00005 (numbering.go), and splits defined only in Megatron Energon metadata (energon.go).
 //
 // # Numbered shards
 //

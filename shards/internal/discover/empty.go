@@ -13,21 +13,23 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// ErrEmpty is the error for a file that IsEmptied detects.
+// ErrEmpty is the error for a file that is unexpectedly empty. See [IsUnexpectedlyEmpty].
 var ErrEmpty = errors.New("the file has 0 bytes and may be an incomplete copy; " +
 	"copy it again, or remove it if it is meant to be empty")
 
-// neverEmpty has the extensions of files that have a header or a footer, even without rows.
+// neverEmptyExts lists the extensions of formats that always have a header or footer, so a valid file cannot be
+// empty.
 var neverEmpty = slices.Concat(compressionExts, strings.Fields(".tgz .zip .tar .parquet .arrow .feather .npy .npz"))
 
-// IsEmptied reports whether a file has lost its content, as after a failed download or on a full disk.
-// Text, JSON lines and TFRecord may have 0 bytes, unless they are compressed.
+// IsUnexpectedlyEmpty reports whether f has 0 bytes although its format requires a header or footer, as can happen
+// after a failed download or on a full disk. Uncompressed text, JSON Lines and TFRecord files may legitimately be
+// empty.
 func IsEmptied(f source.File) bool {
 	return f.Size == 0 && !f.Absent() && slices.Contains(neverEmpty, strings.ToLower(path.Ext(f.Name)))
 }
 
-// warnOfEmptied warns of the files that have lost their content. Some formats fail when they reach such a
-// file. Those that read it to its end find no rows, and programs and saved positions rely on that.
+// warnEmptyFiles warns about files that are unexpectedly empty. This is not an error here: although some formats fail
+// on an empty file, sequential formats read it as zero rows, and existing programs and saved states rely on that.
 func warnOfEmptied(ctx context.Context, read []source.File) {
 	emptied := source.Filter(read, func(f *source.File) bool { return IsEmptied(*f) })
 	if len(emptied) == 0 {
@@ -40,7 +42,7 @@ func warnOfEmptied(ctx context.Context, read []source.File) {
 	format.Warn(ctx, message)
 }
 
-// warnOfEmptiedIn is warnOfEmptied for the files that an index lists.
+// warnEmptyFilesInIndex warns about unexpectedly empty files listed in the index x.
 func warnOfEmptiedIn(ctx context.Context, x *index.Index) {
 	var empty []source.File
 	for i, size := range x.Files.Sizes {

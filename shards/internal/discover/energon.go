@@ -15,14 +15,16 @@ import (
 )
 
 const (
-	// energonSplits is the file in which Megatron Energon assigns tar files to splits. It is in a hidden
-	// directory, so it doesn't appear in a listing of the data set.
+	// energonSplits is the file in which Megatron Energon assigns tar files to splits. It is in a hidden directory,
+	// so it does not appear in a listing of the dataset.
 	energonSplits = ".nv-meta/split.yaml"
-	// energonTimeout limits the search for that file, so that cached data still opens while its server is down.
+	// energonTimeout limits the time spent looking for energonSplits, so that a cached dataset still opens while its
+	// server is down.
 	energonTimeout = 5 * time.Second
 )
 
-// warnOfEnergon warns if the tar files belong to a data set whose splits only Megatron Energon knows.
+// warnEnergonSplits warns if the dataset's tar files are assigned to splits by Megatron Energon metadata, which
+// shardfeed does not read.
 func (s *search) warnOfEnergon(ctx context.Context) {
 	wantsAll := s.Split == allSplits || s.Split == EveryFile
 	choseFiles := !s.dir && s.Split == ""
@@ -35,7 +37,8 @@ func (s *search) warnOfEnergon(ctx context.Context) {
 	}
 	archive := s.files[first]
 	if source.IsRemote(archive.Name) {
-		if withPrefix(s.files, archive.Name+".idx") == nil { // Energon writes one, so other data needs no request
+		// Energon writes an .idx file for each archive, so skip the request if there is none.
+		if withPrefix(s.files, archive.Name+".idx") == nil {
 			return
 		}
 		var cancel context.CancelFunc
@@ -58,8 +61,8 @@ func (s *search) warnOfEnergon(ctx context.Context) {
 	}
 }
 
-// energonRoots returns the directories that may be the root of an archive's data set: those from s.base
-// down to the archive, and the one above, unless the user has opened the directory of a split.
+// energonRoots returns the candidate root directories of the Energon dataset that contains archive: every directory
+// from s.base down to the archive, plus the parent of s.base unless s.base is a bucket or a split directory.
 func (s *search) energonRoots(archive source.File) []string {
 	dirs, rel := []string{s.base}, s.rel(archive)
 	for i := range len(rel) {

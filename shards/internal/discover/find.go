@@ -15,59 +15,62 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Values of Options.Split that name no split.
+// Special values of Options.Split.
 const (
 	allSplits = "all"
-	EveryFile = "*" // ignores splits, cards and logs
+	EveryFile = "*" // ignores splits, dataset cards and transaction logs
 )
 
-// Options choose among the files of a path. shards.Options describes them.
+// Options controls which files under a path are selected. See shards.Options for the fields that are not documented
+// here.
 type Options struct {
 	Split, Config string
 	Format        format.Options
-	Unread        func(file string) // must not be nil
-	Indexing      bool              // whether an index is being made, which trusts the lists of wids
-	Reading       bool              // whether a table is being opened, which can do without SkipBad rows of lost shards
-	Verifying     bool              // whether the caller reports the files that IsEmptied detects
+	Unread        func(file string) // called for each apparent data file that is not read; must not be nil
+	Indexing      bool              // an index is being built, so row counts in WebDataset shard lists are trusted
+	Reading       bool              // the data is opened for reading, so SkipBad may cover missing shards
+	Verifying     bool              // the data is being verified, so the caller reports empty files itself
 	SkipBad       int
 	Columns       []string
-	Streaming     bool   // whether a stream is being opened, which shuffles the files, and counts a lost one as one row
-	Snapshot      []byte // of an earlier search, or nil
+	Streaming     bool   // a stream is being opened; it shuffles files, and counts a missing file as one bad row
+	Snapshot      []byte // Found.Snapshot from an earlier search, or nil
 }
 
-// Found is the files of a data set.
+// Found is the result of a search: the files of a dataset, their format and related metadata.
 type Found struct {
-	Files []source.File // that are read, with stand-ins for lost shards: see source.Absent
-	// Shards has the files with the rows, in order, if all are local Arrow files.
-	// Otherwise it is nil, and Format is set.
+	Files []source.File // the files to read, including placeholders for missing shards
+	// Shards lists the data files in row order if they are all local Arrow files. Otherwise it is nil, and Format is
+	// set.
 	Shards   []string
 	Format   *format.Format
-	Classes  []string // see format.Options
-	Required []string // see format.Options
+	Classes  []string // class names in label order; see format.Options
+	Required []string // columns for which every row must have a file; see format.Options
 	Indexes  manifest.Set
 	Unlisted []Unlisted
-	// OldRows says how to get the rows that the first release read, if they may differ.
+	// LegacyRowHints tells the user how to get the rows that shardfeed's first release read from this path. It is
+	// empty unless those rows may differ from the current ones.
 	OldRows []string
 	// Snapshot lets a later search find the same files.
 	Snapshot []byte
-	// Index is set if the path names an index. The only other field that is set then is Snapshot.
+	// Index is set if the path refers to an index file. In that case, Snapshot is the only other field that is set.
 	Index *index.Index
-	// Counts has the rows of each file, if a list beside them tells. They have the same columns.
+	// Counts contains the row count of each file, if a manifest or shard list provides it. All files then have the
+	// same columns.
 	Counts []int
-	// Lost has the files that the path names and that don't exist. Each is one bad row, so there
-	// are none without SkipBad.
+	// Lost lists the files that the path refers to but that do not exist. Each counts as one bad row, so Lost is
+	// empty unless SkipBad is set.
 	Lost []Lost
-	// Numbering has the warnings about numbered shards, for an index to store: see index.Index.
+	// Numbering contains the warnings about missing or stale numbered shards, to be stored in an index.
 	Numbering []string
 }
 
-// Lost is a file that listing hasn't found.
+// Lost describes a file that was expected in a listing but does not exist.
 type Lost struct {
 	Name string
 	Err  error
 }
 
-// Find lists the files of a data set.
+// Find returns the files of the dataset at the path name, for the config and split selected by opts.
 func Find(ctx context.Context, name string, opts Options) (*Found, error) {
 	s, err := list(ctx, name, opts)
 	if err != nil {
@@ -83,7 +86,8 @@ func Find(ctx context.Context, name string, opts Options) (*Found, error) {
 	return all[0], nil
 }
 
-// FindAll is Find for each config and all splits, unless the options choose. No file comes twice.
+// FindAll is like Find, but returns one result per config, covering all splits, unless opts selects a config or
+// split. Each file appears in at most one result.
 func FindAll(ctx context.Context, name string, opts Options) ([]*Found, error) {
 	s, err := list(ctx, name, opts)
 	if err != nil {
@@ -141,7 +145,8 @@ func (s *search) find(ctx context.Context, each bool) (all []*Found, err error) 
 	return all, nil
 }
 
-// splitsOfConfig returns the splits of a config.
+// splitsOfConfig groups the files of c by split. It uses the splits declared in the dataset card, if any, and
+// otherwise infers them from the file names.
 func (s *search) splitsOfConfig(ctx context.Context, c config) (splitFiles, error) {
 	whole := splitFiles{"train": c.files}
 	switch root := s.files[0].Root; {
@@ -149,7 +154,7 @@ func (s *search) splitsOfConfig(ctx context.Context, c config) (splitFiles, erro
 		return whole, nil
 	case c.splits != nil:
 		return c.splits, nil
-	case s.dir && s.Split == "" && s.common.Indexes.ByDir[root] != nil: // it lists one table
+	case s.dir && s.Split == "" && s.common.Indexes.ByDir[root] != nil: // a manifest describes a single table
 		return whole, nil
 	case s.dir && s.Split == "" && c.Dir == "" && !source.IsRemote(root):
 		if names, err := savedByDatasets(root); names != nil || err != nil {
@@ -159,7 +164,9 @@ func (s *search) splitsOfConfig(ctx context.Context, c config) (splitFiles, erro
 	return s.infer(ctx, c.files, c.Dir)
 }
 
-// open returns the files of a config that are read and not yet seen, or nil if there are none.
+// findInConfig selects the files to read from config c, detects their format and validates them. seen, if not nil, is
+// the set of files selected for earlier configs: those files are skipped, and the new ones are added to it. The
+// result is nil if no new data files remain.
 func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Found, error) {
 	s.warnIgnored(ctx, c)
 	splits, err := s.splitsOfConfig(ctx, c)
@@ -231,8 +238,8 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	return &d, s.checkLogs(ctx, &d)
 }
 
-// markRead records which files of a config need no warning: those that are read, and those of
-// the other splits.
+// updateUnread updates s.unread with the files of c that are neither read nor part of an unselected split. selected
+// contains the files of the selected splits, and read is the subset that will actually be read.
 func (s *search) markRead(c config, splits splitFiles, chosen, read []source.File) {
 	unread := minus(c.files, read)
 	for _, files := range splits {
@@ -243,7 +250,8 @@ func (s *search) markRead(c config, splits splitFiles, chosen, read []source.Fil
 	s.unread = slices.Concat(minus(s.unread, c.files), unread)
 }
 
-// oldRows returns Found.OldRows for a format. complete says whether all files were chosen.
+// legacyRowHints returns advice on how to get the rows that shardfeed's first release read from this path, or nil if
+// the rows are the same. allSelected indicates that no file was excluded by a split or config.
 func (s *search) oldRows(f *format.Format, complete bool) (ways []string) {
 	if strings.Contains(s.pattern, "**") {
 		ways = append(ways, fmt.Sprintf("open '%s'", strings.ReplaceAll(s.path, "**", "*")))

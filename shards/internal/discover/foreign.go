@@ -14,13 +14,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// foreignKind is a kind of directory that another library writes. Some of its files look like a format
-// that we read, such as JSON, but have no rows in that format.
+// foreignKind describes an unsupported directory layout written by another library, such as a Zarr store. Its files
+// may look like a supported format, such as JSON, but must not be read as rows.
 type foreignKind struct {
 	name    string
-	markers []string              // how the paths of files end that prove the kind, from its directory on
-	own     func() *regexp.Regexp // matches the paths of those files that have no rows, from that directory on
-	advice  string                // how to get the rows
+	markers []string              // path suffixes of the files that identify the layout
+	own     func() *regexp.Regexp // matches the layout's internal files, relative to its root
+	advice  string                // tells the user how to get readable data
 }
 
 var foreignKinds = []foreignKind{
@@ -66,13 +66,13 @@ var foreignKinds = []foreignKind{
 	},
 }
 
-// foreignFiles is the files of a data set that belong to directories of a foreignKind.
+// foreignFiles lists files that belong to another library's unsupported directory layout.
 type foreignFiles struct {
-	kind  *foreignKind // of the first one
+	kind  *foreignKind // the layout that files[0] belongs to
 	files []source.File
 }
 
-// foreignAmong returns those of some files that belong to directories of a foreignKind.
+// findForeignFiles returns the subset of files that belong to an unsupported layout listed in foreignKinds.
 func (s *search) foreignAmong(ctx context.Context, files []source.File) (found foreignFiles) {
 	listed := [][]source.File{s.files, zarrayBeside(ctx, files)}
 	for i := range foreignKinds {
@@ -92,7 +92,8 @@ func (s *search) foreignAmong(ctx context.Context, files []source.File) (found f
 
 var zarrChunk = lazy.Regexp(`^\d+(\.\d+)*$`)
 
-// zarrayBeside returns the marker of Zarr 2, which listings leave out, if the first file is named like a chunk.
+// findZarrMarker returns the .zarray file next to files[0], or nil if there is none. Listings omit this hidden Zarr
+// v2 file, so it is looked up separately, but only if files[0] is named like a Zarr chunk.
 func zarrayBeside(ctx context.Context, files []source.File) []source.File {
 	if len(files) == 0 || !zarrChunk().MatchString(path.Base(files[0].Name)) {
 		return nil
@@ -104,7 +105,8 @@ func zarrayBeside(ctx context.Context, files []source.File) []source.File {
 	return []source.File{marker}
 }
 
-// dirsOf returns the directories of a kind, from s.base on and with a slash at both ends.
+// findForeignRoots returns the set of directories in listings that contain one of kind's marker files. Each directory
+// is relative to s.base, with a leading and a trailing slash.
 func (s *search) dirsOf(kind *foreignKind, listed [][]source.File) map[string]bool {
 	dirs := map[string]bool{}
 	for _, files := range listed {
@@ -123,7 +125,7 @@ func (s *search) dirsOf(kind *foreignKind, listed [][]source.File) map[string]bo
 	return dirs
 }
 
-// owns reports whether a file is in one of the kind's directories, and has no rows.
+// isInternalFile reports whether name is under one of the root directories in dirs and matches k.internalFiles.
 func (k *foreignKind) owns(dirs map[string]bool, name string) bool {
 	for i := range len(name) {
 		if name[i] == '/' && dirs[name[:i+1]] && k.own().MatchString(name[i+1:]) {
@@ -133,15 +135,15 @@ func (k *foreignKind) owns(dirs map[string]bool, name string) bool {
 	return false
 }
 
-// refusal returns the error for a path that has only foreign files.
+// unsupportedError returns the error for a path that contains only files in an unsupported layout.
 func (f foreignFiles) refusal(path string) error {
 	return fault.Optionf("shards: path %s contains %s, whose files (such as %s) cannot be read as a dataset; "+
 		"%s, or pass the full path of a file to read it anyway", path, f.kind.name, f.files[0].Name, f.kind.advice)
 }
 
-// checkForeign refuses a directory if all its rows would come from foreign files. It only warns if
-// there are also rows from other files, or if the user has asked for such files: with a pattern, with EveryFile,
-// or as tokens.
+// checkForeign returns an error if all selected files are internal files of an unsupported layout, such as a Zarr
+// store. It only warns if other files also provide rows, or if the user asked for the files explicitly with a
+// pattern, EveryFile or a token type.
 func (s *search) checkForeign(ctx context.Context, f *format.Format, read []source.File) error {
 	if s.namesOnlyFiles() || f.Folder || f.Listed {
 		return nil
@@ -167,7 +169,7 @@ func (s *search) checkForeign(ctx context.Context, f *format.Format, read []sour
 	return nil
 }
 
-// mayMatch reports whether a result of format.PatternOf matches a name.
+// mayMatch reports whether name matches pattern, which must be a glob pattern generated by format.PatternOf.
 func mayMatch(pattern, name string) bool {
 	dir := pattern[:strings.IndexByte(pattern, '*')]
 	ending := pattern[strings.LastIndexByte(pattern, '*')+1:]

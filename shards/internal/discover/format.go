@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Format returns the format of some files, and those that have it.
+// DetectFormat determines the data format of files, and returns it with the subset of files in that format. path is
+// used in error messages.
 func Format(ctx context.Context, path string, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	f, read, err := all.Choose(ctx, files, opts)
 	if errors.Is(err, all.ErrUnknown) {
@@ -35,7 +36,8 @@ func Format(ctx context.Context, path string, files []source.File, opts format.O
 	return f, read, nil
 }
 
-// formatOf is Format for the files of the chosen splits. If their format is unknown, it says what it can about them.
+// detectFormat calls DetectFormat on the selected files. If their format is unknown, it looks for a likely cause to
+// report: another library's unsupported layout, or empty files.
 func (s *search) formatOf(ctx context.Context, chosen []source.File) (*format.Format, []source.File, error) {
 	f, read, err := Format(ctx, s.path, chosen, s.Format)
 	if !errors.Is(err, all.ErrUnknown) {
@@ -50,7 +52,8 @@ func (s *search) formatOf(ctx context.Context, chosen []source.File) (*format.Fo
 
 const textAdvice = "to read plain text with one row per line, rename the file so that it ends in .txt, .txt.gz or .txt.zst"
 
-// warnOfRawText warns of text such as WikiText's wiki.train.raw, whose extension also means audio without a header.
+// warnRawTextFile warns if f is a text file with the extension .raw, such as WikiText's wiki.train.raw. Files with
+// that extension are read as headerless audio.
 func warnOfRawText(ctx context.Context, f source.File) {
 	if format.Ext(f.Name) == ".raw" && looksLikeText(ctx, f) {
 		format.Warn(ctx, fmt.Sprintf("%s: the file looks like text, but is read as audio because of its extension; %s", f.Name, textAdvice))

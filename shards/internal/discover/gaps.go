@@ -14,13 +14,14 @@ import (
 )
 
 var (
-	// lastNumber matches a file name, and its parts before, in and after its last number.
+	// lastNumber splits a file name at its last number, capturing the prefix, the number and the suffix.
 	lastNumber = lazy.Regexp(`^(.*\D|)(\d{1,9})(\D*)$`)
-	// lastDate matches a file name whose last number is a year, or ends a date.
+	// lastDate matches a file name whose last number is a year or the end of a date.
 	lastDate = lazy.Regexp(`(^|\D)(19|20)\d\d([-_.]?\d\d){0,3}\D*$`)
 )
 
-// plainSeries identifies shards whose names have a number but no total, such as 00007.tar.
+// plainSeries identifies a sequence of shard files whose names contain a shard number but no shard count, such as
+// 00007.tar.
 type plainSeries struct{ dir, pattern string }
 
 func plainSeriesOf(f *source.File) (_ plainSeries, number int, ok bool) {
@@ -29,12 +30,12 @@ func plainSeriesOf(f *source.File) (_ plainSeries, number int, ok bool) {
 	if _, hasTotal := parseShard(f); hasTotal || parts == nil {
 		return plainSeries{}, 0, false
 	}
-	number, _ = strconv.Atoi(parts[2]) // it has at most 9 digits
+	number, _ = strconv.Atoi(parts[2]) // cannot fail: at most 9 digits
 	return plainSeries{dir, parts[1] + "*" + parts[3]}, number, true
 }
 
-// warnOfGaps warns if a few numbers are missing from a plainSeries. Such names promise nothing, so only
-// Verify calls it, and doesn't fail.
+// warnNumberingGaps warns if a few numbers are missing from a sequence of files such as 00000.tar, 00001.tar and so
+// on. A gap may be intentional, so this check runs only during verification and never fails.
 func (s *search) warnOfGaps(ctx context.Context, f *format.Format, read []source.File) {
 	isSubset := strings.ContainsAny(s.pattern, "[{")
 	isListed := f.Listed || len(s.tables) > 0
@@ -48,7 +49,7 @@ func (s *search) warnOfGaps(ctx context.Context, f *format.Format, read []source
 			anywhere[series.pattern] = append(anywhere[series.pattern], number)
 		}
 	}
-	isSpread := map[string]bool{} // whether the directories together have one whole series
+	isSpread := map[string]bool{} // by pattern: whether the sequence is complete across all directories
 	for pattern, numbers := range anywhere {
 		slices.Sort(numbers)
 		n := len(numbers)
@@ -68,8 +69,8 @@ func (s *search) warnOfGaps(ctx context.Context, f *format.Format, read []source
 	}
 }
 
-// gapsIn sorts numbers, and lists the first that are missing between them. It returns nil unless more than
-// two thirds of their range are present.
+// findGaps sorts numbers in place and returns up to maxListed values that are missing from their range, formatted for
+// a warning. It returns nil unless more than two thirds of the range are present.
 func gapsIn(numbers []int) (missing []string) {
 	slices.Sort(numbers)
 	if n := len(numbers); n == 0 || 3*n <= 2*(numbers[n-1]-numbers[0]+1) {

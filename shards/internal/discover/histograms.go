@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// ArrowFiles returns the files in the order of their rows, or nil if they have another format.
+// ArrowFiles returns the dataset's files in row order, or nil if they are not Arrow files.
 func (d *Found) ArrowFiles() (files []source.File) {
 	if d.Format != nil && d.Format.Native {
 		return d.Files
@@ -36,7 +36,8 @@ func (d *Found) ArrowFiles() (files []source.File) {
 	return files
 }
 
-// Histograms returns the lengths that are stored beside shards, or nil unless all have some.
+// Histograms reads the sequence length histograms stored next to shards. It returns nil if any shard has no
+// histogram.
 func Histograms(ctx context.Context, shards []source.File) (all []histogram.Shard, err error) {
 	dirs := map[string]map[sized]histogram.Shard{}
 	for _, f := range shards {
@@ -60,7 +61,8 @@ type sized struct {
 	size int64
 }
 
-// histogramsBeside returns the histograms in a shard's directory that agree with its index.json.
+// readDirHistograms reads the sequence length histograms of all shards in the same directory as shard. It returns nil
+// if they are missing or do not match the directory's manifest.
 func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogram.Shard, error) {
 	name, data, err := readBeside(ctx, shard, histogram.FileName)
 	var text []byte
@@ -71,14 +73,14 @@ func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogr
 		"the file again, or remove it", histogram.ErrDamaged)}
 	if errors.Is(err, histogram.ErrDamaged) {
 		return nil, damaged
-	} else if err != nil { // the lengths can still be taken from the rows, which may be cached
+	} else if err != nil { // not fatal: the lengths can be computed from the rows, which may be cached
 		if !errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
 			format.Warn(ctx, fmt.Sprintf("ignoring the stored sequence lengths: %v", err))
 		}
 		return nil, context.Cause(ctx)
 	}
 	index, err := manifest.Parse(manifest.Name, text)
-	if err != nil { // it isn't ours
+	if err != nil { // not a shardfeed manifest
 		return nil, nil
 	}
 	stored, err := histogram.Parse(data, len(index.Shards))
@@ -98,7 +100,8 @@ func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogr
 	return found, nil
 }
 
-// readBeside is like download for a file beside another, of any size.
+// readSiblingFile returns the path and full content of the file called name in the same directory as sibling. A
+// remote file is cached for offline use.
 func readBeside(ctx context.Context, other source.File, name string) (path string, data []byte, err error) {
 	f, err := source.Beside(ctx, other, name)
 	if err != nil {
@@ -108,7 +111,7 @@ func readBeside(ctx context.Context, other source.File, name string) (path strin
 	key.Name += "#whole"
 	data, err = source.Head(ctx, key, func() ([]byte, error) {
 		data, err := readUpTo(ctx, f, math.MaxInt64)
-		if err == nil && name == histogram.FileName { // so that a damaged one isn't stored
+		if err == nil && name == histogram.FileName { // validate first, so that a corrupt file is not cached
 			_, err = histogram.Parse(data, 0)
 		}
 		return data, err

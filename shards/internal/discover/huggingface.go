@@ -18,13 +18,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// savedByDatasets lists the shards in a folder of Python's datasets, in order. It
-// returns nil if the folder is another one.
+// listHuggingFaceShards returns the Arrow files, in row order, in a directory written by the Hugging Face datasets
+// library. It returns nil for any other directory.
 //
-// Dataset.save_to_disk writes state.json, which lists the shards. Other files may
-// are beside them: map and filter leave cache-*.arrow. DatasetDict.save_to_disk
-// writes dataset_dict.json, and a folder for each split. The cache of load_dataset
-// has the shards of all splits in one folder.
+// Dataset.save_to_disk lists its shards in state.json. The directory may also contain cache-*.arrow files left by map
+// and filter. DatasetDict.save_to_disk writes dataset_dict.json and one directory per split. The load_dataset cache
+// keeps the shards of all splits in one directory.
 func savedByDatasets(dir string) (names []string, err error) {
 	var splits []string
 	err = readMembers(filepath.Join(dir, "dataset_dict.json"), func(in *jsonstream.Reader, name string) error {
@@ -78,7 +77,8 @@ func savedByDatasets(dir string) (names []string, err error) {
 
 var shardOf = lazy.Regexp(`(-\d+-of-\d+)?\.arrow$`)
 
-// cachedByDatasets lists the shards in a folder of the cache of load_dataset.
+// listHuggingFaceCache returns the Arrow shards in a cache directory of Hugging Face's load_dataset, or nil if dir is
+// not one.
 func cachedByDatasets(dir string) (names []string, err error) {
 	if _, err := os.Stat(filepath.Join(dir, "dataset_info.json")); err != nil {
 		return nil, nil
@@ -108,8 +108,8 @@ func cachedByDatasets(dir string) (names []string, err error) {
 	return names, nil
 }
 
-// readMembers reads a JSON object from a file and calls member for each of its
-// names. It does nothing if the file doesn't exist.
+// readJSONMembers reads a JSON object from file and calls member for each key. It does nothing if the file does not
+// exist.
 func readMembers(file string, member func(in *jsonstream.Reader, name string) error) error {
 	info, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -127,7 +127,7 @@ func readMembers(file string, member func(in *jsonstream.Reader, name string) er
 	}
 	defer f.Close()
 	text := bufio.NewReader(f)
-	head, _ := text.Peek(text.Size()) // Read returns the error
+	head, _ := text.Peek(text.Size()) // a later Read reports any error
 	if source.CheckContent(head) != nil {
 		return fmt.Errorf("shards: %s: %w", file, source.ErrPointer)
 	}

@@ -19,7 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// asIndex returns the data set of a path that names an index, or nil.
+// tryOpenIndex loads the dataset description if the path refers to an index file or a WebDataset shard list.
+// Otherwise it returns nil.
 func (s *search) asIndex(ctx context.Context) (*Found, error) {
 	f := s.files[0]
 	if len(s.files) > 1 {
@@ -30,7 +31,7 @@ func (s *search) asIndex(ctx context.Context) (*Found, error) {
 		return nil, nil
 	}
 	head, err := format.Head(ctx, f)
-	if err != nil && source.IsRemote(f.Name) { // or else the format reports it
+	if err != nil && source.IsRemote(f.Name) { // for a local file, format detection reports the error
 		return nil, err
 	} else if index.Is(head) || path.Ext(f.Name) == ".index" && len(head) < 16 {
 		x, err := index.Read(ctx, f)
@@ -47,14 +48,15 @@ func (s *search) asIndex(ctx context.Context) (*Found, error) {
 }
 
 func isIndex(ctx context.Context, f source.File) bool {
-	head, _ := format.Head(ctx, f) // reading the file reports it
+	head, _ := format.Head(ctx, f) // any error is reported later, when the file is read
 	return index.Is(head)
 }
 
-// fewFiles is how many files are opened to see whether they are indexes.
+// maxProbedFiles limits how many files are opened to check whether they are indexes or shard lists.
 const fewFiles = 16
 
-// withoutIndexes leaves out the indexes that are stored among the data, if they have that word in their name.
+// excludeIndexFiles filters out index files that are stored among the data files. Only files with "index" in their
+// name are checked.
 func withoutIndexes(ctx context.Context, files []source.File) []source.File {
 	indexes, looked := map[string]bool{}, 0
 	for i := 0; i < len(files) && looked < fewFiles && len(files) > 1; i++ {
@@ -73,7 +75,7 @@ func withoutIndexes(ctx context.Context, files []source.File) []source.File {
 	return without(files, indexes)
 }
 
-// WouldRead reports whether a new index with this name would look like one more data file.
+// WouldReadAsData reports whether a new index written to file would be mistaken for one of the dataset's data files.
 func (d *Found) WouldRead(file string) bool {
 	if _, err := os.Stat(file); err == nil || strings.Contains(filepath.Base(file), "index") {
 		return false
@@ -85,20 +87,21 @@ func (d *Found) WouldRead(file string) bool {
 	if root := d.Files[i].Root; source.IsRemote(root) || source.IsRemote(file) {
 		return strings.HasPrefix(file, strings.TrimSuffix(root, "/")+"/")
 	}
-	root, _ := filepath.Abs(d.Files[i].Root) // without a working directory, writing the index fails
+	root, _ := filepath.Abs(d.Files[i].Root) // fails only without a working directory, and then so does writing the index
 	file, _ = filepath.Abs(file)
 	return strings.HasPrefix(file, root+string(filepath.Separator))
 }
 
-// counts returns Found.Counts.
+// knownRowCounts returns the row count of each file in d, as recorded in a manifest or WebDataset shard list. It
+// returns nil if the counts are unavailable or not needed.
 func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows []int) {
-	if len(d.Files) == 0 { // a state.json lists others
+	if len(d.Files) == 0 { // state.json lists only files that were not found
 		return nil
 	}
 	remote := source.IsRemote(d.Files[0].Name)
 	first := filepath.Dir(d.Files[0].Name)
 	if of.Native && (remote || s.Indexing) {
-		lacking := slices.ContainsFunc(d.Files, source.File.Absent) // then nothing else tells its rows
+		lacking := slices.ContainsFunc(d.Files, source.File.Absent) // only the manifest has a missing shard's row count
 		for _, f := range d.Files {
 			dir := filepath.Dir(f.Name)
 			shard := d.Indexes.ByDir[dir].Find(f.Name)
@@ -113,21 +116,21 @@ func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows 
 		for i := 0; i < min(len(lists), fewFiles) && rows == nil; i++ {
 			rows = widsCounts(ctx, readWids(ctx, lists[i]), lists[i], d.Files)
 		}
-		if !s.Verifying && !remote { // counting them is cheap, so only their sizes were of interest
+		if !s.Verifying && !remote { // local rows are cheap to count, so the list was read only to check file sizes
 			return nil
 		}
 	}
 	return rows
 }
 
-// widsShard is an archive in the list that widsindex of WebDataset writes.
+// widsShard describes one tar file in the JSON shard list written by WebDataset's widsindex tool.
 type widsShard struct {
 	URL   string `json:"url"`
 	Rows  int    `json:"nsamples"`
-	Bytes int64  `json:"filesize"` // may be missing
+	Bytes int64  `json:"filesize"` // 0 if the list omits the size
 }
 
-// readWids returns the archives in a list, or nil if the file is none.
+// readWids parses f as a WebDataset (wids) shard list. It returns nil if f is not a readable shard list.
 func readWids(ctx context.Context, f source.File) []widsShard {
 	if head, _ := format.Head(ctx, f); !bytes.Contains(head, []byte(`"shardlist"`)) {
 		return nil
@@ -144,7 +147,7 @@ func readWids(ctx context.Context, f source.File) []widsShard {
 	return list.Shardlist
 }
 
-// below returns the path of the archive from the directory of its list.
+// relPath returns the path of the tar file relative to the directory that contains the shard list.
 func (w widsShard) below(list source.File) string {
 	dir, _ := path.Split(list.Name)
 	if name := strings.TrimPrefix(w.URL, dir); !source.IsRemote(name) && filepath.IsLocal(name) {
@@ -153,7 +156,8 @@ func (w widsShard) below(list source.File) string {
 	return path.Base(w.URL)
 }
 
-// widsCounts returns the rows of each file, or nil if the list doesn't fit the files. It warns of other sizes.
+// widsCounts returns the row count of each file according to a WebDataset shard list, or nil if the list does not
+// match files. It warns about files whose size differs from the listed size.
 func widsCounts(ctx context.Context, shards []widsShard, list source.File, files []source.File) (rows []int) {
 	dir, _ := path.Split(list.Name)
 	byName := map[string]widsShard{}
@@ -174,7 +178,8 @@ func widsCounts(ctx context.Context, shards []widsShard, list source.File, files
 	return rows
 }
 
-// fromWids returns the archives beside a list of wids, or nil if the file is none.
+// findFromWids returns the dataset described by a WebDataset (wids) shard list, or nil if list is not a shard list.
+// The tar files are looked up in the list's directory.
 func fromWids(ctx context.Context, list source.File) (*Found, error) {
 	shards := readWids(ctx, list)
 	if len(shards) == 0 {

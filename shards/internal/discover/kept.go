@@ -12,16 +12,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// keptFile is a file in the snapshot of a stream. A stream deals its files by their names and sizes,
-// so a lost one must stay among them: otherwise all others would go to other lanes.
+// streamFile records one of a stream's files in a snapshot. A stream assigns files to lanes by name and size, so a
+// file that goes missing must stay in the list, or the remaining files would be reassigned.
 type keptFile struct {
-	Name  string // see recorder.relative
-	Below string `json:",omitempty"` // see source.File.Below; "" if the file is its own root
+	Name  string // the path returned by snapshotRecorder.relativeName
+	Below string `json:",omitempty"` // the path relative to the file's Root; "" if Root is the file itself
 	Size  int64
 }
 
-// keep returns the names and sizes of the files that a stream reads, compressed. It returns nil if
-// they can't be read without each other, or are the single rows of a folder.
+// encodeStreamFiles returns the names and sizes of d.Files as compressed JSON. It returns nil if d is an index, if
+// the files cannot be read independently, or if each file is a single sample.
 func (r *snapshotRecorder) keep(d *Found) []byte {
 	if d.Index != nil || d.Format != nil && (d.Format.Folder || d.Format.Listed) {
 		return nil
@@ -35,13 +35,13 @@ func (r *snapshotRecorder) keep(d *Found) []byte {
 	}
 	var data bytes.Buffer
 	w, _ := flate.NewWriter(&data, flate.BestSpeed) // the level is valid
-	_ = json.NewEncoder(w).Encode(kept)             // a Buffer doesn't fail
+	_ = json.NewEncoder(w).Encode(kept)             // writing to a bytes.Buffer cannot fail
 	_ = w.Close()
 	return data.Bytes()
 }
 
-// restore adds stand-ins for the files that a stream had in the earlier snapshot, and that are gone.
-// It fails if they are more than skipBad. It leaves other differences to snapshotRecorder.found.
+// addPlaceholders inserts a placeholder into d for each stream file that is in the previous snapshot but no longer
+// exists. It returns an error if more than skipBad files are missing. Other changes are detected by recordResult.
 func (r *snapshotRecorder) restore(d *Found, skipBad int) error {
 	if len(r.earlier.kept) == 0 || len(d.Files) == 0 {
 		return nil
@@ -79,7 +79,8 @@ func (r *snapshotRecorder) restore(d *Found, skipBad int) error {
 	return nil
 }
 
-// standIn returns the stand-in for a lost file. other is a file that is left.
+// newPlaceholder returns a placeholder for the missing file k. Its location is derived from existing, which is any
+// file of the dataset that is still present.
 func (r *snapshotRecorder) standIn(k keptFile, other source.File) source.File {
 	f := source.Absent(other, "", k.Size)
 	f.Name = strings.TrimSuffix(other.Name, r.relative(&other)) + k.Name

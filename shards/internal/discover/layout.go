@@ -19,16 +19,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// splitFiles has the files of each split, sorted by name.
+// splitFiles maps each split name to its files, which are sorted by name.
 type splitFiles map[string][]source.File
 
-// names returns the names of the splits in the order of Python's datasets.
+// names returns the split names in Hugging Face order: train, validation and test, then the rest alphabetically.
 func (l splitFiles) names() []string {
 	rank := func(name string) int { return -slices.Index([]string{"test", "validation", "train"}, name) }
 	return slices.SortedFunc(maps.Keys(l), func(a, b string) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a, b)) })
 }
 
-// find returns the split that a name means, or "": val also means validation, and the reverse.
+// resolveName returns the split that name refers to, accepting synonyms such as "val" for "validation". It returns ""
+// if there is no match or the match is ambiguous.
 func (l splitFiles) find(name string) (found string) {
 	if l[name] != nil {
 		return name
@@ -44,7 +45,7 @@ func (l splitFiles) find(name string) (found string) {
 	return found
 }
 
-// join returns the files of some splits, in that order and each once.
+// concat concatenates the files of the named splits, omitting duplicates.
 func (l splitFiles) join(names []string) (files []source.File) {
 	if len(names) == 1 {
 		return l[names[0]]
@@ -57,7 +58,8 @@ func (l splitFiles) join(names []string) (files []source.File) {
 	return files
 }
 
-// SplitError is shards.SplitError.
+// SplitError reports that a dataset has several splits and none was selected. It mirrors the public
+// shards.SplitError.
 type SplitError struct {
 	Path   string
 	Splits map[string]string
@@ -75,8 +77,8 @@ func (e *SplitError) Error() string {
 		e.Path, names, example, EveryFile)
 }
 
-// infer finds the splits of the files below a directory by their names. If the names don't clearly
-// mean splits, all files are the split "train".
+// inferSplits groups files into splits based on their paths relative to dir. If the paths do not clearly indicate
+// splits, all files are assigned to "train".
 func (s *search) infer(ctx context.Context, files []source.File, dir string) (splitFiles, error) {
 	whole := splitFiles{"train": files}
 	if s.Split == "" && !s.mayHaveSplits(files, dir) {
@@ -84,7 +86,7 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (sp
 	}
 	rels, samples, err := s.dataPaths(ctx, files, dir)
 	if err != nil {
-		return whole, nil // reading them reports it
+		return whole, nil // the error is reported later, when the files are read
 	}
 	guess, err := s.guessSplits(ctx, files, dir, rels, samples)
 	if err != nil {
@@ -109,8 +111,8 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (sp
 	return whole, nil
 }
 
-// dataPaths returns the paths below dir of the files that have rows, and whether each file is one
-// sample, as in a folder of images. It fails only if no split is chosen and the files have no format.
+// dataPaths returns the paths, relative to dir, of the files that contain rows. filePerSample reports whether each
+// file is one sample, as in an image folder. A failure to detect the format is an error only if no split is selected.
 func (s *search) dataPaths(ctx context.Context, files []source.File, dir string) (rels []string, samples bool, err error) {
 	f, data, err := all.Choose(ctx, files, s.Format)
 	switch {
@@ -118,7 +120,7 @@ func (s *search) dataPaths(ctx context.Context, files []source.File, dir string)
 		data = f.RowFiles(data)
 	case s.Split == "":
 		return nil, false, err
-	default: // each split may have its own format
+	default: // the splits may have different formats
 		data = slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return !isData(f) })
 	}
 	rels = make([]string, len(data))
@@ -128,16 +130,17 @@ func (s *search) dataPaths(ctx context.Context, files []source.File, dir string)
 	return rels, f != nil && f.Folder, nil
 }
 
-// splitGuess is what the names of the data files suggest.
+// splitGuess describes the splits inferred from the names of the data files.
 type splitGuess struct {
 	rule   splitRule
-	clear  bool           // whether the names are clearly meant as splits
-	names  []string       // of the splits, sorted
+	clear  bool           // whether the file names clearly indicate splits
+	names  []string       // the split names, sorted
 	counts map[string]int // the number of data files in each split
-	others []string       // the data files without a split
+	others []string       // the data files that belong to no split
 }
 
-// guessSplits finds the rule for the results of dataPaths. A dataset_dict.json overrides the names.
+// guessSplits infers splits from relPaths, the paths of the data files relative to dir. If dir contains a
+// dataset_dict.json, the splits listed there take precedence.
 func (s *search) guessSplits(ctx context.Context, files []source.File, dir string, rels []string, samples bool) (g splitGuess, err error) {
 	g.rule, g.clear = ruleOf(rels, samples)
 	saved, err := s.savedSplits(ctx, dir)
@@ -151,13 +154,14 @@ func (s *search) guessSplits(ctx context.Context, files []source.File, dir strin
 	g.names = slices.Sorted(maps.Keys(g.counts))
 	isMetadata := func(f source.File) bool { return strings.HasPrefix(s.rel(f), dir+"metadata.") }
 	if samples && len(g.names) == 1 && (!g.clear || g.others != nil && slices.ContainsFunc(files, isMetadata)) {
-		g.rule, g.names = byFolder(nil), nil // the name is a class, or the metadata says which files are samples
+		g.rule, g.names = byFolder(nil), nil // the keyword is a class name, or a metadata file selects the samples
 	}
 	return g, nil
 }
 
-// checkGuess reports whether to use a guess if the user has named no split. It warns of names that may
-// be splits, and fails if the only split is held-out data beside other files.
+// checkGuess reports whether to use the inferred splits g when the user has not selected a split. It warns if the
+// file names are ambiguous. It returns an error if the only split is a validation or test split and the remaining
+// files belong to no split.
 func (s *search) checkGuess(ctx context.Context, g splitGuess, samples bool) (use bool, err error) {
 	wholeDir := s.Split == "" && s.dir
 	switch {
@@ -178,7 +182,7 @@ func (s *search) checkGuess(ctx context.Context, g splitGuess, samples bool) (us
 	return true, nil
 }
 
-// withUserSplits extends the guessed rule by the splits that only Options.Split names, such as holdout.
+// withUserSplits extends g.rule to recognize any nonstandard split names in Options.Split, such as "holdout".
 func (s *search) withUserSplits(g splitGuess) splitRule {
 	r := g.rule
 	for name := range strings.SplitSeq(s.Split, "+") {
@@ -190,14 +194,15 @@ func (s *search) withUserSplits(g splitGuess) splitRule {
 	return r
 }
 
-// divide sorts the files into the splits that have any of the data files rels.
+// groupBySplit groups files into splits by applying r to their paths relative to dir. Splits that contain none of the
+// data files in relPaths are omitted.
 func (s *search) divide(files []source.File, dir string, r splitRule, rels []string) splitFiles {
 	counts, _ := r.count(rels)
 	l := splitFiles{}
 	for _, f := range files {
 		splits, _ := r(strings.TrimPrefix(s.rel(f), dir))
 		for _, split := range splits {
-			if counts[split] == len(rels) { // so it also has the files that describe them
+			if counts[split] == len(rels) { // a split with all the data files also gets their metadata files
 				l[split] = files
 			} else if counts[split] > 0 {
 				if l[split] == nil {
@@ -210,7 +215,7 @@ func (s *search) divide(files []source.File, dir string, r splitRule, rels []str
 	return l
 }
 
-// mayHaveSplits quickly rules out most directories in which infer finds nothing.
+// mayHaveSplits is a fast pre-check for inferSplits. It returns false if nothing in the file names suggests a split.
 func (s *search) mayHaveSplits(files []source.File, dir string) bool {
 	_, found := s.file(dir + "dataset_dict.json")
 	for i, last := 0, ""; i < len(files) && !found; i++ {
@@ -221,7 +226,8 @@ func (s *search) mayHaveSplits(files []source.File, dir string) bool {
 	return found
 }
 
-// warnOfCompounds warns of names such as trainset.csv beside testset.csv, which have no keyword.
+// warnCompoundSplitNames warns about pairs of names such as trainset.csv and testset.csv, which are not recognized as
+// splits because the keyword is part of a longer word. It reports whether it warned.
 func (s *search) warnOfCompounds(ctx context.Context, rels []string) (warned bool) {
 	dir, names := commonDir(rels), map[string]string{}
 	for _, rel := range rels {
@@ -246,7 +252,8 @@ func (s *search) warnOfCompounds(ctx context.Context, rels []string) (warned boo
 	return false
 }
 
-// warnOfSplitNames warns if any files suggest several splits, even unread ones such as Pascal VOC's train.txt.
+// warnPossibleSplits warns if the file names suggest both training and held-out data. It also considers files that
+// are not read, such as Pascal VOC's train.txt.
 func (s *search) warnOfSplitNames(ctx context.Context, files []source.File) {
 	var mixture splitname.Mixture
 	for _, f := range files {
@@ -262,7 +269,8 @@ func (s *search) warnOfSplitNames(ctx context.Context, files []source.File) {
 	}
 }
 
-// byWord returns the rule for a split that only the user names, such as holdout.
+// wordRule returns a rule that assigns a file to split if its path contains the split name as a whole word. It is
+// used for nonstandard names such as "holdout".
 func byWord(split string) splitRule {
 	word := regexp.MustCompile(`(^|\PL)` + regexp.QuoteMeta(strings.ToValidUTF8(split, "/")) + `(\PL|$)`)
 	return func(rel string) ([]string, string) {
@@ -273,7 +281,8 @@ func byWord(split string) splitRule {
 	}
 }
 
-// savedSplits returns the splits that DatasetDict.save_to_disk has written to a directory.
+// savedSplits returns the split names that Hugging Face's DatasetDict.save_to_disk recorded in dir, or nil if dir has
+// no dataset_dict.json.
 func (s *search) savedSplits(ctx context.Context, dir string) ([]string, error) {
 	f, ok := s.file(dir + "dataset_dict.json")
 	if !ok {
@@ -290,7 +299,8 @@ func (s *search) savedSplits(ctx context.Context, dir string) ([]string, error) 
 	return saved.Splits, nil
 }
 
-// pick returns the files of the splits that the options name.
+// selectSplits returns the files of the splits selected by Options.Split. It returns a SplitError if a directory has
+// several splits and none is selected.
 func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) {
 	names := l.names()
 	if s.Split != "" && (s.Split != allSplits || l[allSplits] != nil) {
@@ -298,7 +308,7 @@ func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) 
 		for name := range strings.SplitSeq(s.Split, "+") {
 			split := l.find(strings.TrimSpace(name))
 			if folder := path.Base(s.base); split == "" && len(l) == 1 && (folder == name || slices.Contains(splitsOf(folder), keywords[name]) && topic(folder) == "") {
-				split = names[0] // the path has chosen it
+				split = names[0] // the path already points to this split's directory
 			}
 			if split == "" {
 				return nil, fault.Optionf("shards: %s has no split %q; "+
@@ -324,7 +334,7 @@ func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) 
 	case s.dir:
 		return all, nil
 	}
-	// A pattern names its files, but a wildcard may match more than the user thinks.
+	// A pattern selects files explicitly, but a wildcard may match more than the user expects.
 	if several && s.Split == "" && s.pattern != "" && strings.ContainsAny(s.pattern, "*?[") && len(splitsOf(s.pattern)) < 2 {
 		format.Warn(ctx, fmt.Sprintf("pattern %s matches multiple splits %q; "+
 			"set Options.Split to one of them, or to %q if that is intended", s.path, names, allSplits))
@@ -332,8 +342,8 @@ func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) 
 	return s.files, nil
 }
 
-// pathOf returns a path that stands for some of the files. It has the shortest prefixes that no
-// other data has.
+// patternFor returns a path or glob pattern that selects files, for use in error messages. It is built from the
+// shortest name prefixes that no other data file shares.
 func (s *search) pathOf(files []source.File) string {
 	var others, prefixes []string
 	for _, f := range without(s.files, addNames(nil, files)) {

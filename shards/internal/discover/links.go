@@ -11,8 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// addBrokenLinks adds to d.Lost the broken symbolic links that would have been read. It fails unless each
-// can count as one bad row: a sample of a folder, or a file of a stream.
+// addBrokenLinks appends to d.Lost the broken symbolic links that would have been read. It returns an error for any
+// link that cannot be counted as a single bad row. Only a sample in an ImageFolder-style dataset or a data file of a
+// stream can be counted that way.
 func (s *search) addBrokenLinks(d *Found, f *format.Format) error {
 	if len(s.brokenLinks) == 0 {
 		return nil
@@ -27,8 +28,8 @@ func (s *search) addBrokenLinks(d *Found, f *format.Format) error {
 			isOneRow = s.Streaming && slices.ContainsFunc(d.Files, isSibling)
 		}
 		switch dir := filepath.Dir(link.Name); {
-		case isOneRow && hasMetadata: // the row that names it is skipped
-		case !isOneRow || !listed[dir]: // the loss of a whole class would change the labels of others
+		case isOneRow && hasMetadata: // the metadata row that refers to the link is skipped instead
+		case !isOneRow || !listed[dir]: // losing a whole class would shift the labels of other classes
 			return fmt.Errorf("shards: %w; restore its target, or remove the link", link.Err)
 		case read[dir]:
 			d.Lost = append(d.Lost, link)

@@ -16,12 +16,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Unlisted is a file that isn't read, because an index.json beside or above it doesn't list it.
+// Unlisted describes a file that is skipped because the manifest in its directory, or in a parent directory, does not
+// list it. Index is the path of that manifest.
 type Unlisted struct{ File, Index string }
 
-// listed applies the rule that a directory with our index.json has only the shards
-// that it lists. What the user has named is read in any case.
-// If mayLack is false, a missing remote shard is an error.
+// filterByManifests drops the files that are under a directory with a manifest (index.json) but are not listed in it,
+// and records them in d.Unlisted. Files specified explicitly in the dataset path, name, are always kept. Unless
+// allowMissing is set, a listed remote shard that does not exist is an error.
 func (d *Found) listed(ctx context.Context, name string, files []source.File, mayLack bool) (kept []source.File, err error) {
 	indexes, err := readIndexes(ctx, files, mayLack)
 	if len(indexes) == 0 || err != nil {
@@ -29,12 +30,12 @@ func (d *Found) listed(ctx context.Context, name string, files []source.File, ma
 	}
 	d.Indexes.ByDir = indexes
 	named := map[string]bool{}
-	all, _ := source.Expand(name) // if this fails, the braces are part of a name
+	all, _ := source.Expand(name) // if expansion fails, the braces are literal
 	for _, name := range all {
 		named[filepath.Clean(name)] = true
 	}
 	for _, f := range files {
-		var index *manifest.Manifest // the outermost one
+		var index *manifest.Manifest // the outermost manifest above f
 		root, top := filepath.Clean(f.Root), ""
 		for at := filepath.Clean(f.Name); at != root && !named[at] && at != filepath.Dir(at); {
 			if at = filepath.Dir(at); indexes[at] != nil {
@@ -50,7 +51,8 @@ func (d *Found) listed(ctx context.Context, name string, files []source.File, ma
 	return kept, nil
 }
 
-// readIndexes returns our manifests among the files, by directory.
+// readManifests reads the shardfeed manifests (index.json) in files and returns them keyed by directory. Unless
+// allowMissing is set, a listed remote shard that does not exist is an error.
 func readIndexes(ctx context.Context, files []source.File, mayLack bool) (map[string]*manifest.Manifest, error) {
 	shards := map[string][]string{}
 	for _, f := range files {
@@ -79,8 +81,9 @@ func readIndexes(ctx context.Context, files []source.File, mayLack bool) (map[st
 	return indexes, err
 }
 
-// readIndex reads the index.json beside some Arrow files. It returns nil if that isn't ours.
-// Set.Missing reports what is wrong with a local one.
+// readManifest reads the manifest f and checks it against shards, the Arrow files in its directory. It returns nil if
+// f is not a shardfeed manifest. A missing remote shard is an error, unless allowMissing is set and at least one
+// shard exists. Problems with a local manifest are reported later, by manifest.Set.CheckComplete.
 func readIndex(ctx context.Context, f source.File, shards []string, mayLack bool) (*manifest.Manifest, error) {
 	if !source.IsRemote(f.Name) {
 		index, err := manifest.Read(filepath.Dir(f.Name))
@@ -104,14 +107,14 @@ func readIndex(ctx context.Context, f source.File, shards []string, mayLack bool
 	return index, nil
 }
 
-// download returns the content of a small file, and stores a remote one for offline use.
+// readSmallFile returns the content of f, up to manifest.MaxSize bytes. A remote file is cached for offline use.
 func download(ctx context.Context, f source.File) ([]byte, error) {
 	key := f
-	key.Name += "#whole" // all.Find stores the first bytes under the plain name
+	key.Name += "#whole" // the plain name is the cache key for the file's first bytes
 	return source.Head(ctx, key, func() ([]byte, error) { return readUpTo(ctx, f, manifest.MaxSize) })
 }
 
-// readUpTo returns the content of a file, or its first limit bytes.
+// readUpTo reads at most limit bytes from the start of f.
 func readUpTo(ctx context.Context, f source.File, limit int64) ([]byte, error) {
 	r, err := (&format.File{File: f}).OpenSequential(ctx) // it may be stored with Content-Encoding: gzip
 	if err != nil {
@@ -121,7 +124,7 @@ func readUpTo(ctx context.Context, f source.File, limit int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(r, limit))
 }
 
-// warnUnlisted tells the user which files an index leaves out.
+// warnUnlisted warns about files that are skipped because the manifest does not list them.
 func (d *Found) warnUnlisted(ctx context.Context) {
 	if u := d.Unlisted; len(u) > 0 {
 		what := u[0].File

@@ -21,33 +21,35 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// loggedTable is a directory with Parquet files, and a log that says which of them are live.
+// lakehouseTable is a Delta, Iceberg or Hudi table: a directory of Parquet files with a transaction log that records
+// which files are live.
 type loggedTable struct {
-	dir   string // "" or with a slash at the end
+	dir   string // the table's root; empty or ending in a slash
 	kind  *logKind
 	log   []source.File
 	data  []source.File
-	whole bool // whether data has all files of the table
+	whole bool // whether data includes every data file in the table
 }
 
 // path returns the table's directory, for messages.
 func (t *loggedTable) path() string { return strings.TrimSuffix(t.dir+".", "/.") }
 
-// logKind is a table format.
+// tableFormat describes a lakehouse table format: its name, its log directory and a library that can read it.
 type logKind struct {
 	name, dir, library string
-	// check returns nil if the log shows that all rows of the files are live.
+	// check returns nil if the transaction log confirms that every row in the table's data files is live.
 	check func(context.Context, *loggedTable) error
 }
 
 var iceberg = &logKind{"Iceberg", "metadata/", "pyiceberg", checkIceberg}
 
-// logKinds returns all table formats. As a variable, it would link their readers into every program.
+// tableFormats returns the known lakehouse table formats. It is a function because a package-level variable would
+// link their log readers into every program.
 func logKinds() []*logKind {
 	return []*logKind{{"Delta", "_delta_log/", "deltalake", checkDelta}, {"Hudi", ".hoodie/", "Spark", checkHudi}, iceberg}
 }
 
-// loggedTables returns the tables whose logs are among some files.
+// findLakehouseTables returns the Delta, Iceberg and Hudi tables whose transaction logs appear in files.
 func loggedTables(files []source.File) (tables []*loggedTable) {
 	for _, kind := range logKinds() {
 		logs := map[string][]source.File{}
@@ -70,10 +72,11 @@ func loggedTables(files []source.File) (tables []*loggedTable) {
 	return tables
 }
 
-// icebergData matches the names that Iceberg's writers give to files.
+// icebergData matches the UUID that Iceberg writers include in data file names.
 var icebergData = lazy.Regexp(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 
-// tablesAbove returns the table of which the path names a partition or the data directory.
+// findEnclosingTables looks for a transaction log in a parent directory, in case the path points to a partition or
+// the data directory of a Delta, Iceberg or Hudi table. first is the dataset's first file.
 func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*loggedTable) {
 	dir := s.base
 	for strings.Contains(path.Base(dir), "=") {
@@ -86,7 +89,7 @@ func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*
 			likely = path.Base(dir) == "data" && (!source.IsRemote(dir) || icebergData().MatchString(first.Name))
 		}
 		if likely && !strings.HasPrefix(dir, "http") {
-			log, _ := source.List(ctx, at+kind.dir) // most directories have none
+			log, _ := source.List(ctx, at+kind.dir) // most directories have no log
 			if _, ok := newestMetadata(log); ok || kind != iceberg && log != nil {
 				tables = append(tables, &loggedTable{dir: at, kind: kind, log: log})
 			}
@@ -95,8 +98,8 @@ func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*
 	return tables
 }
 
-// checkLogs refuses the files of a table unless its log shows that they are live. A pattern
-// names its files, so it only gets a warning.
+// checkTransactionLogs returns an error if the files in d belong to a Delta, Iceberg or Hudi table whose log does not
+// confirm that all their rows are live. If the user selected the files with a pattern, it only warns.
 func (s *search) checkLogs(ctx context.Context, d *Found) error {
 	if d.Format == nil || !d.Format.TableLogs || !s.dir && s.pattern == "" {
 		return nil
@@ -133,7 +136,8 @@ func parquetFiles(files []source.File) []source.File {
 
 var icebergMetadata = lazy.Regexp(`^(?:v(\d+)|(\d+)-.*)(?:\.gz)?\.metadata\.json(?:\.gz)?$`)
 
-// newestMetadata returns the file that describes the last version of an Iceberg table.
+// newestMetadata returns the metadata file for the latest version of an Iceberg table. ok is false if log contains no
+// metadata file.
 func newestMetadata(log []source.File) (newest source.File, ok bool) {
 	version := ""
 	for _, f := range log {
@@ -146,7 +150,8 @@ func newestMetadata(log []source.File) (newest source.File, ok bool) {
 	return newest, ok
 }
 
-// checkIceberg compares the files with the summary of the current snapshot.
+// checkIceberg verifies that the number and total size of t's data files match the current Iceberg snapshot, and that
+// the snapshot has no delete files.
 func checkIceberg(ctx context.Context, t *loggedTable) error {
 	f, _ := newestMetadata(t.log)
 	text, err := download(ctx, f)
@@ -202,7 +207,8 @@ var (
 	hudiInstant = lazy.Regexp(`\.hoodie/(?:timeline/)?(\d+)(?:_\d+)?\.(commit|deltacommit|replacecommit)$`)
 )
 
-// checkHudi checks that each file is the only one of its group, and is from a completed commit.
+// checkHudi verifies that each data file in t comes from a completed commit and is the only version in its Hudi file
+// group.
 func checkHudi(_ context.Context, t *loggedTable) error {
 	committed, groups := map[string]bool{}, map[string]bool{}
 	for _, f := range t.log {

@@ -26,14 +26,15 @@ var (
 	columnMapping = lazy.Regexp(`delta\.columnMapping\.mode"[\s:,]*("value":\s*)?"(name|id)"`)
 )
 
-// deltaState is a version of a Delta table.
+// deltaState is the state of a Delta table at one version, built by replaying its log.
 type deltaState struct {
-	files  map[string]*deltaFile // the live ones
-	schema string                // in JSON
-	mapped bool                  // whether the columns have other names in the files
+	files  map[string]*deltaFile // the live data files, by path
+	schema string                // the table schema as JSON
+	mapped bool                  // whether column names in the files differ from those in the schema
 }
 
-// checkDelta replays the log from its last checkpoint.
+// checkDelta replays the Delta log from its last checkpoint, and verifies that t's data files are live and use
+// neither deletion vectors nor column mapping.
 func checkDelta(ctx context.Context, t *loggedTable) error {
 	commits := map[int]source.File{}
 	checkpoints := map[int][]source.File{}
@@ -41,7 +42,7 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 	last := 0
 	for _, f := range t.log {
 		if m := deltaEntry().FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
-			version, _ := strconv.Atoi(m[1]) // one that is too large leaves a gap
+			version, _ := strconv.Atoi(m[1]) // an overflow is reported below as a missing version
 			last = max(last, version)
 			if m[2] == "json" {
 				commits[version] = f
@@ -88,7 +89,7 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 	return nil
 }
 
-// deltaAction is a line of a commit.
+// deltaAction is one action (one JSON line) in a Delta commit file.
 type deltaAction struct {
 	Add, Remove *deltaFile
 	MetaData    json.RawMessage
@@ -109,7 +110,7 @@ func (f *deltaFile) name() string {
 	return f.Path
 }
 
-// apply applies the actions that read finds in a file of the log.
+// applyFile loads the Delta log file f with read, and applies its actions to s.
 func (s *deltaState) apply(ctx context.Context, f source.File, read func(context.Context, source.File) ([]byte, error)) error {
 	text, err := read(ctx, f)
 	if err == nil {
@@ -121,7 +122,8 @@ func (s *deltaState) apply(ctx context.Context, f source.File, read func(context
 	return nil
 }
 
-// commit applies actions in JSON. A commit may remove a file and add it again, in any order.
+// applyCommit applies the JSON-encoded actions of one commit to s. If the commit both removes and adds a file, in
+// either order, the file stays live.
 func (s *deltaState) commit(text []byte) error {
 	added := map[string]*deltaFile{}
 	for in := json.NewDecoder(bytes.NewReader(text)); ; {
@@ -147,9 +149,10 @@ func (s *deltaState) commit(text []byte) error {
 	}
 }
 
-// checkpointActions returns a commit with the effect of a checkpoint, and stores it for offline use.
+// checkpointActions converts the Parquet checkpoint f to equivalent JSON actions, in the format of a Delta commit
+// file. For a remote file, the result is cached for offline use.
 func checkpointActions(ctx context.Context, f source.File) ([]byte, error) {
-	ctx, _ = format.Collect(ctx) // warnings would be about the log, not the data
+	ctx, _ = format.Collect(ctx) // suppress warnings, which would be about the log rather than the data
 	key := f
 	key.Name += "#actions and schema"
 	return source.Head(ctx, key, func() ([]byte, error) {
@@ -166,7 +169,7 @@ func checkpointActions(ctx context.Context, f source.File) ([]byte, error) {
 	})
 }
 
-// writeActions writes the actions in some rows of a checkpoint.
+// writeActions encodes a block of Delta checkpoint rows to out as JSON actions.
 func writeActions(out *json.Encoder, columns []format.Column) error {
 	byName := map[string]format.Column{}
 	for _, c := range columns {

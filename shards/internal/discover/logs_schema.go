@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// tableSchema is a schema in the log of an Iceberg or Delta table. Only Iceberg has the IDs.
+// tableSchema is a schema from the transaction log of an Iceberg or Delta table. Schema and field IDs are set only
+// for Iceberg.
 type tableSchema struct {
 	ID     int `json:"schema-id"`
 	Fields []tableField
@@ -19,10 +20,11 @@ type tableSchema struct {
 type tableField struct {
 	ID   int
 	Name string
-	Type any // a name, or an object for a nested type
+	Type any // a type name, or a JSON object for a nested type
 }
 
-// warnOfEvolvedSchema warns if an Iceberg table has changed a column. Added columns are read correctly.
+// warnSchemaEvolution warns if a column of an Iceberg table was renamed, dropped or changed to another type. Added
+// columns are read correctly and need no warning.
 func (t *loggedTable) warnOfEvolvedSchema(ctx context.Context, schemas []tableSchema, currentID int) {
 	current := map[int]tableField{}
 	for _, schema := range schemas {
@@ -43,7 +45,8 @@ func (t *loggedTable) warnOfEvolvedSchema(ctx context.Context, schemas []tableSc
 	}
 }
 
-// warnOfPartitionTypes warns if a Delta schema declares other types than the partition directories suggest.
+// warnPartitionTypeMismatch warns if a partition column's type in the Delta schema differs from the type inferred
+// from the directory names.
 func (t *loggedTable) warnOfPartitionTypes(ctx context.Context, schemaJSON string) {
 	var schema tableSchema
 	if json.Unmarshal([]byte(schemaJSON), &schema) != nil {

@@ -11,8 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// keepLost keeps the positions of the shards that an index.json lists and the listing lacks, so that
-// all other rows keep their numbers. It fails if they have more rows than Options.SkipBad.
+// addMissingShards inserts a placeholder into d for each shard that is listed in a manifest but does not exist, so
+// that the remaining rows keep their indices. It returns an error if the number of missing rows (for a stream,
+// missing files) exceeds Options.SkipBad.
 func (s *search) keepLost(d *Found) error {
 	if !s.Reading || len(d.Indexes.ByDir) == 0 {
 		return nil
@@ -58,7 +59,8 @@ func (s *search) keepLost(d *Found) error {
 	return nil
 }
 
-// positionOf returns the index at which to insert a name among n others. The names in its directory are sorted.
+// insertionIndex returns the index at which to insert name into a list of n paths, so that the paths in name's
+// directory stay sorted. nameAt returns the i-th path.
 func positionOf(name string, n int, other func(i int) string) (position int) {
 	dir := filepath.Dir(name)
 	for i := range n {
@@ -73,7 +75,7 @@ func positionOf(name string, n int, other func(i int) string) (position int) {
 	return position
 }
 
-// missingShard returns the error for a shard that an index.json lists.
+// missingShardError returns the error for a shard file that is listed in the manifest m but does not exist.
 func missingShard(name string, index *manifest.Manifest, advice string) error {
 	dir, _ := filepath.Split(name)
 	err := fmt.Errorf("file is missing, but is listed in %s; %s; to read the dataset without the missing file, open '%s*.arrow'",

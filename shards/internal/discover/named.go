@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// listNamed is source.ListAll, but a path that names our index.json stands for its directory,
-// which a web server can't list.
+// listPath lists the files at the path name, like source.ListAll. If name is a shardfeed manifest (index.json), the
+// result also includes the shards that it lists. This supports web servers, which cannot list directories.
 func listNamed(ctx context.Context, name string, opts Options) ([]source.File, error) {
 	files, err := source.ListAll(ctx, name)
 	if err != nil {
@@ -40,7 +40,7 @@ func listNamed(ctx context.Context, name string, opts Options) ([]source.File, e
 		names[i] = shard.Name
 	}
 	files, err = source.BesideAll(ctx, f, names)
-	if err != nil && (len(files) == 0 || !opts.Reading) { // or else keepLost decides
+	if err != nil && (len(files) == 0 || !opts.Reading) { // otherwise addMissingShards handles the missing files
 		return nil, fmt.Errorf("%s: the shards must be in the same directory as the file that lists them: %w", f.Name, err)
 	}
 	files = append(files, f)
@@ -51,7 +51,7 @@ func listNamed(ctx context.Context, name string, opts Options) ([]source.File, e
 	return files, nil
 }
 
-// shardsOf returns the shards that an index.json lists, or nil if it isn't ours.
+// readManifestShards returns the shards listed in f, or nil if f is not a shardfeed manifest.
 func shardsOf(ctx context.Context, f source.File) ([]manifest.Shard, error) {
 	if head, err := format.Head(ctx, f); err != nil || !bytes.Contains(head, []byte(`"schema"`)) {
 		return nil, err

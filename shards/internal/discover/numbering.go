@@ -25,11 +25,12 @@ import (
 type numberedShard struct {
 	*source.File
 	number, total int
-	// These are offsets in the name.
+	// Byte offsets of the shard number and the total within File.Name.
 	numberBegin, numberEnd, totalEnd int
 }
 
-// parseShard returns the numbers in the last element of a file's name, if it has a number and a total.
+// parseShard extracts the shard number and total from a file name such as train-00001-of-00005.parquet. ok is false
+// if the base name does not have that form.
 func parseShard(f *source.File) (_ numberedShard, ok bool) {
 	const separators = "-_."
 	name := f.Name
@@ -65,29 +66,31 @@ func parseShard(f *source.File) (_ numberedShard, ok bool) {
 	return numberedShard{}, false
 }
 
-// maxShards is the largest total that is taken for a number of shards.
+// maxShards is the largest number in a file name that is accepted as a shard count.
 const maxShards = 1_000_000
 
-// looksLikeYear reports whether a total is more likely a year. 2000 and 2048 are usual numbers of shards.
+// looksLikeYear reports whether total is more likely a year than a shard count. 2000 and 2048 are excluded because
+// they are common shard counts.
 func looksLikeYear(total int) bool { return total > 1900 && total < 2048 && total != 2000 }
 
-// isCompact reports whether the name has no separators, as in part1of5. A random name may have that form by chance.
+// isCompact reports whether the file name has no separators around "of", as in part1of5. A randomly generated name
+// can have that form by chance.
 func (n numberedShard) isCompact() bool {
 	return strings.HasPrefix(n.Name[n.numberEnd:], "of") && isDigit(n.Name[n.numberEnd+len("of")])
 }
 
-// prefix returns the path before the number.
+// prefix returns the part of the path that precedes the shard number.
 func (n numberedShard) prefix() string { return n.Name[:n.numberBegin] }
 
-// suffix returns the name after the total.
+// suffix returns the part of the file name that follows the shard count, such as ".parquet".
 func (n numberedShard) suffix() string { return n.Name[n.totalEnd:] }
 
-// sibling returns the name that the shard would have with another number.
+// pathWithNumber returns n's path with its shard number replaced by number.
 func (n numberedShard) sibling(number int) string {
 	return fmt.Sprintf("%s%0*d%s", n.prefix(), n.numberEnd-n.numberBegin, number, n.Name[n.numberEnd:])
 }
 
-// pattern returns a pattern for the shards with the same prefix and total.
+// pattern returns a glob pattern that matches all shards with the same prefix and shard count as n.
 func (n numberedShard) pattern() string {
 	ending := endingOf(n.suffix())
 	if ending != n.suffix() {
@@ -96,14 +99,15 @@ func (n numberedShard) pattern() string {
 	return n.prefix() + "*" + n.Name[n.numberEnd:n.totalEnd] + ending
 }
 
-// hashSuffix matches the fingerprint that older versions of Python's datasets add to the name of each shard.
+// hashSuffix matches the fingerprint that older versions of Hugging Face datasets append to each shard name.
 var hashSuffix = lazy.Regexp(`^[-_]([0-9a-f]{16,}|[0-9a-f]{3,}[a-f][0-9a-f]*|[0-9a-f]*[a-f][0-9a-f]{3,})$`)
 
-// copySuffix matches what browsers and file managers add to the name of a second copy.
+// copySuffix matches the suffixes that browsers and file managers append to the name of a duplicate file, such as "
+// (1)".
 var copySuffix = lazy.Regexp(`( ?\(\d+\)| copy( \d+)?| - Copy)$`)
 
-// label returns what tells the shard apart from those of other series with the same prefix, such as _en
-// in train-0-of-2_en.csv.
+// label returns the text between the shard count and the extension, such as "_en" in train-0-of-2_en.csv. It
+// distinguishes shard sequences that share a prefix. Hashes and copy suffixes such as " (1)" are ignored.
 func (n numberedShard) label() string {
 	label := stemOf(n.suffix())
 	if label == "" {
@@ -115,10 +119,11 @@ func (n numberedShard) label() string {
 	return label
 }
 
-// shardSeries is the shards that have the same prefix.
+// shardSeries is a list of numbered shards whose paths are identical up to the shard number.
 type shardSeries []numberedShard
 
-// seriesOf returns the series among some files, in the order of their first shards.
+// findSeries groups the numbered shards in files by path prefix. The groups are returned in order of first
+// appearance.
 func seriesOf(files []source.File) (found []shardSeries) {
 	var shards shardSeries
 	for i := range files {
@@ -130,7 +135,7 @@ func seriesOf(files []source.File) (found []shardSeries) {
 		}
 	}
 	positions := map[string]int{}
-	for len(shards) > 0 { // the shards of a series are usually adjacent, so it needs no copy
+	for len(shards) > 0 { // shards in a series are usually adjacent, so a subslice avoids a copy
 		prefix, n := shards[0].prefix(), 1
 		for n < len(shards) && shards[n].prefix() == prefix {
 			n++
@@ -146,7 +151,7 @@ func seriesOf(files []source.File) (found []shardSeries) {
 	return found
 }
 
-// groupShards divides shards by a key, and returns the groups in the order of their keys.
+// groupShards groups shards by key, and returns the groups sorted by key.
 func groupShards[K cmp.Ordered](shards shardSeries, key func(numberedShard) K) (groups []shardSeries) {
 	byKey := map[K]shardSeries{}
 	for _, shard := range shards {
@@ -163,7 +168,8 @@ func (shards shardSeries) byTotal() []shardSeries {
 	return groupShards(shards, func(n numberedShard) int { return n.total })
 }
 
-// isExact reports whether the shards have one total, and each number once, starting at 0 or 1.
+// isComplete reports whether the shards agree on the shard count, and every shard number occurs exactly once.
+// Numbering may start at 0 or 1.
 func (shards shardSeries) isExact() bool {
 	total := len(shards)
 	seen := make([]bool, total+1)
@@ -179,7 +185,9 @@ func (shards shardSeries) isExact() bool {
 	return !seen[0] || !seen[total]
 }
 
-// staleWarning returns the warning if shards with the same label can't come from one export, or "".
+// staleWarning returns a warning if the file names show that the shards come from more than one export of the
+// dataset, for example because a shard number occurs twice. Otherwise it returns "". All shards must have the same
+// label.
 func (shards shardSeries) staleWarning() string {
 	if exports := shards.byTotal(); len(exports) > 1 {
 		var counts []string
@@ -211,16 +219,17 @@ func (shards shardSeries) staleWarning() string {
 	return ""
 }
 
-// numberingCheck finds missing and stale shards by their names.
+// numberingCheck detects missing and stale shards from file names such as train-00001-of-00005.
 type numberingCheck struct {
-	// listed returns the shards of all splits and directories, by their poolKey.
+	// pools returns the shards of incomplete series from all splits and directories, grouped by poolKey.
 	listed func() map[poolKey]shardSeries
-	// selectedLike returns a matcher for the files that would be read with sibling if they existed, or nil
-	// if the user has named that file alone.
+	// matcherFor returns a matcher for the file names that would be selected along with sibling if they existed. It
+	// returns nil if the user specified sibling by its exact name.
 	selectedLike func(sibling *source.File) matcher
 }
 
-// poolKey is what the shards of a series have in common, even if they are spread over directories.
+// poolKey identifies a series of numbered shards regardless of directory, because one series may span several
+// directories.
 type poolKey struct {
 	basePrefix, ext string
 	total           int
@@ -240,7 +249,7 @@ func newNumberingCheck(listed []source.File, selectedLike func(*source.File) mat
 				pools[key] = append(pools[key], shard)
 			}
 		}
-		for key, pool := range pools { // a directory with a whole series completes no other
+		for key, pool := range pools { // a series that is already complete cannot fill gaps in another
 			pools[key] = slices.Concat(slices.DeleteFunc(groupShards(pool, numberedShard.prefix), shardSeries.isExact)...)
 		}
 		return pools
@@ -248,7 +257,8 @@ func newNumberingCheck(listed []source.File, selectedLike func(*source.File) mat
 	return numberingCheck{pools, selectedLike}
 }
 
-// warnings returns the warnings about the files that are read. It returns nil only if none is numbered.
+// warnings returns warnings about missing or stale shards among the selected files. The result is nil if there are no
+// numbered shards to check, and empty but not nil if the numbering is consistent.
 func (c numberingCheck) warnings(f *format.Format, read []source.File) []string {
 	if f.Listed {
 		return nil
@@ -268,17 +278,18 @@ func (c numberingCheck) warnings(f *format.Format, read []source.File) []string 
 		for _, labeled := range groupShards(shards, numberedShard.label) {
 			warnings = append(warnings, labeled.staleWarning())
 		}
-		for _, export := range shards.byTotal() { // of all labels, since each shard may have its own
+		for _, export := range shards.byTotal() { // ignore labels here, because each shard may have a different one
 			warnings = append(warnings, c.gapWarning(export))
 		}
 	}
 	return slices.DeleteFunc(warnings, func(warning string) bool { return warning == "" })
 }
 
-// maxListed is how many numbers or patterns a warning lists.
+// maxListed is the maximum number of shard numbers or patterns shown in a warning.
 const maxListed = 5
 
-// gapWarning returns the warning if shards with one total lack some that the user has asked for, or "".
+// gapWarning returns a warning if the series is missing shards that the user's path would have selected, or ""
+// otherwise. All shards must have the same total in their names.
 func (c numberingCheck) gapWarning(shards shardSeries) string {
 	model := shards[0]
 	selects := c.selectedLike(model.File)
@@ -293,8 +304,8 @@ func (c numberingCheck) gapWarning(shards shardSeries) string {
 	if present[model.total] && !present[0] {
 		first = 1
 	}
-	// Without 0 and the total, it is unknown which of the two is missing. A pattern that leaves out either
-	// one may have done so on purpose.
+	// If neither shard 0 nor shard number total exists, the numbering could start at 0 or 1, so either may be the
+	// missing one. A pattern that excludes either of them may do so on purpose.
 	startUnknown := !present[0] && !present[model.total]
 	var missing []string
 	for number := first; number < first+model.total && len(missing) <= maxListed; number++ {
@@ -318,13 +329,14 @@ func (c numberingCheck) gapWarning(shards shardSeries) string {
 		"or specify the files to read if you want only a subset")
 }
 
-// isSpread reports whether other splits or directories have the rest of a shard's series.
+// isCompleteAcrossDirs reports whether the series that shard belongs to is complete once the files in other splits
+// and directories are included.
 func (c numberingCheck) isSpread(shard numberedShard) bool {
 	pool := c.listed()[shard.poolKey()]
-	return len(pool) == 0 || len(pool) == shard.total && pool.isExact() // an empty pool had only whole series
+	return len(pool) == 0 || len(pool) == shard.total && pool.isExact() // a pool is empty if all its series were complete
 }
 
-// checkNumbering returns Found.Numbering for the files of a config that are read.
+// checkNumbering returns warnings about missing or stale numbered shards among the selected files of config c.
 func (s *search) checkNumbering(c config, f *format.Format, read []source.File) []string {
 	inPath := sync.OnceValue(s.pathMatchers)
 	inCard := sync.OnceValue(c.splitMatchers)
@@ -347,8 +359,8 @@ func (s *search) checkNumbering(c config, f *format.Format, read []source.File) 
 // matcher reports whether a file name is selected.
 type matcher = func(name string) bool
 
-// matcherLike joins those matchers that select sibling, or returns nil if none does. They get the names
-// that convert returns.
+// combineMatchers returns the union of the matchers that accept sibling, or nil if none does. Each name is passed
+// through normalize before it is matched.
 func matcherLike(matchers []matcher, convert func(name string) string, sibling string) matcher {
 	sibling = convert(sibling)
 	relevant := slices.DeleteFunc(slices.Clone(matchers), func(matches matcher) bool { return !matches(sibling) })
@@ -362,12 +374,13 @@ func anyMatches(matchers []matcher, name string) bool {
 	return slices.ContainsFunc(matchers, func(matches matcher) bool { return matches(name) })
 }
 
-// rootless returns a clean path that doesn't begin with a slash or with "..".
+// trimRoot cleans the path name and removes any leading slash or ".." elements.
 func rootless(name string) string { return path.Clean("/" + name)[1:] }
 
-// pathMatchers returns a matcher of rootless names for each alternative of the user's path that has a wildcard.
+// pathMatchers expands the braces in the user's pattern, and returns a matcher for each alternative that contains a
+// wildcard. The matchers expect names normalized by trimRoot.
 func (s *search) pathMatchers() (matchers []matcher) {
-	alternatives, _ := source.Expand(s.pattern) // listing has reported the error
+	alternatives, _ := source.Expand(s.pattern) // any error was already reported while listing
 	for _, pattern := range alternatives {
 		if strings.ContainsAny(pattern, "*?[") {
 			matchers = append(matchers, source.Glob("**/"+rootless(pattern)))
@@ -376,7 +389,8 @@ func (s *search) pathMatchers() (matchers []matcher) {
 	return matchers
 }
 
-// splitMatchers returns a matcher for each split of a card, for paths from the card's directory on.
+// splitMatchers returns one matcher per split in c. The matchers expect paths relative to the dataset card's
+// directory.
 func (c config) splitMatchers() (matchers []matcher) {
 	for _, patterns := range c.Patterns {
 		literals := map[string]bool{} // a card may list thousands of files
@@ -393,7 +407,8 @@ func (c config) splitMatchers() (matchers []matcher) {
 	return matchers
 }
 
-// numberingOfIndex returns the warnings about the numbered shards of an index.
+// indexNumberingWarnings returns warnings about missing or stale numbered shards in the index x, with advice to
+// rebuild it.
 func numberingOfIndex(ctx context.Context, x *index.Index) (warnings []string) {
 	stored := x.Numbering
 	if stored == nil {
@@ -405,8 +420,9 @@ func numberingOfIndex(ctx context.Context, x *index.Index) (warnings []string) {
 	return warnings
 }
 
-// numberingOfOldIndex checks an index that stores neither the warnings nor the user's pattern. A gap counts only if a whole
-// directory was indexed, and the first missing shard doesn't exist there: otherwise, a card has left it out on purpose.
+// checkLegacyIndexNumbering computes the shard numbering warnings for an older index, which stores neither the
+// warnings nor the user's pattern. A gap is reported only if a whole directory was indexed and the first missing
+// shard does not exist there. If it does exist, a dataset card excluded it on purpose.
 func numberingOfOldIndex(ctx context.Context, x *index.Index) []string {
 	var files []source.File
 	for i, name := range x.Files.Names[:x.Listed()] {
@@ -436,7 +452,8 @@ func numberingOfOldIndex(ctx context.Context, x *index.Index) []string {
 	return newNumberingCheck(files, selectedLike).warnings(all.Named(x.Format), files)
 }
 
-// warnOfNumbering gives the warnings about numbered shards. Only a verification gets all of them.
+// emitNumberingWarnings emits warnings about numbered shards. It stops after maxListed warnings, unless the dataset
+// is being verified.
 func (s *search) warnOfNumbering(ctx context.Context, warnings []string) {
 	for i, warning := range warnings {
 		more := len(warnings) - i - 1

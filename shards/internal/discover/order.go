@@ -15,7 +15,8 @@ const digits = "0123456789"
 
 func isDigit[C byte | rune](c C) bool { return '0' <= c && c <= '9' }
 
-// warnOfOrder warns if names sort in another order than the numbers in them.
+// warnNonNumericOrder warns if the alphabetical order of files differs from their numeric order, as when 10.csv
+// precedes 2.csv.
 func warnOfOrder(ctx context.Context, files []source.File) {
 	names := make([]string, len(files))
 	for i, f := range files {
@@ -27,8 +28,8 @@ func warnOfOrder(ctx context.Context, files []source.File) {
 	}
 }
 
-// outOfOrder returns two names that differ only in their numbers, and are sorted as text but not
-// by number. They are "" if there are none.
+// findMisorderedPair returns two names that differ only in their numbers and are in alphabetical but not numeric
+// order, such as "a10" and "a2". It returns empty strings if there is no such pair.
 func outOfOrder(names []string) (first, second string) {
 	numbers := func(name string) []string { return strings.FieldsFunc(name, func(r rune) bool { return !isDigit(r) }) }
 	last := map[string]string{}

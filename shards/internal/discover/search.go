@@ -16,23 +16,24 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// search has all files of a path.
+// search holds the file listing of a dataset path, and the state used to select files from it.
 type search struct {
 	Options
-	path    string // without secrets
-	dir     bool   // whether the path is one directory
-	pattern string // the end of the path, from the first element with a wildcard or braces
-	base    string // the directory that has all files: "", or with a slash at the end
+	path    string // the dataset path, with credentials redacted
+	dir     bool   // whether the path is a single directory
+	pattern string // the suffix of the path that starts at the first element with a wildcard or braces
+	base    string // the common parent directory of all files; empty or ending in a slash
 
-	files, hidden []source.File // sorted by name
+	files, hidden []source.File // the visible and hidden files, sorted by name
 	brokenLinks   []Lost
 	tables        []*loggedTable
-	common        Found         // what all configs share
-	unread        []source.File // neither read, nor in another split or config
+	common        Found         // result fields shared by all configs
+	unread        []source.File // files that are not read and belong to no other split or config
 	recorder      *snapshotRecorder
 }
 
-// list lists the files of a path.
+// startSearch lists the files at the path name, filters them by the snapshot and any manifests, and returns a search
+// over the remaining files.
 func list(ctx context.Context, name string, opts Options) (*search, error) {
 	if name == "" {
 		return nil, errors.New("shards: the dataset path is empty")
@@ -74,7 +75,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	hidden := source.Filter(all, func(f *source.File) bool { return f.Hidden && !logs[f.Name] })
 	if data := without(files, logs); len(data) > 0 {
 		files = data
-	} else if !strings.Contains(name, "metadata") { // else the user wants to read the log
+	} else if !strings.Contains(name, "metadata") { // otherwise the user wants to read the log itself
 		return nil, fmt.Errorf("shards: %s is an Iceberg table without data files", redact.Path(name))
 	}
 	common := Found{Indexes: manifest.NewSet(), Lost: lost}
@@ -91,7 +92,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	return s, nil
 }
 
-// newSearch returns the search for a path and its files, of which there is at least one.
+// newSearch returns a search over files, which were listed from the path name. files must not be empty.
 func newSearch(name string, files []source.File) *search {
 	s := &search{path: name, files: files}
 	slashed, root := filepath.ToSlash(name), clean(files[0].Root)
@@ -110,13 +111,13 @@ func newSearch(name string, files []source.File) *search {
 	return s
 }
 
-// namesOnlyFiles reports whether the user has named each file: the path has no wildcard and no directory.
+// isExplicitFileList reports whether the path specifies every file by name, without wildcards or directories.
 func (s *search) namesOnlyFiles() bool {
 	inDir := func(f source.File) bool { return f.Root != f.Name }
 	return !strings.ContainsAny(s.pattern, "*?[") && !slices.ContainsFunc(s.files, inDir)
 }
 
-// clean returns the shortest form of a local path, with slashes.
+// cleanPath cleans a local path and converts it to forward slashes. URLs are returned unchanged.
 func clean(name string) string {
 	if source.IsRemote(name) {
 		return name
@@ -124,15 +125,16 @@ func clean(name string) string {
 	return path.Clean(filepath.ToSlash(name))
 }
 
-// rel returns the path of a file below s.base.
+// relPath returns the path of f relative to s.base.
 func (s *search) rel(f source.File) string {
-	if s.dir && s.base != "" && strings.HasPrefix(f.Name, s.base) { // the listing has cleaned it
+	if s.dir && s.base != "" && strings.HasPrefix(f.Name, s.base) { // listed names are already clean
 		return f.Name[len(s.base):]
 	}
 	return strings.TrimPrefix(clean(f.Name), s.base)
 }
 
-// file returns a file below the directory that the path names.
+// lookupFile returns the listed file at the relative path rel. It returns false if there is no such file, or if the
+// dataset path is not a directory.
 func (s *search) file(rel string) (source.File, bool) {
 	if files := withPrefix(s.files, s.base+rel); s.dir && files != nil && s.rel(files[0]) == rel {
 		return files[0], true
@@ -140,7 +142,8 @@ func (s *search) file(rel string) (source.File, bool) {
 	return source.File{}, false
 }
 
-// withPrefix returns those of some sorted files whose names begin with prefix, or nil.
+// filesWithPrefix returns the files whose names begin with prefix, or nil if there are none. files must be sorted by
+// name.
 func withPrefix(files []source.File, prefix string) []source.File {
 	if !source.IsRemote(prefix) {
 		prefix = filepath.FromSlash(prefix)
@@ -152,7 +155,7 @@ func withPrefix(files []source.File, prefix string) []source.File {
 	return nil
 }
 
-// addNames adds the names of files to a set, which may be nil, and returns it.
+// addNames adds the name of each file to set and returns set. If set is nil, a new one is allocated.
 func addNames(set map[string]bool, files []source.File) map[string]bool {
 	if set == nil {
 		set = make(map[string]bool, len(files))
@@ -163,7 +166,7 @@ func addNames(set map[string]bool, files []source.File) map[string]bool {
 	return set
 }
 
-// without returns the files whose names aren't in a set. The result may share their memory.
+// excludeNames returns the files whose names are not in set. The result may alias files.
 func without(files []source.File, set map[string]bool) []source.File {
 	if len(set) == 0 {
 		return files
@@ -171,7 +174,7 @@ func without(files []source.File, set map[string]bool) []source.File {
 	return source.Filter(files, func(f *source.File) bool { return !set[f.Name] })
 }
 
-// minus returns the files whose names aren't among others. The result may share their memory.
+// subtractFiles returns the files that are not in exclude, comparing by name. The result may alias files.
 func minus(files, others []source.File) []source.File {
 	if len(files) == 0 || len(files) == len(others) && &files[0] == &others[0] {
 		return nil

@@ -18,31 +18,31 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// ErrChanged is wrapped by the error for files that differ from Options.Snapshot.
+// ErrChanged is wrapped by the error that Find returns if the files no longer match Options.Snapshot.
 var ErrChanged = fault.MarkUnreadable(errors.New("restore the original files, " +
 	"or recreate the Dataset and any splits or selections derived from it"))
 
-// errStreamChanged is ErrChanged for a stream.
+// errStreamChanged is like ErrChanged, but with advice for a Stream.
 var errStreamChanged = fault.MarkUnreadable(errors.New("restore the original files, or recreate the Stream"))
 
-// snapshot records the files of a path, so that a later search finds the same. It has hashes in
-// place of names, since a data set may have millions of files.
+// snapshot records the files found at a path, so that a later search can select the same files. It stores hashes
+// instead of names, because a dataset may have millions of files.
 type snapshot struct {
 	summary
-	// entries has 8 bytes for each listed file: a hash of its name, and in the lowest 16 bits a
-	// hash of its size and version. These bits only serve to name a changed file.
+	// entries contains 8 bytes per listed file: a 48-bit hash of the name and, in the low 16 bits, a hash of the size
+	// and version. The low bits are used only to identify a changed file in error messages.
 	entries []byte
-	kept    []byte // of a stream: see recorder.keep
-	// required is Found.Required. It lets a table keep its rows when it is reopened with other columns.
+	kept    []byte // a stream's file names and sizes; see encodeStreamFiles
+	// required stores Found.Required, so that a table has the same rows when it is reopened with different columns.
 	required []string
 }
 
-// summary has hashes of the files that are read.
+// fingerprint contains the hashes used to detect whether a dataset's selected files have changed.
 type summary struct {
-	Choice uint64 // of Options.Split and Options.Config
-	Files  uint64 // of their names and sizes, and of the versions of remote ones
-	Times  uint64 // of the modification times of local ones
-	Host   uint64 // a copy on another machine has other times
+	Choice uint64 // hash of Options.Split and Options.Config
+	Files  uint64 // hash of the file names and sizes, and the versions of remote files
+	Times  uint64 // hash of the modification times of local files
+	Host   uint64 // hash of the host name; Times is compared only on the same host
 }
 
 const (
@@ -50,7 +50,8 @@ const (
 	versionBits = 1<<16 - 1
 )
 
-// A snapshot may begin with these sections. Each has its mark, its size in 8 bytes, and its content.
+// Tags of the optional sections at the start of an encoded snapshot. A section consists of its tag, an 8-byte length
+// and its content.
 const (
 	keptMark     = "streamed"
 	requiredMark = "required"
@@ -64,7 +65,8 @@ func appendSection(data []byte, mark string, content []byte) []byte {
 	return append(data, content...)
 }
 
-// cutSection returns the content of the section at the start of data, or nil if it has another mark.
+// cutSection splits data into the content of its leading section and the remaining bytes. If data does not start with
+// tag, content is nil and rest is data.
 func cutSection(data []byte, mark string) (content, rest []byte, err error) {
 	rest, ok := bytes.CutPrefix(data, []byte(mark))
 	if !ok {
@@ -102,11 +104,11 @@ func parseSnapshot(data []byte) (s snapshot, err error) {
 func (s snapshot) encode() []byte {
 	data := appendSection(nil, keptMark, s.kept)
 	data = appendSection(data, requiredMark, []byte(strings.Join(s.required, "\x00")))
-	data, _ = binary.Append(data, binary.LittleEndian, s.summary) // it has only numbers
+	data, _ = binary.Append(data, binary.LittleEndian, s.summary) // cannot fail: all fields have a fixed size
 	return append(data, s.entries...)
 }
 
-// versions returns the version bits of each entry, by its other bits.
+// versions returns a map from each file's name hash to the 16-bit hash of its size and version.
 func (s snapshot) versions() map[uint64]uint64 {
 	versions := make(map[uint64]uint64, len(s.entries)/entrySize)
 	for rest := s.entries; len(rest) > 0; rest = rest[entrySize:] {
@@ -116,12 +118,13 @@ func (s snapshot) versions() map[uint64]uint64 {
 	return versions
 }
 
-// snapshotRecorder makes the snapshot of a search, and holds the search to an earlier snapshot.
+// snapshotRecorder builds the snapshot of a search. Given a previous snapshot, it also restricts the search to the
+// files in that snapshot and verifies that they are unchanged.
 type snapshotRecorder struct {
-	path     string    // without secrets
-	dir      string    // the directory that the path starts from, as the user has written it
-	cleanDir string    // the same, as listings write it
-	earlier  *snapshot // or nil
+	path     string    // the dataset path, with credentials redacted
+	dir      string    // the directory part of a local path before any wildcard, as the user wrote it
+	cleanDir string    // dir in the cleaned form used in listings
+	earlier  *snapshot // the snapshot to compare against, or nil
 	entries  []byte
 	streamed bool
 }
@@ -144,7 +147,8 @@ func newRecorder(path string, opts Options) (*snapshotRecorder, error) {
 	return r, err
 }
 
-// relative returns a name for a file that is the same for a relative and an absolute path.
+// relativeName returns the name of f relative to r.dir, so that the result is the same whether the dataset was opened
+// by a relative or an absolute path.
 func (r *snapshotRecorder) relative(f *source.File) string {
 	name, ok := strings.CutPrefix(f.Name, r.dir)
 	if !ok {
@@ -168,8 +172,8 @@ func (r *snapshotRecorder) entriesOf(files []source.File) []byte {
 	return entries
 }
 
-// listed records the files of the path, and returns them without those that the earlier snapshot
-// lacks. Even a file that isn't read could change the splits or the classes.
+// recordListing records the listed files and returns them, excluding any that were added since the previous snapshot.
+// Non-data files are excluded too, because even a file that is not read can affect the splits or classes.
 func (r *snapshotRecorder) listed(ctx context.Context, files []source.File) ([]source.File, error) {
 	r.entries = r.entriesOf(files)
 	if r.earlier == nil || bytes.Equal(r.entries, r.earlier.entries) {
@@ -195,7 +199,7 @@ func (r *snapshotRecorder) listed(ctx context.Context, files []source.File) ([]s
 	return files, nil
 }
 
-// found sets Found.Snapshot. It fails if the files that are read differ from the earlier snapshot.
+// recordResult sets d.Snapshot. It returns an error if the files selected in d do not match the previous snapshot.
 func (r *snapshotRecorder) found(d *Found, opts Options) error {
 	if r.streamed && r.earlier != nil && r.earlier.Choice == choiceOf(opts) {
 		if err := r.restore(d, opts.SkipBad); err != nil {
@@ -203,7 +207,7 @@ func (r *snapshotRecorder) found(d *Found, opts Options) error {
 		}
 	}
 	read := d.Files
-	if x := d.Index; x != nil { // it checks its files itself
+	if x := d.Index; x != nil { // an index verifies its data files itself
 		read = []source.File{{Name: x.File.Name + " " + x.Sum}}
 	}
 	if r.earlier != nil && r.earlier.Choice == choiceOf(opts) {
@@ -238,7 +242,7 @@ func (r *snapshotRecorder) found(d *Found, opts Options) error {
 	if lost == 0 || len(r.entries)+lost*entrySize != len(then.entries) {
 		return r.removed()
 	}
-	d.Snapshot = then.encode() // the lost shards have kept their positions
+	d.Snapshot = then.encode() // placeholders preserve the positions of the missing shards
 	return nil
 }
 
@@ -256,7 +260,7 @@ func (r *snapshotRecorder) summarize(read []source.File, opts Options) summary {
 			times.WriteString(f.Tag)
 		}
 	}
-	host, _ := os.Hostname() // without a name, all machines count as one
+	host, _ := os.Hostname() // on failure, all hosts are treated as the same
 	return summary{
 		Choice: choiceOf(opts),
 		Files:  files.Sum64(),
@@ -267,7 +271,7 @@ func (r *snapshotRecorder) summarize(read []source.File, opts Options) summary {
 
 func choiceOf(opts Options) uint64 { return xxh3.HashString(opts.Split + "\x00" + opts.Config) }
 
-// noun returns what the user has made of the files.
+// typeName returns "Stream" or "Dataset", for use in messages.
 func (r *snapshotRecorder) noun() string {
 	if r.streamed {
 		return "Stream"

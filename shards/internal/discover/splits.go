@@ -13,9 +13,10 @@ import (
 
 var keywords = splitname.Keywords
 
-// mayHaveKeyword quickly rules out most names without a keyword.
+// mayHaveKeyword is a fast pre-check for a split keyword, such as "train" or "test", in name. It may return false
+// positives.
 func mayHaveKeyword(name string) bool {
-	last := uint32(0) // three letters, in lower case
+	last := uint32(0) // the last three bytes, in lower case
 	for i := range len(name) {
 		switch last = last&0xffff<<8 | uint32(name[i]|0x20); last {
 		case 't'<<16 | 'r'<<8 | 'a', 'v'<<16 | 'a'<<8 | 'l', 'd'<<16 | 'e'<<8 | 'v', 't'<<16 | 'e'<<8 | 's', 't'<<16 | '1'<<8 | '0':
@@ -25,7 +26,8 @@ func mayHaveKeyword(name string) bool {
 	return false
 }
 
-// splitsOf returns the splits that one element of a path names.
+// splitsInName returns the splits indicated by keywords in a file or directory name. For example, "val2017" indicates
+// "validation".
 func splitsOf(name string) (splits []string) {
 	if !mayHaveKeyword(name) {
 		return nil
@@ -38,10 +40,12 @@ func splitsOf(name string) (splits []string) {
 	return splits
 }
 
-// splitRule returns the splits of a file, and the element of its path that names them.
+// splitRule maps a file's relative path to the splits that the file belongs to. It also returns the path element that
+// determined the splits.
 type splitRule func(rel string) (splits []string, element string)
 
-// byDirectory returns the rule for train/0.csv. The outermost directory with a keyword decides.
+// dirKeywordRule returns a rule that takes the split from a directory name, as in train/0.csv. It uses the outermost
+// directory that contains a split keyword.
 func byDirectory() splitRule {
 	type element struct {
 		name   string
@@ -61,7 +65,7 @@ func byDirectory() splitRule {
 	}
 }
 
-// byName is the rule for train.csv.
+// fileNameRule is a splitRule that takes the split from a keyword in the file name, as in train.csv.
 func byName(rel string) ([]string, string) {
 	name := path.Base(rel)
 	return splitsOf(name), name
@@ -69,7 +73,8 @@ func byName(rel string) ([]string, string) {
 
 var shardName = lazy.Regexp(`^([\pL\w]+(?:\.[\pL\w]+)*)-\d{5}-of-\d{5}[^/]*\.[^/]*$`)
 
-// byShard returns the rule for any_name-00000-of-00001.csv in a directory.
+// shardPrefixRule returns a rule for files in dir that are named like SPLIT-00000-of-00001.csv, where SPLIT can be
+// any split name.
 func byShard(dir string) splitRule {
 	return func(rel string) ([]string, string) {
 		if name, ok := strings.CutPrefix(rel, dir); ok && strings.Contains(name, "-of-") {
@@ -81,7 +86,8 @@ func byShard(dir string) splitRule {
 	}
 }
 
-// byFolder returns the rule for directories that have the names of their splits.
+// namedDirRule returns a rule that uses a file's top-level directory as its split, provided that the directory is in
+// names.
 func byFolder(names []string) splitRule {
 	return func(rel string) ([]string, string) {
 		if name, _, ok := strings.Cut(rel, "/"); ok && slices.Contains(names, name) {
@@ -91,7 +97,8 @@ func byFolder(names []string) splitRule {
 	}
 }
 
-// below returns the rule applied to the paths below a directory.
+// relativeTo returns a rule that strips the prefix dir from each path and then applies r. Paths outside dir belong to
+// no split.
 func (r splitRule) below(dir string) splitRule {
 	return func(rel string) ([]string, string) {
 		if rest, ok := strings.CutPrefix(rel, dir); ok {
@@ -101,8 +108,8 @@ func (r splitRule) below(dir string) splitRule {
 	}
 }
 
-// or returns the rule that tries other for the files without a split. Those never join the
-// splits in taken.
+// withFallback returns a rule that applies r first, and fallback if r finds no split. The fallback never assigns a
+// file to a split that has a positive count in reserved.
 func (r splitRule) or(other splitRule, taken map[string]int) splitRule {
 	return func(rel string) ([]string, string) {
 		if splits, element := r(rel); len(splits) > 0 {
@@ -113,7 +120,7 @@ func (r splitRule) or(other splitRule, taken map[string]int) splitRule {
 	}
 }
 
-// count returns the number of files in each split, and the files without one.
+// count applies r to relPaths. It returns the number of files in each split, and the paths that belong to no split.
 func (r splitRule) count(rels []string) (counts map[string]int, others []string) {
 	counts = map[string]int{}
 	if len(rels) > 0 && !r.matches(rels) {
@@ -131,7 +138,7 @@ func (r splitRule) count(rels []string) (counts map[string]int, others []string)
 	return counts, others
 }
 
-// matches reports whether any file has a split.
+// matchesAny reports whether r assigns at least one of relPaths to a split.
 func (r splitRule) matches(rels []string) bool {
 	return slices.ContainsFunc(rels, func(rel string) bool {
 		splits, _ := r(rel)
@@ -139,7 +146,7 @@ func (r splitRule) matches(rels []string) bool {
 	})
 }
 
-// divides reports whether every file has a split, and not all have the same.
+// partitions reports whether r assigns every path to a split and yields at least two splits with different files.
 func (r splitRule) divides(rels []string) bool {
 	if splits, _ := r(rels[0]); len(splits) == 0 {
 		return false
@@ -148,13 +155,13 @@ func (r splitRule) divides(rels []string) bool {
 	return others == nil && len(counts) > 1 && slices.Min(slices.Collect(maps.Values(counts))) < len(rels)
 }
 
-// ruleOf returns the rule for some data files. It also reports whether the names are clearly
-// meant as splits. samples says that each file is one sample.
+// inferRule chooses the rule that assigns the data files in relPaths to splits. unambiguous reports whether the names
+// clearly indicate splits. filePerSample must be true if each file is one sample, as in an image folder.
 func ruleOf(rels []string, samples bool) (r splitRule, clear bool) {
 	if r = byShard("data/"); r.matches(rels) {
 		return r, true
 	}
-	if dir := commonDir(rels); dir != "" { // training_data/ may have train.csv and test.csv
+	if dir := commonDir(rels); dir != "" { // training_data/ may contain train.csv and test.csv
 		for _, r := range []splitRule{byDirectory(), byName} {
 			if r.below(dir).divides(rels) {
 				return r.below(dir), true
@@ -168,7 +175,7 @@ func ruleOf(rels []string, samples bool) (r splitRule, clear bool) {
 		i := slices.IndexFunc(rels, func(rel string) bool {
 			return splitsOf(path.Base(rel)) != nil && shardName().MatchString(path.Base(rel))
 		})
-		if i >= 0 { // unsupervised-00000-of-00001.parquet beside train-00000-of-00001.parquet
+		if i >= 0 { // unsupervised-00000-of-00001.parquet next to train-00000-of-00001.parquet is a split too
 			dir, _ := path.Split(rels[i])
 			return r.or(byShard(dir), nil), true
 		}
@@ -178,23 +185,24 @@ func ruleOf(rels []string, samples bool) (r splitRule, clear bool) {
 	return r, r.clear(rels, samples)
 }
 
-// fillers are words that say nothing about the content of a file.
+// stopWords lists generic words in file names that do not describe the content.
 var fillers = strings.Fields("batch chunk data dataset image images of part set shard split")
 
-// topic returns the words of a name without its extension, keywords and fillers.
+// topic returns the descriptive words in a file name, omitting the extension, split keywords and stop words. For
+// example, the topic of "news_train_data.csv" is "news".
 func topic(name string) string {
 	name, _, _ = strings.Cut(name, ".")
 	return strings.Join(slices.DeleteFunc(splitname.Words(name), func(w string) bool { return keywords[w] != "" || slices.Contains(fillers, w) }), " ")
 }
 
-// clear reports whether the keywords in some names mean splits. If some names have no keyword,
-// they may mean a train station or a blood test.
+// isUnambiguous reports whether the split keywords that r finds in relPaths really indicate splits. When only some
+// paths contain a keyword, it may be an ordinary word, as in "train_station" or "blood_test".
 func (r splitRule) clear(rels []string, samples bool) bool {
 	_, others := r.count(rels)
 	if others == nil || len(others) == len(rels) {
 		return others == nil
 	}
-	topics := map[string]string{} // the split of each; "" for the files without one
+	topics := map[string]string{} // maps each topic to its split, or to "" for files with no split
 	for _, rel := range others {
 		topics[topic(path.Base(rel))] = ""
 	}
@@ -211,13 +219,14 @@ func (r splitRule) clear(rels []string, samples bool) bool {
 		before, seen := topics[about]
 		topics[about] = splits[0]
 		pair = pair || before != "" && before != splits[0]
-		plain = plain || (about == "" || seen && before == "") && !(isFile && (samples || path.Ext(rel) == ".npy")) // these name columns
+		// These file names denote columns.
+		plain = plain || (about == "" || seen && before == "") && !(isFile && (samples || path.Ext(rel) == ".npy"))
 		flat = flat || path.Base(path.Dir(rel)) == element
 	}
 	if !samples || pair {
 		return plain || pair
 	}
-	// In bus/ and train/, train is a class.
+	// If train/ is next to a directory such as bus/, it is a class name.
 	folders := map[string]bool{}
 	for _, rel := range others {
 		if name, _, ok := strings.Cut(rel, "/"); ok {
@@ -227,7 +236,7 @@ func (r splitRule) clear(rels []string, samples bool) bool {
 	return plain && (len(folders) == 0 || len(folders) == 1 && !flat)
 }
 
-// commonDir returns the deepest directory that has all paths. It is "" or ends in a slash.
+// commonDir returns the deepest directory that contains all paths. The result is empty or ends in a slash.
 func commonDir(paths []string) (dir string) {
 	for i, p := range paths {
 		if i > 0 && strings.HasPrefix(p, dir) {

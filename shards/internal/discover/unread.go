@@ -15,13 +15,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// isData reports whether a file looks like data.
+// isData reports whether f looks like a data file: it is not empty, and is not a manifest, documentation or an
+// auxiliary file.
 func isData(f source.File) bool {
 	name := filepath.Base(f.Name)
 	return f.Size != 0 && name != "index.json" && !format.IsNote(name) && !source.IsAuxiliary(name)
 }
 
-// extOf returns the extension of a name, such as .csv or .csv.gz.
+// displayExt returns the extension of name for use in a warning, such as ".csv" or ".csv.gz".
 func extOf(name string) string {
 	name = strings.ToLower(filepath.Base(name))
 	ending := path.Ext(name)
@@ -31,8 +32,8 @@ func extOf(name string) string {
 	return cmp.Or(ending, "without an extension")
 }
 
-// reportUnread reports the files that look like data, and are neither read nor in another split
-// or config.
+// reportUnread warns about files that look like data but are not read, and passes each to Options.Unread. Files that
+// belong to another split or config are not reported.
 func (s *search) reportUnread(ctx context.Context, found []*Found) {
 	var names []string
 	var files []source.File
@@ -42,7 +43,8 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 	areNamed := s.namesOnlyFiles()
 	for _, f := range slices.Concat(source.Filter(s.files, isUnread), source.Filter(s.hidden, isUnread)) {
 		isRequested := areNamed && f.Size != 0 && filepath.Base(f.Name) != "index.json"
-		if (isRequested || isData(f) || IsEmptied(f)) && path.Ext(f.Name) != ".idx" { // the index of tokens or of a tar file
+		// .idx files hold offsets into token or tar files
+		if (isRequested || isData(f) || IsEmptied(f)) && path.Ext(f.Name) != ".idx" {
 			names = append(names, f.Name)
 			files = append(files, f)
 			counts[extOf(f.Name)]++
@@ -84,8 +86,8 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 	}
 }
 
-// mayDescribe reports whether the files that are read may be the metadata of a format that we don't know:
-// they are text, and unread binary files are much larger.
+// mayBeMetadataOnly reports whether the files in d may be just the metadata of an unsupported format. That is assumed
+// if they are text files and the unread binary files are more than twice their size.
 func mayDescribe(d *Found, unread []source.File) bool {
 	size := func(files []source.File) (bytes int64) {
 		for _, f := range files {

@@ -21,20 +21,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// isUploaded reports whether a file has the name of a shard of package upload.
+// isUploadedShard reports whether f is named like a shard written by package upload.
 func isUploaded(f source.File) bool {
 	return !f.Hidden && strings.HasSuffix(f.Name, ".arrow") && manifest.TokenOf(filepath.Base(f.Name)) != ""
 }
 
-// withoutUnfinished applies the rule that an uploaded shard has rows only if the index.json beside it
-// lists it. It fails if there is none, and leaves out the shards of attempts that have lost. A
-// single shard that the user has named is read in any case. files are those of the listing all
-// that a snapshot allows.
+// excludeUncommitted filters out uploaded shards that are not listed in their directory's manifest, such as those
+// left by an interrupted write. It returns an error if the manifest is missing, which means that the upload is
+// unfinished. A single shard specified by its exact path is always kept.
+//
+// all is the full listing of the path name, and files is the subset allowed by the snapshot.
 func withoutUnfinished(ctx context.Context, name string, files, all []source.File) ([]source.File, error) {
 	if !slices.ContainsFunc(files, isUploaded) || len(files) == 1 && !strings.ContainsAny(redact.Path(name), "*?[{") && files[0].Root == files[0].Name {
 		return files, nil
 	}
-	listed := map[string]source.File{} // index.json, by directory
+	listed := map[string]source.File{} // the manifest file of each directory
 	for _, f := range files {
 		if dir, base := filepath.Split(f.Name); base == manifest.Name {
 			listed[dir] = f
@@ -42,7 +43,7 @@ func withoutUnfinished(ctx context.Context, name string, files, all []source.Fil
 	}
 	u := uploads{path: name, files: all}
 	indexes := map[string]*manifest.Manifest{}
-	used := map[string]bool{} // the directories of which a shard is kept
+	used := map[string]bool{} // directories in which at least one shard is kept
 	var kept []source.File
 	var lost []string
 	for _, f := range files {
@@ -74,7 +75,7 @@ func withoutUnfinished(ctx context.Context, name string, files, all []source.Fil
 	}
 	for dir := range indexes {
 		if !used[dir] {
-			return nil, unfinished(dir) // its index.json is someone else's
+			return nil, unfinished(dir) // the manifest belongs to a different write
 		}
 	}
 	format.Warn(ctx, fmt.Sprintf("%s: skipping files that were left by an interrupted write and are not listed in %s; "+
@@ -82,13 +83,14 @@ func withoutUnfinished(ctx context.Context, name string, files, all []source.Fil
 	return kept, nil
 }
 
-// uploads is a listing that has uploaded shards.
+// uploadListing is the file listing of a dataset path that contains shards written by package upload.
 type uploads struct {
 	path  string
 	files []source.File
 }
 
-// indexBeside returns the index.json beside a shard. listed is that file, if the listing has it.
+// manifestFor reads the manifest in shard's directory. listed is the manifest's entry in the listing, or the zero
+// File if the listing does not include it.
 func (u *uploads) indexBeside(ctx context.Context, shard, listed source.File) (*manifest.Manifest, error) {
 	dir, _ := filepath.Split(shard.Name)
 	var text []byte
@@ -115,9 +117,9 @@ func (u *uploads) indexBeside(ctx context.Context, shard, listed source.File) (*
 	return index, nil
 }
 
-// fetchIndex reads an index.json that a pattern hasn't matched. The write may have ended after
-// the listing, so it lists again. A remote result is stored for this listing only: offline, a
-// listing of an unfinished upload stays refused.
+// fetchManifest reads the manifest in shard's directory when the user's pattern did not match it. It also checks that
+// the listing is still current, because the upload may have finished in the meantime. A remote manifest is cached for
+// this listing only, so a listing taken during an upload is still rejected offline.
 func (u *uploads) fetchIndex(ctx context.Context, shard source.File) ([]byte, error) {
 	digest := uploadedDigest(u.files)
 	key := shard
@@ -132,7 +134,7 @@ func (u *uploads) fetchIndex(ctx context.Context, shard source.File) ([]byte, er
 			return nil, err
 		}
 		if _, err := manifest.Parse(f.Name, text); err != nil {
-			return nil, fs.ErrNotExist // it isn't ours
+			return nil, fs.ErrNotExist // not a shardfeed manifest
 		}
 		return text, u.checkComplete(ctx)
 	})
@@ -149,12 +151,13 @@ func uploadedDigest(files []source.File) string {
 	return fmt.Sprintf("%x", hash.Sum128().Bytes())
 }
 
-// checkComplete fails if the path has uploaded shards now that it hadn't before.
+// checkUpToDate lists the object store again, and returns an error if shards have been uploaded since u.files was
+// listed.
 func (u *uploads) checkComplete(ctx context.Context) error {
 	if !scheme.IsStore(u.path) {
 		return nil
 	}
-	now, err := source.ListAll(source.With(ctx, "", nil), u.path) // without a stored listing
+	now, err := source.ListAll(source.With(ctx, "", nil), u.path) // bypass the cached listing
 	if err != nil {
 		return err
 	}
@@ -175,8 +178,8 @@ func unfinished(dir string) error {
 		dir, manifest.Name, advice))
 }
 
-// explainEmpty returns a better error than err if a path has no files. Its upload may have
-// only begun, or it is mistyped.
+// explainNotFound adds a likely cause to a not-found error for the path name: an upload that has only just started,
+// or a typo. Other errors are returned unchanged.
 func explainEmpty(ctx context.Context, name string, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -189,7 +192,7 @@ func explainEmpty(ctx context.Context, name string, err error) error {
 	}
 	dir := strings.TrimSuffix(name, "/") + "/"
 	hidden, listErr := source.Objects(ctx, dir+manifest.UploadDir)
-	if listErr != nil { // as for a missing bucket, which err names
+	if listErr != nil { // for example a missing bucket, which err already reports
 		return err
 	}
 	if len(hidden) > 0 {

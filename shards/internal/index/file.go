@@ -20,16 +20,17 @@ import (
 const (
 	magic   = "shardfeed-index "
 	version = "1"
-	maxSize = 1 << 30 // of the JSON
+	maxSize = 1 << 30 // maximum size of the uncompressed JSON, in bytes
 )
 
-// damagedStart matches the start of an index whose magic is damaged.
+// corruptMagicHeader matches the header line of an index file even if its magic string is corrupt.
 var damagedStart = lazy.Regexp(`^(?s:.{0,20}) sha256:[0-9a-f]{64}( lengths:\d+)?\n\x1f`)
 
-// Is reports whether a file is an index, by its first bytes. It may be damaged.
+// HasHeader reports whether head, the first bytes of a file, looks like the start of an index. The index may still be
+// corrupt.
 func Is(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) || damagedStart().Match(head) }
 
-// Encode returns the content of the file.
+// Encode validates x and serializes it in the index file format.
 func (x *Index) Encode() ([]byte, error) {
 	text, err := json.Marshal(x)
 	if err = errors.Join(err, x.check()); err != nil {
@@ -44,19 +45,21 @@ func (x *Index) Encode() ([]byte, error) {
 	return content, nil
 }
 
-// seal compresses the JSON, and puts the first line before it.
+// compressWithHeader gzips the JSON text and prepends the header line, which contains the magic string, version and
+// checksum.
 func seal(text []byte) []byte {
 	var body bytes.Buffer
 	z := gzip.NewWriter(&body)
-	z.Write(text) // a Buffer doesn't fail
+	z.Write(text) // writing to a bytes.Buffer cannot fail
 	z.Close()
 	return fmt.Appendf(nil, "%s%s sha256:%x\n%s", magic, version, sha256.Sum256(body.Bytes()), body.Bytes())
 }
 
-// Read reads an index. A remote one is stored, for the other ranks and for offline use.
+// Read reads the index file f and locates its data files. A remote index is cached, for other ranks and for offline
+// use.
 func Read(ctx context.Context, f source.File) (*Index, error) {
 	key := f
-	key.Name += "#whole" // format.Head stores the first bytes under the plain name
+	key.Name += "#whole" // the plain name is the cache key for the file's first bytes
 	var x *Index
 	content, err := source.Head(ctx, key, func() ([]byte, error) {
 		r, err := source.OpenSequential(ctx, f)
@@ -65,7 +68,7 @@ func Read(ctx context.Context, f source.File) (*Index, error) {
 		}
 		defer r.Close()
 		content, err := readFront(r, f.Name, f.Size)
-		if err == nil { // so that a damaged one isn't stored
+		if err == nil { // validate first, so that a corrupt index is not cached
 			x, err = decode(f.Name, content)
 		}
 		return content, err
@@ -81,10 +84,10 @@ func Read(ctx context.Context, f source.File) (*Index, error) {
 	return x, err
 }
 
-// ErrOther is the error of ReadFile for a file that isn't known to be an index.
+// ErrNotIndex is returned by ReadFile if the file cannot be opened or is not an index.
 var ErrOther = errors.New("not an index file")
 
-// ReadFile reads a local index, without locating its files.
+// ReadFile reads a local index file. Unlike Read, it does not locate the data files.
 func ReadFile(name string) (*Index, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -130,7 +133,7 @@ func (x *Index) parse(body []byte) error {
 	if err != nil {
 		return err
 	}
-	size := int64(binary.LittleEndian.Uint32(body[len(body)-4:])) // gzip ends with it
+	size := int64(binary.LittleEndian.Uint32(body[len(body)-4:])) // the gzip trailer ends with the uncompressed size
 	if size > min(maxSize, 1100*int64(len(body))) {
 		return fmt.Errorf("the index file declares an implausibly large uncompressed size (%d bytes)", size)
 	}
@@ -138,14 +141,15 @@ func (x *Index) parse(body []byte) error {
 	if _, err := io.ReadFull(z, text); err != nil {
 		return err
 	}
-	x.reserve(min(bytes.Count(text, []byte(`","`))/2+2, 1<<22)) // a file has a name and a version
+	x.reserve(min(bytes.Count(text, []byte(`","`))/2+2, 1<<22)) // each file contributes two strings: a name and a version
 	if err := json.Unmarshal(text, x); err != nil {
 		return err
 	}
 	return x.check()
 }
 
-// reserve makes room for about so many files. Lists that grow take five times their memory.
+// preallocate reserves slice capacity for about n files. Growing the slices during decoding would allocate five times
+// as much memory.
 func (x *Index) reserve(n int) {
 	v, t := &x.Files, &x.Flat
 	v.Names = make([]string, 0, n)

@@ -1,7 +1,11 @@
-// Package index reads and writes the file that shardfeed index makes.
+// Package index reads and writes index files, which the shardfeed index command creates. An index records a dataset's
+// files, columns and row counts.
 //
-// The file is a stored format. docs/reference/stored-formats.md has its framing and an example. The
-// comments of [Index] and of its members' types define the JSON fields. Readers ignore unknown fields.
+// An index has up to two views of the data. In the flat view, nested columns are flattened for batching. In the whole
+// view, they are kept intact, as Python's rows need them.
+//
+// The file format is persistent. See docs/reference/stored-formats.md for its framing and an example. The JSON fields
+// are documented on [Index] and the types that it contains. Readers ignore unknown fields.
 package index
 
 import (
@@ -17,36 +21,38 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Index describes a data set, so that it opens without touching its files.
+// Index describes a dataset, so that it can be opened without accessing its data files.
 type Index struct {
 	Format string `json:"format"`
-	// Made is a hash of the listing and the options. It tells a repeated part of the job that the
-	// index is complete.
+	// InputsKey is a hash of the file listing and the options. If part of an indexing job is rerun, it uses this hash
+	// to detect that the index is already complete.
 	Made     string           `json:"made"`
 	Options  Options          `json:"options"`
 	Files    source.Inventory `json:"files"`
 	Groups   format.Groups    `json:"groups"`
-	Flat     View             `json:"flat"`               // the table for batches
-	Whole    *View            `json:"whole,omitempty"`    // the table for Python's rows; nil if it is the same
-	Warnings []string         `json:"warnings,omitempty"` // repeated when the index is opened
-	// Numbering has the warnings about shards with names such as train-00001-of-00005, which are repeated too. It
-	// is empty if those names are consistent. It is nil if there are none, and in indexes of v0.6.0 and before.
+	Flat     View             `json:"flat"`               // nested columns flattened, for batches
+	Whole    *View            `json:"whole,omitempty"`    // nested columns intact, for Python rows; nil if equal to Flat
+	Warnings []string         `json:"warnings,omitempty"` // emitted again whenever the index is opened
+	// Numbering contains warnings about shards with names such as train-00001-of-00005, which are also emitted on
+	// open. It is empty if the numbering is consistent. It is nil if there are no numbered shards, and in indexes
+	// written by v0.6.0 or earlier.
 	Numbering []string `json:"numbering,omitzero"`
 
-	// Lengths has the histograms of Flat.Shards for Encode, or is nil: see ReadLengths.
+	// Lengths contains the sequence length histograms for Encode to write, one per shard in Flat, or nil. Use
+	// ReadLengths to read them back.
 	Lengths     []histogram.Shard `json:"-"`
 	lengthsSize int64
 
-	// Read sets these.
-	File    source.File     `json:"-"` // the index itself
-	Sum     string          `json:"-"` // its SHA-256
+	// The following fields are set by Read.
+	File    source.File     `json:"-"` // the index file
+	Sum     string          `json:"-"` // the SHA-256 of the compressed JSON
 	Located *source.Located `json:"-"`
 }
 
-// Options are the reading options that decide the rows, with the names of classes and categories.
+// Options contains the read options that affect the dataset's rows, including the class and category names.
 type Options struct {
 	format.Options
-	NoClasses  bool                `json:"no_classes,omitempty"` // whether Classes is empty, and not nil
+	NoClasses  bool                `json:"no_classes,omitempty"` // distinguishes an empty Classes from nil
 	Split      string              `json:"split,omitempty"`
 	Config     string              `json:"config,omitempty"`
 	SkipBad    int                 `json:"skip_bad,omitempty"`
@@ -54,26 +60,27 @@ type Options struct {
 	Missing    map[string]string   `json:"missing,omitempty"`
 }
 
-// View is the table that the files make, with flat columns or with whole values.
+// View describes the columns and row layout of a dataset, with nested columns either flattened or intact.
 type View struct {
 	Columns []format.Stored `json:"columns"`
 	Plan    *format.Plan    `json:"plan,omitempty"`
-	Shards  []int           `json:"shards"`          // the rows of each shard
-	Units   []int           `json:"units,omitempty"` // the rows of each unit; nil if the units are the shards
+	Shards  []int           `json:"shards"`          // the row count of each shard
+	Units   []int           `json:"units,omitempty"` // the row count of each unit; nil if equal to Shards
 	Parts   Parts           `json:"parts"`
 }
 
-// Parts has an element in each list for each format.Part.
+// Parts describes a dataset's parts as parallel slices, with one element per format.Part.
 type Parts struct {
-	Groups []int   `json:"groups"` // the number of its group in Index.Groups
+	Groups []int   `json:"groups"` // the index of each part's file group in Index.Groups
 	Rows   []int   `json:"rows"`
-	Bytes  []int64 `json:"bytes"` // an estimate of its decoded size
+	Bytes  []int64 `json:"bytes"` // the estimated decoded size of each part
 }
 
-// Listed returns the number of files without those that were found beside them.
+// NumListed returns the number of files that came from the dataset's listing. It excludes sidecar files that were
+// discovered while reading.
 func (x *Index) Listed() int { return len(x.Files.Names) - x.Files.Beside }
 
-// check fails if the index contradicts itself.
+// validate returns an error if the index is internally inconsistent.
 func (x *Index) check() error {
 	f := all.Named(x.Format)
 	if f == nil {
@@ -122,7 +129,7 @@ func (v *View) check(groups int) error {
 	return err
 }
 
-// total returns the sum of counts, or -1 if one is negative or the sum is too large.
+// checkedSum returns the sum of counts, or -1 if any count is negative or the sum is too large.
 func total[T int | int64](counts []T) (sum T) {
 	for _, n := range counts {
 		sum += n

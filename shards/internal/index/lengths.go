@@ -14,17 +14,19 @@ import (
 
 var lengthsField = lazy.Regexp(` lengths:([1-9]\d{0,11})\n?$`)
 
-// cutLengths returns the first line of an index without the size of its lengths, and that size.
+// cutLengths removes the optional " lengths:N" field from an index's header line. It returns the rest of the line and
+// N, the size of the sequence length section in bytes (0 if absent).
 func cutLengths(line []byte) (rest []byte, size int64) {
 	m := lengthsField().FindSubmatch(line)
 	if m == nil {
 		return line, 0
 	}
-	size, _ = strconv.ParseInt(string(m[1]), 10, 64) // it has few digits
+	size, _ = strconv.ParseInt(string(m[1]), 10, 64) // cannot fail: at most 12 digits
 	return line[:len(line)-len(m[0])], size
 }
 
-// readFront reads an index up to its lengths. It checks those only if that costs next to nothing.
+// readHeaderAndBody returns the content of an index file without its trailing sequence length section. That section
+// is validated only if it is at most 64 KiB. size is the size of the whole file.
 func readFront(r io.Reader, name string, size int64) ([]byte, error) {
 	in := bufio.NewReader(r)
 	line, err := in.ReadSlice('\n')
@@ -51,7 +53,7 @@ func parseLengths(name string, data []byte, shards int) ([]histogram.Shard, erro
 	return all, nil
 }
 
-// ReadLengths reads what Lengths was when the index was written.
+// ReadLengths reads the sequence length histograms stored in the index file. It returns nil if there are none.
 func (x *Index) ReadLengths(ctx context.Context) ([]histogram.Shard, error) {
 	if x.lengthsSize == 0 {
 		return nil, nil
@@ -65,7 +67,7 @@ func (x *Index) ReadLengths(ctx context.Context) ([]histogram.Shard, error) {
 		}
 		defer r.Close()
 		data, err := io.ReadAll(bufio.NewReaderSize(io.NewSectionReader(r, f.Size-x.lengthsSize, x.lengthsSize), int(min(x.lengthsSize, 16<<20))))
-		if err == nil { // so that damaged ones aren't stored
+		if err == nil { // validate first, so that corrupt data is not cached
 			_, err = parseLengths(f.Name, data, 0)
 		}
 		return data, err

@@ -1,12 +1,13 @@
-// Package indexing writes the index of a data set, in one process or in several. Package index has the
-// format of that file, and package cache opens it.
+// Package indexing builds the index of a dataset, in one or several processes. Package index defines the file format,
+// and package cache opens indexed datasets.
 //
-// A [Job] has the steps of package job (job.go). Each process scans its share of the files with
-// cache.Survey, which logs what it learns in notes. The process then publishes its notes, in a folder
-// beside the index or in an object store (job_remote.go). The last one scans all files with the notes of
-// all, so it reads only what these lack. A killed process goes on from its notes in the same way.
+// A [Job] follows the steps defined by package job (job.go). Each process runs one part of the job: it scans its
+// share of the files with package cache, and records the results in a scan log (a .notes file). It then publishes the
+// log, either in a directory next to the index or in an object store (job_remote.go). The last process to finish
+// scans the whole dataset with all the logs, so it reads only the data that they do not cover. A killed process
+// resumes from its log in the same way.
 //
-// The index gets the result of that scan. If whole values differ from flat columns, it gets a second
-// scan's result as well. It also gets the checksums of local files (indexer.go), and the lengths of
-// lists (lengths.go).
+// The index stores the result of that final scan, in which nested columns are flattened. If keeping them intact
+// yields a different table, it stores the result of a second scan too. It also stores the checksums of local files
+// (indexer.go) and sequence length histograms (lengths.go).
 package indexing

@@ -17,18 +17,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// indexer makes an index, or a share of the notes for one. It stores no rows.
+// indexer scans data files to build an index. In a multi-process job, it may instead scan only a share of the files
+// and log the results. It does not cache any rows.
 type indexer struct {
 	*Job
 	share cache.Share
 
 	mu sync.Mutex
-	// warnings are about the rows. The index stores only the mismatches, since decoding gives the others again.
+	// warnings collects the warnings emitted while decoding rows. The index stores only those selected by
+	// format.Mismatches, because the rest are emitted again when the rows are read.
 	warnings []string
 }
 
-// listening returns a part that adds the warnings about its rows to x.warnings. It passes on only
-// the mismatches.
+// captureWarnings wraps p so that warnings emitted while reading it are appended to x.warnings. Only the warnings
+// selected by format.Mismatches are also forwarded to the caller's context.
 func (x *indexer) listening(p format.Part) format.Part {
 	read, typed := p.Read, p.Typed
 	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
@@ -51,7 +53,8 @@ func (x *indexer) listening(p format.Part) format.Part {
 	return p
 }
 
-// build returns the index, or nil if it has done only a share.
+// build scans the files and returns the index. If x covers only a share of the files, it logs the scan results and
+// returns a nil index.
 func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	var mu sync.Mutex
 	beside := map[string]source.File{}
@@ -100,12 +103,12 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	return all, nil
 }
 
-// survey scans the data with flat columns, or with whole values.
+// scan determines the dataset's columns and row counts. Nested columns are flattened unless keepNested is set.
 func (x *indexer) survey(ctx context.Context, whole bool) (*cache.Surveyed, error) {
 	opts, share := x.Options, x.share
 	opts.Read.Whole = whole
 	if whole {
-		opts.Skipped = nil // they were reported
+		opts.Skipped = nil // the first scan has already reported the skipped rows
 	}
 	share.Wrap = x.listening
 	found, err := cache.Survey(ctx, x.Path, x.Format, x.Files, opts, share)
@@ -120,7 +123,8 @@ func (x *indexer) survey(ctx context.Context, whole bool) (*cache.Surveyed, erro
 	return found, nil
 }
 
-// wholeMayDiffer reports whether whole values need a scan of their own.
+// needsNestedScan reports whether the dataset may have nested columns, which require a second scan without
+// flattening. flat is the result of the first scan.
 func (x *indexer) wholeMayDiffer(flat *cache.Surveyed) bool {
 	if x.Format.OnlyJSONNests {
 		return flat.Nested
@@ -128,7 +132,8 @@ func (x *indexer) wholeMayDiffer(flat *cache.Surveyed) bool {
 	return !x.Format.IsFlat(x.Files)
 }
 
-// addSums adds the checksums of local files. rows is for the progress.
+// addChecksums stores the checksums of the local files in v, reusing any that are already known. rows is used only
+// for progress reports.
 func (x *indexer) addSums(ctx context.Context, files []source.File, v *source.Inventory, rows int) error {
 	v.Sums, v.Tails = make([]uint32, len(files)), make([]uint32, len(files))
 	identity := cache.FileIdentities()

@@ -25,42 +25,44 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Job writes an index, with the steps of package job. Each process logs what its share of the files
-// has in local notes, and publishes them. The last one makes the index from all notes.
+// Job builds an index, possibly together with other processes. Each process scans its share of the files and
+// publishes the results as a scan log. The last process to finish builds the index from all the logs.
 type Job struct {
 	Path, Out   string
 	Part, Parts int
 	Format      *format.Format
 	Files       []source.File
 	Options     cache.Options
-	Shards      []int    // the rows of each shard, if the files are mapped without an index
-	Sums        []uint32 // of the files, if they are known
-	Numbering   []string // see index.Index
+	Shards      []int    // the row count of each shard, if the files can be memory-mapped without an index
+	Sums        []uint32 // the checksum of each file, if already known
+	Numbering   []string // warnings about numbered shards; see index.Index
 
-	Work string // the local directory for the notes, if Out is a URL
+	Work string // the local directory for scan logs, if Out is a URL
 
-	Lengths []string          // see shards.IndexOptions
-	Stored  []histogram.Shard // the lengths beside the files, or nil
+	Lengths []string          // the columns whose sequence lengths are measured
+	Stored  []histogram.Shard // the length histograms already stored next to the files, or nil
 
 	listing   string // the digest of Files
-	stamp     string // the disk.Stamp of those that are local
+	stamp     string // the disk.Stamp of the local files
 	inputsKey string // a hash of the files and the options, which the index stores
 	storage   indexStorage
 }
 
-// indexStorage is a folder or an object store. It has the index, and the notes that parts have published.
+// indexStorage stores the index, and the scan logs that the parts of an indexing job exchange. It is backed by a
+// directory or an object store.
 type indexStorage interface {
-	// current reports whether this job has made the index. It fails if another kind of file has its name.
+	// isUpToDate reports whether the index exists and was built from this job's files and options. It returns an
+	// error if the output path holds something other than an index.
 	current(ctx context.Context) (bool, error)
-	// publish makes the local notes of this part available to the others.
+	// publish makes this part's scan log available to the other parts.
 	publish(ctx context.Context) error
-	// published returns the Job.shareName of each part that has done so, also in another job.
+	// listPublished returns the set of published log names (see Job.logName), including those from other jobs.
 	published(ctx context.Context) (map[string]bool, error)
-	// fetch brings the notes of all parts to the local directory.
+	// fetch makes the scan logs of all parts available in the local work directory.
 	fetch(ctx context.Context) error
 	// write creates or replaces the index.
 	write(ctx context.Context, content []byte) error
-	// clean removes all notes.
+	// clean removes all scan logs.
 	clean(ctx context.Context) error
 }
 
@@ -72,15 +74,16 @@ func (j *Job) file(part int, extension string) string {
 	return filepath.Join(j.work(), fmt.Sprintf("%d-of-%d%s", part, j.Parts, extension))
 }
 
-// shareName names the notes of a part, for the files and the options whose hash is made.
+// logName returns the name under which part publishes its scan log. inputsKey is the hash of the job's files and
+// options.
 func (j *Job) shareName(part int, made string) string {
 	return fmt.Sprintf("%d-of-%d-%s", part, j.Parts, made)
 }
 
-// Run does its share, and writes the index if the other shares are done. It reports whether the
-// index is complete.
+// Run scans this process's share of the files, and writes the index if all other parts are done. It reports whether
+// the index is complete.
 func (j *Job) Run(ctx context.Context) (complete bool, err error) {
-	if _, err := source.NewInventory(j.Files, "."); err != nil { // before the long work
+	if _, err := source.NewInventory(j.Files, "."); err != nil { // fail early, before the slow scan
 		return false, err
 	}
 	listing, _, err := source.Digest(j.Files)
@@ -93,7 +96,7 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 		return false, err
 	}
 	j.inputsKey = scanlog.Key(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
-	defer os.Remove(j.work()) // if it is empty
+	defer os.Remove(j.work()) // succeeds only if the directory is empty
 	j.storage = folderStorage{j}
 	if source.IsRemote(j.Out) {
 		j.storage = objectStorage{j}
@@ -117,7 +120,8 @@ func (j *Job) localFiles() (names []string) {
 
 func (j *Job) create() error { return os.MkdirAll(j.work(), 0o777) }
 
-// finished reports whether the parts of this job have written the index. A single part writes it again.
+// isFinished reports whether a multi-part job has already written the index. It is always false for a single-part
+// job, which rebuilds the index on every run.
 func (j *Job) finished(ctx context.Context) (bool, error) {
 	current, err := j.storage.current(ctx)
 	return current && j.Parts > 1, err
@@ -128,9 +132,10 @@ func errNoIndex(name string) error {
 		name, fs.ErrExist)
 }
 
-// scanShare publishes what this process's share of the files has, unless an earlier run has.
+// scanShare scans this process's share of the files and publishes the scan log. It does nothing if an earlier run has
+// already published the log.
 func (j *Job) scanShare(ctx context.Context) error {
-	if j.Parts == 1 { // join reads all that no log has
+	if j.Parts == 1 { // join scans everything that is not yet logged
 		return nil
 	}
 	shares, err := j.storage.published(ctx)
@@ -143,7 +148,7 @@ func (j *Job) scanShare(ctx context.Context) error {
 	return j.storage.publish(ctx)
 }
 
-// allDone reports whether all shares are published, for the same files and options.
+// allPublished reports whether every part has published a scan log for the same files and options as j.
 func (j *Job) allDone(ctx context.Context) (bool, error) {
 	shares, err := j.storage.published(ctx)
 	if err != nil {
@@ -195,11 +200,11 @@ func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) 
 	return x, err
 }
 
-// dropStaleNotes removes files of notes if a data file was replaced by one of the same size and
-// modification time. The keys of notes don't show that.
+// removeStaleLogs removes each named scan log if a data file has since been replaced by one with the same size and
+// modification time. The keys in a log cannot detect that kind of change.
 func (j *Job) dropStaleNotes(names ...string) error {
 	for _, name := range names {
-		text, _ := os.ReadFile(strings.TrimSuffix(name, ".notes") + ".stamp") // earlier versions wrote none
+		text, _ := os.ReadFile(strings.TrimSuffix(name, ".notes") + ".stamp") // earlier releases wrote no stamp file
 		listing, stamp, _ := strings.Cut(string(text), " ")
 		if listing != j.listing || stamp == j.stamp {
 			continue
@@ -211,7 +216,8 @@ func (j *Job) dropStaleNotes(names ...string) error {
 	return nil
 }
 
-// join writes the index from the notes of all shares, if they are done. It reads what the notes lack.
+// join builds the index from the scan logs of all parts and writes it, scanning any data that the logs do not cover.
+// It returns false if a part has not finished yet.
 func (j *Job) join(ctx context.Context) (complete bool, err error) {
 	if j.Parts > 1 {
 		if done, err := j.allDone(ctx); !done {
@@ -225,7 +231,7 @@ func (j *Job) join(ctx context.Context) (complete bool, err error) {
 	}
 	defer unlock()
 	if j.Parts > 1 {
-		if finished, err := j.finished(ctx); finished || err != nil { // by the process that had the lock
+		if finished, err := j.finished(ctx); finished || err != nil { // the previous lock holder may have written the index
 			return finished, err
 		}
 		if err := j.storage.fetch(ctx); err != nil {
@@ -244,8 +250,8 @@ func (j *Job) join(ctx context.Context) (complete bool, err error) {
 	return true, j.storage.write(ctx, content)
 }
 
-// folderStorage is a file system that the processes share. They read each other's notes where these
-// are logged, in a hidden directory beside the index.
+// folderStorage implements indexStorage on a shared file system. The processes read each other's scan logs in place,
+// from a hidden directory next to the index.
 type folderStorage struct{ *Job }
 
 func (j folderStorage) current(ctx context.Context) (bool, error) {

@@ -21,11 +21,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/target"
 )
 
-// objectStorage is an object store. The processes share no disk. Each keeps its notes in the cache, and
-// uploads them to a hidden prefix beside the index.
+// objectStorage implements indexStorage on an object store, for processes that do not share a disk. Each process
+// writes its scan log in the local cache, and then uploads it to a hidden prefix next to the index.
 type objectStorage struct{ *Job }
 
-// sharesOf returns the hidden prefix of an index.
+// logPrefix returns the hidden object prefix that holds the scan logs for the index at url.
 func sharesOf(url string) string {
 	dir, name := path.Split(url)
 	return dir + "." + name + ".parts/"
@@ -46,7 +46,7 @@ func CheckURL(ctx context.Context, url string) error {
 		return fmt.Errorf("%s is a bucket; add a file name, such as %s/train.index", url, url)
 	}
 	below, err := source.Objects(ctx, url+"/")
-	if err != nil && !errors.Is(err, fs.ErrPermission) { // a policy may allow only some listings
+	if err != nil && !errors.Is(err, fs.ErrPermission) { // an access policy may forbid listing this prefix
 		return err
 	}
 	if len(below) > 0 {
@@ -63,7 +63,8 @@ func CheckURL(ctx context.Context, url string) error {
 	return source.Remove(ctx, probe)
 }
 
-// olderIndex returns the index at url, or nil. It fails if another kind of object has its name.
+// findExistingIndex returns the index file at url, or nil if there is none. It returns an error if the object at url
+// is not an index.
 func olderIndex(ctx context.Context, url string) (*source.File, error) {
 	f, err := source.Beside(ctx, source.File{Name: url}, path.Base(url))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -95,7 +96,8 @@ func (j objectStorage) current(ctx context.Context) (bool, error) {
 	return j.hasMade(ctx, old), context.Cause(ctx)
 }
 
-// hasMade reports whether an index, which may be nil, is of this job.
+// matchesInputs reports whether the index file f was built from this job's files and options. It returns false if f
+// is nil.
 func (j objectStorage) hasMade(ctx context.Context, f *source.File) bool {
 	if f == nil {
 		return false
@@ -105,7 +107,7 @@ func (j objectStorage) hasMade(ctx context.Context, f *source.File) bool {
 }
 
 func (j objectStorage) publish(ctx context.Context) error {
-	notes, _ := os.ReadFile(j.file(j.Part, ".notes")) // an empty share has none, and join reads what is missing
+	notes, _ := os.ReadFile(j.file(j.Part, ".notes")) // an empty share has no log, and join scans anything that is missing
 	content := append([]byte(j.listing+" "+j.stamp+"\n"), notes...)
 	if err := source.Create(ctx, j.share(j.Part), sectionOf(content)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -140,7 +142,7 @@ func (j objectStorage) fetch(ctx context.Context) error {
 
 func (j objectStorage) write(ctx context.Context, content []byte) error {
 	old, err := olderIndex(ctx, j.Out)
-	if err != nil || j.Parts > 1 && j.hasMade(ctx, old) { // on another machine
+	if err != nil || j.Parts > 1 && j.hasMade(ctx, old) { // another machine may have written the index
 		return err
 	}
 	if old == nil {
@@ -158,7 +160,7 @@ func (j objectStorage) write(ctx context.Context, content []byte) error {
 }
 
 func (j objectStorage) clean(ctx context.Context) error {
-	_ = workLayout.List(j.work()).Remove() // other processes may be using or removing them
+	_ = workLayout.List(j.work()).Remove() // other processes may be using or removing these files
 	files, err := source.Objects(ctx, sharesOf(j.Out))
 	if err != nil {
 		return err
@@ -171,7 +173,7 @@ func (j objectStorage) clean(ctx context.Context) error {
 	})
 }
 
-// indexDir returns the directory of the index, for source.NewInventory.
+// indexDir returns the directory or URL prefix that contains the index file.
 func (j *Job) indexDir() string {
 	if source.IsRemote(j.Out) {
 		return j.Out[:strings.LastIndexByte(j.Out, '/')]

@@ -18,8 +18,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
-// histograms returns the lengths in each of the shards that a scan has found: those of
-// Job.Stored, and of the columns Job.Lengths. A share only takes notes.
+// histograms returns the sequence length histograms of each shard in found. It combines Job.StoredLengths with new
+// measurements of the columns in Job.Lengths. If x covers only a share of the files, it logs the measurements and
+// returns nil.
 func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]histogram.Shard, error) {
 	shards, stored := found.View.Shards, histogram.Columns(x.Stored)
 	columns := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(x.Lengths))), func(name string) bool { return slices.Contains(stored, name) })
@@ -72,8 +73,9 @@ func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]hist
 	return all, nil
 }
 
-// measureAll returns a histogram for the rows that each part has in each shard. It reads the parts that
-// have no note.
+// measureAll returns the sequence length histograms of columns, in row order. Each data part, such as a row group,
+// yields one entry for every shard that it overlaps. Parts whose results are already in the scan log are not read
+// again.
 func (x *indexer) measureAll(ctx context.Context, found *cache.Surveyed, columns []string) ([]histogram.Shard, error) {
 	if len(columns) == 0 {
 		return nil, nil
@@ -93,7 +95,7 @@ func (x *indexer) measureAll(ctx context.Context, found *cache.Surveyed, columns
 		}
 	}
 	var done, rows atomic.Int64
-	quiet := format.WithWarn(ctx, func(string) {}) // reading the rows warns
+	quiet := format.WithWarn(ctx, func(string) {}) // these warnings are emitted when the dataset is read
 	err = parallel.For(quiet, len(missing), workers, func(ctx context.Context, i int) error {
 		k := missing[i]
 		part, err := parts[k].Open(ctx)
@@ -109,19 +111,20 @@ func (x *indexer) measureAll(ctx context.Context, found *cache.Surveyed, columns
 	return slices.Concat(lengths...), err
 }
 
-// errChanged returns the error for a part that has more or fewer rows than the scan has counted.
+// rowCountChangedError returns the error for a part whose row count has changed since it was scanned.
 func errChanged(part format.Part, moreOrFewer string) error {
 	return fmt.Errorf("file %s was changed while it was being indexed: it now has %s rows than expected", part.Name, moreOrFewer)
 }
 
-// measure reads a part, and returns a histogram for each shard that has rows of it.
+// measure reads part and returns the sequence length histograms of the named columns, with one entry per shard.
+// rowsPerShard specifies how many of the part's rows fall in each shard.
 func measure(ctx context.Context, part format.Part, names []string, byShard []int) (lengths []histogram.Shard, err error) {
 	counts, have := make([]map[int]int, len(names)), 0
 	for i := range counts {
 		counts[i] = map[int]int{}
 	}
 	err = part.Read(ctx, func(columns []format.Column) error {
-		chosen := make([]format.Column, len(names)) // a missing column has only nulls
+		chosen := make([]format.Column, len(names)) // a missing column is treated as all nulls
 		for _, c := range columns {
 			if i := slices.Index(names, c.Name); i >= 0 {
 				chosen[i] = c
@@ -152,7 +155,8 @@ func measure(ctx context.Context, part format.Part, names []string, byShard []in
 	return lengths, err
 }
 
-// lengthOf returns the length that a row has once its column is merged into one of lists.
+// sequenceLength returns the length of the given row when c is treated as a list column. A scalar has length 1, and a
+// null or non-numeric value has length 0.
 func lengthOf(c *format.Column, row int) int {
 	switch {
 	case c.Kind != ipcfile.Number && c.Kind != ipcfile.Bool, c.Null != nil && c.Null[row]:

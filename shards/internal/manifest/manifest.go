@@ -1,5 +1,8 @@
-// Package manifest reads and writes index.json, which lists the shards of a
-// directory.
+// Package manifest reads and writes manifests. A manifest is the file index.json, which lists the shard files in a
+// directory with their row counts, sizes and checksums. It is not the same as the index file of package index.
+//
+// The package also defines the names of uploaded shards. Each name includes a token, the random ID of an upload
+// attempt.
 package manifest
 
 import (
@@ -18,34 +21,35 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/jsonstream"
 )
 
-// Name is the name of the file.
+// Name is the file name of a manifest.
 const Name = "index.json"
 
-// MaxSize is the size of an index.json with two million shards, in bytes.
+// MaxSize is the maximum size of a manifest in bytes. It is enough for about two million shards.
 const MaxSize = 256 << 20
 
-// The versions. A table has the lowest that describes it, so that earlier releases can read most.
+// Manifest format versions. Writers use the lowest version that can describe a table, so that earlier releases can
+// read most tables.
 const (
-	Plain = 1 // Schema has all columns of batches
-	Typed = 2 // the shards also have columns whose value.Meaning is Typed, and which Schema leaves out
+	Plain = 1 // Schema lists every batch column
+	Typed = 2 // the shards also contain typed columns (see value.Meaning), which Schema omits
 )
 
 // Manifest is the content of an index.json.
 type Manifest struct {
 	Version int           `json:"version"`
-	Schema  []batch.Field `json:"schema"` // of each shard
-	Shards  []Shard       `json:"shards"` // in order
+	Schema  []batch.Field `json:"schema"` // the schema shared by all shards
+	Shards  []Shard       `json:"shards"` // in row order
 
 	path   string
-	byName map[string]int // indexes in Shards
+	byName map[string]int // maps a shard name to its index in Shards
 }
 
-// Shard describes a file.
+// Shard is the manifest entry for one shard file.
 type Shard struct {
 	Name   string `json:"name"`
 	Rows   int    `json:"rows"`
 	Bytes  int64  `json:"bytes"`
-	CRC32C string `json:"crc32c"` // of the whole file, from Checksum
+	CRC32C string `json:"crc32c"` // the checksum of the whole file; see FormatChecksum
 }
 
 // Read reads the index.json in dir. Errors are of type *fs.PathError. If the file
@@ -147,7 +151,7 @@ func checkSchema(fields []batch.Field) error {
 	return nil
 }
 
-// add appends a shard.
+// add validates s and appends it to m.Shards.
 func (m *Manifest) add(s Shard) error {
 	_, twice := m.byName[s.Name]
 	switch {
@@ -193,7 +197,7 @@ func (m *Manifest) Find(file string) *Shard {
 	return nil
 }
 
-// Path returns the path of the index.json that Read read.
+// Path returns the path or URL from which the manifest was read.
 func (m *Manifest) Path() string { return m.path }
 
 // Encode returns the content of index.json.
@@ -226,5 +230,5 @@ func (m *Manifest) Write(dir string, sync bool) error {
 	return nil
 }
 
-// Checksum returns a CRC-32C as 8 hexadecimal digits.
+// FormatChecksum formats a CRC-32C as 8 hexadecimal digits.
 func Checksum(crc uint32) string { return fmt.Sprintf("%08x", crc) }

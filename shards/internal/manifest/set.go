@@ -12,17 +12,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Set reads the index.json files beside shards, each one once.
+// Set caches manifests by directory, so that each is read only once.
 type Set struct {
-	Whole map[string]bool      // directories of which all shards are read
-	ByDir map[string]*Manifest // nil for a directory that has none
+	Whole map[string]bool      // directories that are read in full, so every listed shard must exist
+	ByDir map[string]*Manifest // the value is nil for a directory without a manifest
 }
 
 // NewSet returns an empty Set.
 func NewSet() Set { return Set{Whole: map[string]bool{}, ByDir: map[string]*Manifest{}} }
 
-// Beside returns the manifest in the file's directory, or nil if there is none. If
-// the manifest can't be read, only the first call returns the error.
+// ForFile returns the manifest in file's directory, or nil if there is none. If the manifest cannot be read, only the
+// first call returns the error.
 func (m Set) Beside(file string) (*Manifest, error) {
 	dir := filepath.Dir(file)
 	if index, ok := m.ByDir[dir]; ok {
@@ -36,8 +36,8 @@ func (m Set) Beside(file string) (*Manifest, error) {
 	return index, nil
 }
 
-// Missing returns an error for each shard that a directory should have and hasn't, or the
-// error of reading its manifest.
+// CheckComplete checks the manifests of m.FullDirs against names, the shard files that exist. It returns one error
+// for each missing shard and each unreadable manifest.
 func (m Set) Missing(names []string) (errs []error) {
 	byDir := map[string][]string{}
 	for _, name := range names {

@@ -1,5 +1,5 @@
-// Package target checks that a URL in an object store can be written and read back, before any
-// work is done for it.
+// Package target validates the destination URL of a write to an object store. It checks, before any expensive work
+// starts, that the URL can be written and read back.
 package target
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Check returns an error unless readers can open what is written to url, which has no slash at the end.
-// The error has the kind fault.BadOption.
+// Check returns a fault.BadOption error unless url is an object store URL that readers will be able to open. url must
+// not end in a slash.
 func Check(url string) error {
 	if err := checkURL(url); err != nil {
 		return fault.Option("", err)
@@ -42,7 +42,8 @@ func checkURL(url string) error {
 	return CheckName(shown, rest)
 }
 
-// CheckName returns an error if readers would take name, which is a part of the URL shown, for a pattern.
+// CheckName returns an error if readers would interpret name as a glob pattern. displayURL is the URL that contains
+// name, for the error message.
 func CheckName(shown, name string) error {
 	if strings.ContainsAny(name, source.Special) {
 		list := strings.Join(strings.Split(source.Special, ""), " ")
@@ -51,7 +52,7 @@ func CheckName(shown, name string) error {
 	return nil
 }
 
-// Probe creates a small object, which the caller removes.
+// Probe tests write access by creating a small object at url. The caller must remove the object.
 func Probe(ctx context.Context, url string) error {
 	const text = "shardfeed is writing here\n"
 	return source.Create(ctx, url, io.NewSectionReader(strings.NewReader(text), 0, int64(len(text))))
