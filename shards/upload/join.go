@@ -84,7 +84,9 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 	a.joined = shards
 	failure := a.commit(c, shards)
 	finished, err := a.Finished()
-	if finished || err != nil && (failure == nil || errors.Is(err, fs.ErrExist) || errors.Is(err, ErrOvertaken)) {
+	isConflict := errors.Is(err, fs.ErrExist) || errors.Is(err, ErrOvertaken)
+	onlyCheckFailed := err != nil && failure == nil
+	if finished || isConflict || onlyCheckFailed {
 		return err
 	}
 	if failure == nil {
@@ -96,7 +98,8 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*commit, error) {
 	c := &commit{Token: a.token, Plan: a.cfg.Plan, First: a.firstIndex(), Files: map[string][]byte{}}
 	for name, content := range hidden {
-		if !strings.HasPrefix(name, ".") || !fs.ValidPath(name) || strings.Contains(name, "/") || name == histogram.FileName || len(content) == 0 {
+		isHiddenName := strings.HasPrefix(name, ".") && fs.ValidPath(name) && !strings.Contains(name, "/")
+		if !isHiddenName || name == histogram.FileName || len(content) == 0 {
 			return nil, fmt.Errorf("%s: cannot upload hidden file %q: it must not be empty, "+
 				"and its name must start with a dot, contain no slashes, and differ from %q", a.out, name, histogram.FileName)
 		}
@@ -285,7 +288,8 @@ func (a *Attempt) Finished() (bool, error) {
 // checkSameShards returns an error if the shards in the finished output differ from those that this attempt recorded.
 // That can happen only in a single-part upload, where another attempt may restart the part even after it is done.
 func (a *Attempt) checkRows() error {
-	if a.cfg.Parts > 1 || !isDone(a.steps) || a.winner != nil && a.winner.Token == a.token {
+	isWinner := a.winner != nil && a.winner.Token == a.token
+	if a.cfg.Parts > 1 || !isDone(a.steps) || isWinner {
 		return nil
 	}
 	shards := a.joined // these reflect any calls to Rewrite
@@ -340,7 +344,8 @@ func (a *Attempt) checkFinished() error {
 	}
 	var winner *commit
 	for _, c := range commits {
-		if c.First == first && bytes.Equal(c.Files[first], text) && (winner == nil || c.Token == a.token) {
+		matchesManifest := c.First == first && bytes.Equal(c.Files[first], text)
+		if matchesManifest && (winner == nil || c.Token == a.token) {
 			winner = c
 		}
 	}

@@ -116,20 +116,27 @@ func (s *search) configs(ctx context.Context) (configs []config, err error) {
 				"fix the card, or specify the data files directly", card.Name, err)
 		}
 	}
-	if configs == nil && s.dir && (s.Config != "" && s.Config != "default" || converted().MatchString(s.base)) {
+	if configs == nil && s.dir && s.usesDirsAsConfigs() {
 		configs = s.folderConfigs()
 	}
 	for i := range configs {
 		s.resolve(&configs[i])
 	}
 	n := len(configs)
-	if configs = slices.DeleteFunc(configs, func(c config) bool { return c.files == nil }); n > 0 && len(configs) == 0 {
+	configs = slices.DeleteFunc(configs, func(c config) bool { return c.files == nil })
+	if n > 0 && len(configs) == 0 {
 		format.Warn(ctx, card.Name+": ignoring the configs in the dataset card because they match no files")
 	}
 	if len(configs) == 0 {
 		configs = []config{{Name: "default", files: s.files}}
 	}
 	return configs, nil
+}
+
+// usesDirsAsConfigs reports whether subdirectories serve as configs when no dataset card declares any.
+func (s *search) usesDirsAsConfigs() bool {
+	hasNamedConfig := s.Config != "" && s.Config != "default"
+	return hasNamedConfig || converted().MatchString(s.base)
 }
 
 // configsFromDirs returns one config for each top-level subdirectory of the dataset.
@@ -150,7 +157,8 @@ func (s *search) folderConfigs() (configs []config) {
 
 // resolveConfig matches the directory and patterns of c against the listed files, and sets c.files and c.splits.
 func (s *search) resolve(c *config) {
-	if c.Dir = strings.TrimPrefix(path.Clean("/"+c.Dir), "/"); c.Dir != "" {
+	c.Dir = strings.TrimPrefix(path.Clean("/"+c.Dir), "/")
+	if c.Dir != "" {
 		c.Dir += "/"
 	}
 	if len(c.Patterns) == 0 {
@@ -190,7 +198,8 @@ func (s *search) choose(configs []config) (config, error) {
 	var fitting []config
 	for _, c := range configs {
 		names = append(names, c.Name)
-		if c.Name == s.Config || s.Config == "" && (len(configs) == 1 || c.Default || c.Name == "default") {
+		isDefault := len(configs) == 1 || c.Default || c.Name == "default"
+		if c.Name == s.Config || s.Config == "" && isDefault {
 			fitting = append(fitting, c)
 		}
 	}

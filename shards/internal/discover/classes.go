@@ -130,7 +130,8 @@ func (s *search) standIns(samples splitFiles) (some splitFiles, of func(name str
 		dir := ""
 		for i := range files {
 			last := dir
-			if dir = dirOf(filepath.ToSlash(files[i].Name)); dir == last && i > 0 {
+			dir = dirOf(filepath.ToSlash(files[i].Name))
+			if dir == last && i > 0 {
 				continue
 			}
 			if other, ok := splits[dir]; !ok {
@@ -221,7 +222,11 @@ func fromClass(rels []string, split string, known map[string]bool) []string {
 			at += len(name) + 1
 		}
 	}
-	if len(rels) > 0 && !deeper && (len(above) > 1 || known[path.Base(path.Dir(path.Dir(rels[0])))] || topicsDiffer(rels)) {
+	if len(rels) == 0 || deeper {
+		return belowCommon(rests, known)
+	}
+	parentIsClass := len(above) > 1 || known[path.Base(path.Dir(path.Dir(rels[0])))]
+	if parentIsClass || topicsDiffer(rels) {
 		return belowCommon(rels, known) // cat/train and dog/train, or toy_train and steam_train
 	}
 	return belowCommon(rests, known)
@@ -246,7 +251,8 @@ func belowCommon(rels []string, known map[string]bool) []string {
 	}
 	rests := make([]string, len(rels))
 	for i, rel := range rels {
-		if rests[i] = rel[at:]; !strings.Contains(rests[i], "/") {
+		rests[i] = rel[at:]
+		if !strings.Contains(rests[i], "/") {
 			return rels
 		}
 	}
@@ -264,7 +270,9 @@ func (s *search) siblingPath(keyword string) string {
 		dir = filepath.ToSlash(whole)
 	}
 	above, name := path.Split(dir)
-	if strings.HasPrefix(dir, "http") || source.IsRemote(dir) && strings.Count(above, "/") < 3 || strings.HasPrefix(dir, "hf://") && strings.Count(above, "/") < 5 {
+	isBucket := source.IsRemote(dir) && strings.Count(above, "/") < 3
+	isRepository := strings.HasPrefix(dir, "hf://") && strings.Count(above, "/") < 5
+	if strings.HasPrefix(dir, "http") || isBucket || isRepository {
 		return "" // do not look in other buckets or repositories
 	}
 	if splits := splitsOf(name); len(splits) != 1 || splits[0] == "train" {
@@ -305,7 +313,8 @@ func (s *search) siblings(ctx context.Context, f *format.Format) splitFiles {
 			files, err := source.List(ctx, name)
 			mu.Lock()
 			defer mu.Unlock()
-			if files = slices.DeleteFunc(f.RowFiles(files), func(f source.File) bool { return !format.IsSample(f.Name) }); len(files) > 0 {
+			files = slices.DeleteFunc(f.RowFiles(files), func(f source.File) bool { return !format.IsSample(f.Name) })
+			if len(files) > 0 {
 				found[keyword] = files
 			} else if keyword == "train" && !errors.Is(err, fs.ErrNotExist) {
 				failed = err

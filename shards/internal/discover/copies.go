@@ -17,7 +17,11 @@ import (
 // suffix, as happens after zstd -d or gunzip -k. The duplicates are still read, because saved iterator states count
 // their rows.
 func (s *search) warnOfCopies(ctx context.Context, f *format.Format, read []source.File) {
-	if s.namesOnlyFiles() || f.Listed || f.Folder && format.FilesWith(read, format.ByExt(isCompressed)) == nil || haveOneEnding(read) {
+	if s.namesOnlyFiles() || f.Listed {
+		return
+	}
+	isUncompressedFolder := f.Folder && format.FilesWith(read, format.ByExt(isCompressed)) == nil
+	if isUncompressedFolder || haveOneEnding(read) {
 		return
 	}
 	stem := stemOf

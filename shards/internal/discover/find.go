@@ -174,7 +174,8 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	if err == nil && s.Split != EveryFile {
 		chosen, err = s.pick(ctx, splits)
 	}
-	if chosen = without(chosen, seen); err != nil || len(seen) > 0 && !slices.ContainsFunc(chosen, isData) {
+	chosen = without(chosen, seen)
+	if err != nil || len(seen) > 0 && !slices.ContainsFunc(chosen, isData) {
 		return nil, err
 	}
 	if seen != nil {
@@ -256,7 +257,8 @@ func (s *search) oldRows(f *format.Format, complete bool) (ways []string) {
 	if strings.Contains(s.pattern, "**") {
 		ways = append(ways, fmt.Sprintf("open '%s'", strings.ReplaceAll(s.path, "**", "*")))
 	}
-	if s.Split != EveryFile && (!complete || s.Split != "" || f.Listed) {
+	mayOmitFiles := !complete || s.Split != "" || f.Listed
+	if s.Split != EveryFile && mayOmitFiles {
 		way := fmt.Sprintf("set Options.Split to %q", EveryFile)
 		if s.Config != "" {
 			way += " without Options.Config"

@@ -50,7 +50,9 @@ func savedByDatasets(dir string) (names []string, err error) {
 				if err := in.Value(&file); err != nil {
 					return err
 				}
-				if err := json.Unmarshal(file["filename"], &name); err != nil || name != filepath.Base(name) || name == ".." || name == "." {
+				err := json.Unmarshal(file["filename"], &name)
+				isBaseName := name == filepath.Base(name) && name != ".." && name != "."
+				if err != nil || !isBaseName {
 					return fmt.Errorf("invalid data file name %s in the dataset's metadata: must be a file in the dataset's directory", file["filename"])
 				}
 				names = append(names, filepath.Join(dir, name))

@@ -61,7 +61,8 @@ func withoutIndexes(ctx context.Context, files []source.File) []source.File {
 	indexes, looked := map[string]bool{}, 0
 	for i := 0; i < len(files) && looked < fewFiles && len(files) > 1; i++ {
 		name := files[i].Name
-		if name = name[strings.LastIndexByte(name, '/')+1:]; !strings.Contains(name, "index") || format.IsSample(name) {
+		name = name[strings.LastIndexByte(name, '/')+1:]
+		if !strings.Contains(name, "index") || format.IsSample(name) {
 			continue
 		}
 		looked++
@@ -105,13 +106,17 @@ func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows 
 		for _, f := range d.Files {
 			dir := filepath.Dir(f.Name)
 			shard := d.Indexes.ByDir[dir].Find(f.Name)
-			if shard == nil || shard.Bytes != f.Size || dir != first && !lacking {
+			if shard == nil || shard.Bytes != f.Size {
+				return nil
+			}
+			if dir != first && !lacking {
 				return nil
 			}
 			rows = append(rows, shard.Rows)
 		}
 	}
-	if of.Wids && (!remote || s.Indexing || s.Verifying) {
+	shouldReadLists := !remote || s.Indexing || s.Verifying
+	if of.Wids && shouldReadLists {
 		lists := slices.DeleteFunc(slices.Clone(s.files), func(f source.File) bool { return !strings.HasPrefix(extOf(f.Name), ".json") })
 		for i := 0; i < min(len(lists), fewFiles) && rows == nil; i++ {
 			rows = widsCounts(ctx, readWids(ctx, lists[i]), lists[i], d.Files)

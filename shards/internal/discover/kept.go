@@ -23,7 +23,8 @@ type keptFile struct {
 // encodeStreamFiles returns the names and sizes of d.Files as compressed JSON. It returns nil if d is an index, if
 // the files cannot be read independently, or if each file is a single sample.
 func (r *snapshotRecorder) keep(d *Found) []byte {
-	if d.Index != nil || d.Format != nil && (d.Format.Folder || d.Format.Listed) {
+	isReadAsGroup := d.Format != nil && (d.Format.Folder || d.Format.Listed)
+	if d.Index != nil || isReadAsGroup {
 		return nil
 	}
 	kept := make([]keptFile, len(d.Files))

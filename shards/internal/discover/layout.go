@@ -152,8 +152,11 @@ func (s *search) guessSplits(ctx context.Context, files []source.File, dir strin
 	}
 	g.counts, g.others = g.rule.count(rels)
 	g.names = slices.Sorted(maps.Keys(g.counts))
+	if !samples || len(g.names) != 1 {
+		return g, nil
+	}
 	isMetadata := func(f source.File) bool { return strings.HasPrefix(s.rel(f), dir+"metadata.") }
-	if samples && len(g.names) == 1 && (!g.clear || g.others != nil && slices.ContainsFunc(files, isMetadata)) {
+	if !g.clear || g.others != nil && slices.ContainsFunc(files, isMetadata) {
 		g.rule, g.names = byFolder(nil), nil // the keyword is a class name, or a metadata file selects the samples
 	}
 	return g, nil
@@ -307,7 +310,7 @@ func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) 
 		var chosen []string
 		for name := range strings.SplitSeq(s.Split, "+") {
 			split := l.find(strings.TrimSpace(name))
-			if folder := path.Base(s.base); split == "" && len(l) == 1 && (folder == name || slices.Contains(splitsOf(folder), keywords[name]) && topic(folder) == "") {
+			if split == "" && len(l) == 1 && isSplitDir(path.Base(s.base), name) {
 				split = names[0] // the path already points to this split's directory
 			}
 			if split == "" {
@@ -335,11 +338,22 @@ func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) 
 		return all, nil
 	}
 	// A pattern selects files explicitly, but a wildcard may match more than the user expects.
-	if several && s.Split == "" && s.pattern != "" && strings.ContainsAny(s.pattern, "*?[") && len(splitsOf(s.pattern)) < 2 {
+	mixesSplits := several && s.Split == ""
+	hasWildcard := strings.ContainsAny(s.pattern, "*?[")
+	if mixesSplits && hasWildcard && len(splitsOf(s.pattern)) < 2 {
 		format.Warn(ctx, fmt.Sprintf("pattern %s matches multiple splits %q; "+
 			"set Options.Split to one of them, or to %q if that is intended", s.path, names, allSplits))
 	}
 	return s.files, nil
+}
+
+// isSplitDir reports whether the directory name dir denotes split, either exactly or as a variant such as
+// "val2017" for "validation".
+func isSplitDir(dir, split string) bool {
+	if dir == split {
+		return true
+	}
+	return slices.Contains(splitsOf(dir), keywords[split]) && topic(dir) == ""
 }
 
 // patternFor returns a path or glob pattern that selects files, for use in error messages. It is built from the
@@ -368,7 +382,8 @@ func (s *search) pathOf(files []source.File) string {
 		}
 		prefixes = append(prefixes, rel)
 	}
-	if prefixes = slices.Compact(prefixes); len(prefixes) == 1 {
+	prefixes = slices.Compact(prefixes)
+	if len(prefixes) == 1 {
 		return s.base + prefixes[0]
 	}
 	return s.base + "{" + strings.Join(prefixes, ",") + "}"

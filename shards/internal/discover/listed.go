@@ -38,11 +38,17 @@ func (d *Found) listed(ctx context.Context, name string, files []source.File, ma
 		var index *manifest.Manifest // the outermost manifest above f
 		root, top := filepath.Clean(f.Root), ""
 		for at := filepath.Clean(f.Name); at != root && !named[at] && at != filepath.Dir(at); {
-			if at = filepath.Dir(at); indexes[at] != nil {
+			at = filepath.Dir(at)
+			if indexes[at] != nil {
 				index, top = indexes[at], at
 			}
 		}
-		if index == nil || top == filepath.Dir(f.Name) && (index.Find(f.Name) != nil || filepath.Base(f.Name) == manifest.Name) {
+		if index == nil {
+			kept = append(kept, f)
+			continue
+		}
+		inManifestDir := top == filepath.Dir(f.Name)
+		if inManifestDir && (index.Find(f.Name) != nil || filepath.Base(f.Name) == manifest.Name) {
 			kept = append(kept, f)
 		} else {
 			d.Unlisted = append(d.Unlisted, Unlisted{f.Name, index.Path()})

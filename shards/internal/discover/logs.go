@@ -101,7 +101,9 @@ func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*
 // checkTransactionLogs returns an error if the files in d belong to a Delta, Iceberg or Hudi table whose log does not
 // confirm that all their rows are live. If the user selected the files with a pattern, it only warns.
 func (s *search) checkLogs(ctx context.Context, d *Found) error {
-	if d.Format == nil || !d.Format.TableLogs || !s.dir && s.pattern == "" {
+	mayHaveLog := d.Format != nil && d.Format.TableLogs
+	isSingleFile := !s.dir && s.pattern == ""
+	if !mayHaveLog || isSingleFile {
 		return nil
 	}
 	files := slices.SortedFunc(slices.Values(d.Files), func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
@@ -110,7 +112,8 @@ func (s *search) checkLogs(ctx context.Context, d *Found) error {
 		tables = s.tablesAbove(ctx, files[0])
 	}
 	for _, t := range tables {
-		if t.data = withPrefix(files, t.dir); t.data == nil {
+		t.data = withPrefix(files, t.dir)
+		if t.data == nil {
 			continue
 		}
 		byDirectory := t.data[0].Root != t.data[0].Name

@@ -113,7 +113,8 @@ func (n numberedShard) label() string {
 	if label == "" {
 		return ""
 	}
-	if label = copySuffix().ReplaceAllString(label, ""); hashSuffix().MatchString(label) {
+	label = copySuffix().ReplaceAllString(label, "")
+	if hashSuffix().MatchString(label) {
 		return ""
 	}
 	return label
@@ -396,7 +397,8 @@ func (c config) splitMatchers() (matchers []matcher) {
 		literals := map[string]bool{} // a card may list thousands of files
 		var globs []matcher
 		for _, pattern := range patterns {
-			if pattern = c.globOf(pattern); strings.ContainsAny(pattern, source.Special) {
+			pattern = c.globOf(pattern)
+			if strings.ContainsAny(pattern, source.Special) {
 				globs = append(globs, source.Glob(pattern))
 			} else {
 				literals[pattern] = true

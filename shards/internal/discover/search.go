@@ -99,7 +99,8 @@ func newSearch(name string, files []source.File) *search {
 	if i := strings.IndexAny(slashed, "*?[{"); i >= 0 && root != strings.TrimSuffix(clean(name), "/") {
 		s.pattern = slashed[strings.LastIndexByte(slashed[:i], '/')+1:]
 	}
-	if s.dir = s.pattern == "" && files[0].Root != files[0].Name; s.dir {
+	s.dir = s.pattern == "" && files[0].Root != files[0].Name
+	if s.dir {
 		s.base = strings.TrimPrefix(strings.TrimSuffix(root, "/")+"/", "./")
 		return s
 	}

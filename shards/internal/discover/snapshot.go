@@ -183,7 +183,8 @@ func (r *snapshotRecorder) listed(ctx context.Context, files []source.File) ([]s
 	added := ""
 	files = source.Filter(files, func(f *source.File) bool {
 		_, ok := known[r.name(f)&^versionBits]
-		if !ok && added == "" && !f.Hidden && isData(*f) {
+		isNewVisibleFile := !ok && !f.Hidden
+		if isNewVisibleFile && added == "" && isData(*f) {
 			added = f.Name
 		}
 		return ok

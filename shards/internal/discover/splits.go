@@ -158,7 +158,8 @@ func (r splitRule) divides(rels []string) bool {
 // inferRule chooses the rule that assigns the data files in relPaths to splits. unambiguous reports whether the names
 // clearly indicate splits. filePerSample must be true if each file is one sample, as in an image folder.
 func ruleOf(rels []string, samples bool) (r splitRule, clear bool) {
-	if r = byShard("data/"); r.matches(rels) {
+	r = byShard("data/")
+	if r.matches(rels) {
 		return r, true
 	}
 	if dir := commonDir(rels); dir != "" { // training_data/ may contain train.csv and test.csv

@@ -43,8 +43,9 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 	areNamed := s.namesOnlyFiles()
 	for _, f := range slices.Concat(source.Filter(s.files, isUnread), source.Filter(s.hidden, isUnread)) {
 		isRequested := areNamed && f.Size != 0 && filepath.Base(f.Name) != "index.json"
+		mayBeData := isRequested || isData(f) || IsEmptied(f)
 		// .idx files hold offsets into token or tar files
-		if (isRequested || isData(f) || IsEmptied(f)) && path.Ext(f.Name) != ".idx" {
+		if mayBeData && path.Ext(f.Name) != ".idx" {
 			names = append(names, f.Name)
 			files = append(files, f)
 			counts[extOf(f.Name)]++

@@ -32,7 +32,11 @@ func isUploaded(f source.File) bool {
 //
 // all is the full listing of the path name, and files is the subset allowed by the snapshot.
 func withoutUnfinished(ctx context.Context, name string, files, all []source.File) ([]source.File, error) {
-	if !slices.ContainsFunc(files, isUploaded) || len(files) == 1 && !strings.ContainsAny(redact.Path(name), "*?[{") && files[0].Root == files[0].Name {
+	if !slices.ContainsFunc(files, isUploaded) {
+		return files, nil
+	}
+	isSingleFile := len(files) == 1 && files[0].Root == files[0].Name
+	if isSingleFile && !strings.ContainsAny(redact.Path(name), "*?[{") {
 		return files, nil
 	}
 	listed := map[string]source.File{} // the manifest file of each directory

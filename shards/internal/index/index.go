@@ -88,7 +88,10 @@ func (x *Index) check() error {
 	}
 	if err := x.Files.Check(); err != nil {
 		return err
-	} else if f.Folder && !x.Groups.All || x.Groups.All && x.Groups.Lists != nil {
+	}
+	isDividedFolder := f.Folder && !x.Groups.All
+	hasConflictingGroups := x.Groups.All && x.Groups.Lists != nil
+	if isDividedFolder || hasConflictingGroups {
 		return fmt.Errorf("the index groups the data files in a way that format %q does not support", x.Format)
 	}
 	for _, list := range x.Groups.Lists {
@@ -121,7 +124,10 @@ func (v *View) check(groups int) error {
 	for i, c := range v.Columns {
 		fields[i] = batch.Field{Name: fmt.Sprint(i), Type: c.Type, Shape: c.Shape}
 		bytes := slices.Contains([]ipcfile.Kind{ipcfile.Text, ipcfile.Bytes, ipcfile.Image, ipcfile.JSON, ipcfile.Value}, c.Kind) && len(c.Shape) > 0
-		if c.Unit < 0 || c.Kind != "" && c.Kind != ipcfile.Number && (c.Type != batch.Uint8 || c.Kind != ipcfile.Bool && !bytes) {
+		allowsAnyType := c.Kind == "" || c.Kind == ipcfile.Number
+		isByteEncoded := c.Type == batch.Uint8 && (c.Kind == ipcfile.Bool || bytes)
+		hasValidType := allowsAnyType || isByteEncoded
+		if c.Unit < 0 || !hasValidType {
 			return fmt.Errorf("column %q has an unknown type", c.Name)
 		}
 	}

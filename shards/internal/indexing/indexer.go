@@ -89,7 +89,8 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	for _, name := range slices.Sorted(maps.Keys(beside)) {
 		files = append(files, beside[name])
 	}
-	if all.Files, err = source.NewInventory(files, x.indexDir()); err == nil && !source.IsRemote(all.Files.Base) {
+	all.Files, err = source.NewInventory(files, x.indexDir())
+	if err == nil && !source.IsRemote(all.Files.Base) {
 		err = x.addSums(ctx, files, &all.Files, sum(flat.View.Shards))
 	}
 	slices.Sort(x.warnings)

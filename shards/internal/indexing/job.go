@@ -256,7 +256,8 @@ type folderStorage struct{ *Job }
 
 func (j folderStorage) current(ctx context.Context) (bool, error) {
 	info, err := os.Stat(j.Out)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+	isEmptyFile := err == nil && info.Mode().IsRegular() && info.Size() == 0
+	if errors.Is(err, fs.ErrNotExist) || isEmptyFile {
 		return false, nil
 	} else if err != nil {
 		return false, err
