@@ -2,15 +2,17 @@ package csvscan
 
 import "slices"
 
-// Column is every Stride-th field of regular rows. Its methods must be asked for a field or more. They stop
-// before one that they don't accept. They may accept quotes around a field, and \r\n behind it.
+// Column is a view of one column in rows that a Scanner has found: every Stride-th field. Its methods parse
+// consecutive fields, and stop at the first one that they do not support. Each call must request at least one field.
+// Depending on the CPU, the methods may also support quoted fields and \r\n line endings.
 type Column struct {
-	Text   []byte   // with Window bytes behind the rows
-	Starts []uint32 // of Scanner.Starts, from the first field on
+	Text   []byte   // the rows, followed by at least Window bytes of padding
+	Starts []uint32 // the result of Scanner.Starts, sliced to begin at the column's first field
 	Stride int
 }
 
-// vector reports whether vector instructions can read n fields. They also read the bytes before a field.
+// canUseSIMD reports whether the SIMD routines can parse the first n fields. They need CPU support, and also padding
+// in c.Text, because they read bytes before and after each field.
 func (c *Column) vector(n int) bool {
 	return vector && c.Starts[0] > 32 && int(c.Starts[(n-1)*c.Stride+1])+Window <= len(c.Text)
 }
@@ -20,7 +22,7 @@ func (c *Column) field(i int) (text *Number, size uint) {
 	return (*Number)(c.Text[begin:]), uint(end - begin)
 }
 
-// Ints sets values to what Number.Int returns, and returns how many it has set.
+// Ints parses consecutive fields into values, as Number.Int does. It returns the number of fields parsed.
 func (c *Column) Ints(values []uint64) (n int) {
 	if c.vector(len(values)) {
 		return intsVector(values, &c.Text[0], &c.Starts[0], c.Stride)
@@ -35,7 +37,8 @@ func (c *Column) Ints(values []uint64) (n int) {
 	return n
 }
 
-// Floats is Ints for Number.Float.
+// Floats parses consecutive fields into values, as Number.Float does with the given decimal mark. It returns the
+// number of fields parsed.
 func (c *Column) Floats(values []uint64, mark byte) (n int) {
 	if c.vector(len(values)) {
 		return floatsVector(values, &c.Text[0], &c.Starts[0], c.Stride, mark)
@@ -50,9 +53,9 @@ func (c *Column) Floats(values []uint64, mark byte) (n int) {
 	return n
 }
 
-// Texts appends up to n fields without their quoting to data, as far as its capacity allows, and
-// their ends to offsets, which ends with len(data). It accepts no empty text, and needs vector
-// instructions.
+// AppendStrings unquotes up to n fields, appends them to data, and appends their end offsets to offsets, whose last
+// element must be len(data). It returns both slices. It stops at an empty field or when data runs out of capacity,
+// and appends nothing if SIMD instructions cannot be used.
 func (c *Column) Texts(data []byte, offsets []int32, n int) ([]byte, []int32) {
 	if !c.vector(n) {
 		return data, offsets

@@ -2,13 +2,14 @@ package csvscan
 
 import "encoding/binary"
 
-// width is how many bytes are looked at together: one for each bit of a word.
+// width is the size of a block in bytes. Each byte corresponds to one bit of a uint64 mask.
 const width = 64
 
-// marks has a bit for each byte of a block that is a certain character.
+// marks holds one bitmask per special CSV character. Bit i is set if byte i of a 64-byte block is that character.
 type marks struct{ separator, quote, newline, cr, backslash uint64 }
 
-// find returns the marks of the first blocks of text, at least one, in the memory of m.
+// findMarks computes the bitmasks of special characters for one or more 64-byte blocks at the start of text. It
+// stores them in m, and returns the filled prefix of m.
 func find(m []marks, text []byte, separator byte) []marks {
 	if len(text) < width {
 		var last [width]byte
@@ -35,10 +36,10 @@ func findPortable(m *marks, block *[width]byte, separator byte) {
 	}
 }
 
-// ones has 1 in each byte.
+// ones is the word in which every byte is 1. Multiplying it by a byte repeats that byte eight times.
 const ones = 0x0101010101010101
 
-// equal returns a bit for each byte of a word that is c.
+// matchByte returns an 8-bit mask in which bit i is set if byte i of word equals c.
 func equal(word uint64, c byte) uint64 {
 	word ^= ones * uint64(c)
 	zero := ^(word&(0x7f*ones) + 0x7f*ones | word) >> 7 & ones

@@ -6,7 +6,7 @@ import (
 	"math/bits"
 )
 
-// Window is how many bytes a number's parser may read from its start.
+// Window is the maximum number of bytes that the number parsers may read from the start of a field.
 const Window = 80
 
 // Number is text that starts with a number.
@@ -14,16 +14,19 @@ type Number [Window]byte
 
 var tens = [16]uint64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8}
 
-// word returns 8 bytes, in which digits have their values.
+// loadWord returns the 8 bytes at the given offset as a little-endian word, with ASCII digits converted to the values
+// 0 to 9.
 func (t *Number) word(at uint) uint64 { return binary.LittleEndian.Uint64(t[at%64:]) ^ '0'*ones }
 
-// others returns 0 if a word has only digits. Otherwise, its lowest bit is in the first other byte.
+// nonDigitMask returns 0 if all bytes of word are digit values (0 to 9). Otherwise, the lowest set bit of the result
+// lies in the first non-digit byte.
 func others(word uint64) uint64 { return (word + (0x80-10)*ones | word) & (0x80 * ones) }
 
-// count returns the number of digits at the start of a word.
+// countLeadingDigits returns the number of consecutive digit values (0 to 9) in word, starting from its lowest byte.
 func count(word uint64) uint { return uint(bits.TrailingZeros64(others(word))) / 8 }
 
-// value returns the number that the first n digits of a word spell.
+// parseDigits returns the decimal number formed by the first n bytes of word, each of which is a digit value from 0
+// to 9.
 func value(word uint64, n uint) uint64 {
 	word <<= 64 - 8*n
 	word = word * (10<<8 + 1) >> 8 & 0x00ff00ff00ff00ff
@@ -31,7 +34,7 @@ func value(word uint64, n uint) uint64 {
 	return word * (10000<<32 + 1) >> 32
 }
 
-// minus returns 1 if there is a minus sign at an offset, or else 0.
+// minusSignLen returns 1 if the byte at the given offset is a minus sign, and 0 otherwise.
 func (t *Number) minus(at uint) uint {
 	if t[at%64] == '-' {
 		return 1
@@ -39,8 +42,8 @@ func (t *Number) minus(at uint) uint {
 	return 0
 }
 
-// Int returns the bits of the int64 in the first size bytes. It only accepts a minus and digits
-// without leading zeros.
+// Int parses the first size bytes as an int64, and returns its bits. It accepts only an optional minus sign followed
+// by digits without leading zeros.
 func (t *Number) Int(size uint) (n uint64, ok bool) {
 	minus := t.minus(0)
 	digits, word := size-minus, t.word(minus)
@@ -57,14 +60,14 @@ func (t *Number) Int(size uint) (n uint64, ok bool) {
 	return n ^ -uint64(minus) + uint64(minus), wrong|n>>63 == 0
 }
 
-// Float returns the bits of the float64 in the first size bytes, as strconv.ParseFloat rounds it.
-// It accepts most numbers with 1 to 15 digits before the decimal mark, no leading zeros, and up to
-// 19 significant digits. If mark is a digit, it accepts no fractions.
+// Float parses the first size bytes as a float64, rounding as strconv.ParseFloat does, and returns its bits. It
+// accepts most numbers with 1 to 15 digits before the decimal mark, no leading zeros, and up to 19 significant
+// digits. Pass a digit as mark to reject fractions.
 func (t *Number) Float(size uint, mark byte) (float uint64, ok bool) {
 	minus := t.minus(0)
 	word := t.word(minus)
 	digits := count(word)
-	if digits == 0 || uint(byte(word))|(digits-2)>>8 == 0 { // a leading zero, without a branch on the first digit
+	if digits == 0 || uint(byte(word))|(digits-2)>>8 == 0 { // detects a leading zero without branching on the first digit
 		return 0, false
 	}
 	n, at, exponent := value(word, digits), minus+digits, 0
@@ -106,7 +109,7 @@ func (t *Number) Float(size uint, mark byte) (float uint64, ok bool) {
 	return math.Float64bits(f) | uint64(minus)<<63, ok && at == size
 }
 
-// onlyZeros reports whether a part of the text has only zeros and the mark.
+// hasOnlyZeros reports whether t[from:to] contains only '0' characters and the decimal mark.
 func (t *Number) onlyZeros(from, to uint, mark byte) bool {
 	for _, c := range t[from:to] {
 		if c != '0' && c != mark {

@@ -9,7 +9,7 @@ import (
 // maxPower is the largest exponent that Scale accepts. It covers all of float32.
 const maxPower = 64
 
-// power is a power of ten: at least mantissa × 2^(exponent-64), and less than with mantissa+1.
+// power approximates a power of ten as mantissa × 2^(exponent-64), with the mantissa rounded down.
 type power struct {
 	mantissa uint64
 	exponent int
@@ -30,19 +30,20 @@ var powers = func() (all [2*maxPower + 1]power) {
 	return all
 }()
 
-// Scale returns the float64 nearest to n × 10^exponent. It returns false for large exponents, and
-// for about 1 in 500 numbers, which lie close to the middle between two floats.
+// Scale returns the float64 nearest to n × 10^exponent. It returns false for large exponents, and for about 1 in 500
+// numbers, which lie almost halfway between two floats.
 func Scale(n uint64, exponent int) (float64, bool) {
 	i := uint(exponent + maxPower)
 	if n == 0 || i >= uint(len(powers)) {
 		return 0, n == 0
 	}
 	zeros := bits.LeadingZeros64(n)
-	// The exact product is at least high, and less than high+2. It has 63 or 64 bits, of which 53 stay.
+	// The exact product lies in [high, high+2). It has 63 or 64 bits, of which the top 53 are kept.
 	high, _ := bits.Mul64(n<<(zeros&63), powers[i].mantissa)
 	dropped := 10 + high>>63
 	half := uint64(1) << ((dropped - 1) % 64)
 	rounded := (high>>((dropped-1)%64) + 1) >> 1
 	biased := uint64(powers[i].exponent-zeros+52+1023) + dropped
-	return math.Float64frombits((biased-1)<<52 + rounded), (high+1-half)&(2*half-1) > 1 // the top bit of rounded adds 1
+	// The top bit of rounded adds 1 to the exponent field.
+	return math.Float64frombits((biased-1)<<52 + rounded), (high+1-half)&(2*half-1) > 1
 }

@@ -1,5 +1,9 @@
-// Package csvscan finds the rows, fields and numbers of regular CSV text, many bytes at a time.
-// It stops at anything unusual, and leaves that to the parser in package format.
+// Package csvscan is the fast path of the CSV reader. It locates rows and fields, and parses numbers, many bytes at a
+// time.
+//
+// It handles only "regular" rows, which have the expected number of fields and use only the allowed [Syntax]. It
+// stops at any other row, and leaves it to the general parser in package csv. In this package, a "block" is 64 bytes
+// of text, and a "delimiter" is a separator or newline outside quotes.
 package csvscan
 
 import (
@@ -7,39 +11,40 @@ import (
 	"slices"
 )
 
-// Syntax is a set of things that regular rows may have.
+// Syntax is a set of CSV features that a Scanner may accept.
 type Syntax uint8
 
-// The last four refer to quotes.
+// The optional CSV features.
 const (
-	Empty       Syntax = 1 << iota // fields without text
-	Quotes                         // around whole fields
-	Doubled                        // quotes in quotes
-	Newlines                       // in quotes
-	Backslashes                    // in quotes, as text
+	Empty       Syntax = 1 << iota // empty fields
+	Quotes                         // fields enclosed in quotes
+	Doubled                        // doubled quotes inside quoted fields
+	Newlines                       // newlines inside quoted fields
+	Backslashes                    // literal backslashes inside quoted fields
 )
 
-// Scanner finds regular rows.
+// Scanner locates CSV rows that have the expected number of fields and use only the allowed syntax.
 type Scanner struct {
-	Separator byte // not 0, a quote or a line end
-	Fields    int  // in a row
+	Separator byte // must not be NUL, a quote or a line break
+	Fields    int  // the number of fields per row
 	Allowed   Syntax
 
-	// Ends has the end of each row that Scan has found, behind its newline.
+	// Ends holds the offset just past the newline of each row that Scan has found.
 	Ends []int
-	// Multiline is false if each of these rows is one line.
+	// Multiline indicates that a row may span several lines.
 	Multiline bool
 
 	marks      [16]marks
-	delimiters []uint64 // for each block, the separators and newlines outside of quotes
+	delimiters []uint64 // for each 64-byte block, a bitmask of the unquoted separators and newlines
 }
 
-// Scan finds the regular rows at the start of text, up to the first one that reaches limit bytes.
+// Scan finds the regular rows at the start of text, and stores their end offsets in s.Ends. It stops after the first
+// row that ends at or beyond the offset limit.
 func (s *Scanner) Scan(text []byte, limit int) {
 	s.Ends, s.delimiters, s.Multiline = s.Ends[:0], s.delimiters[:0], false
-	var next, found int // in s.marks
+	var next, found int // the current index and the number of valid entries in s.marks
 	var q quotes
-	fields, before := 0, uint64(1)<<63 // the delimiters of the block before
+	fields, before := 0, uint64(1)<<63 // prevDelimiters is the mask of the previous block
 	for at := 0; at < len(text); at += width {
 		if next++; next >= found {
 			next, found = 0, len(find(s.marks[:], text[at:], s.Separator))
@@ -74,14 +79,16 @@ func (s *Scanner) Scan(text []byte, limit int) {
 	}
 }
 
-// quotes has the bytes of a block that are inside of quotes, the closing quotes, and the
-// carriage returns behind those.
+// quoteState carries the quoting state from one 64-byte block to the next. Its bitmasks mark the bytes inside quotes,
+// the closing quotes, and the carriage returns that directly follow a closing quote.
 type quotes struct{ inside, closing, cr uint64 }
 
-// behind returns the bytes that follow some others in this block or in the one before.
+// nextByteMask shifts the bitmask of a 64-byte block, so that it marks the byte after each marked byte. prevMask is
+// the previous block's mask, whose last bit carries over.
 func behind(these, before uint64) uint64 { return these<<1 | before>>63 }
 
-// quoted advances q to a block with quotes. It returns its delimiters, and the bytes that aren't regular.
+// scanQuotes processes a 64-byte block that involves quoted fields, and updates q. It returns two bitmasks: the
+// separators and newlines outside quotes, and the bytes whose syntax is malformed or not allowed.
 func (s *Scanner) quoted(q *quotes, m *marks, before uint64) (delimiters, odd uint64) {
 	inside := m.quote ^ q.inside>>63 // becomes the parity of the quotes up to each byte
 	inside ^= inside << 1
@@ -99,7 +106,7 @@ func (s *Scanner) quoted(q *quotes, m *marks, before uint64) (delimiters, odd ui
 	return delimiters, odd
 }
 
-// unless returns some bytes, unless their syntax is allowed.
+// maskIfDisallowed returns mask if s.Allowed does not include feature, and 0 otherwise.
 func (s *Scanner) unless(allowed Syntax, these uint64) uint64 {
 	if s.Allowed&allowed != 0 {
 		return 0
@@ -107,8 +114,8 @@ func (s *Scanner) unless(allowed Syntax, these uint64) uint64 {
 	return these
 }
 
-// Starts returns the start of each field in the rows that Scan has found, and their end. A field
-// ends one byte before the next one starts. The result may use the memory of old.
+// Starts returns the start offset of each field in the rows that Scan has found, followed by the end offset of the
+// last row. A field ends one byte before the next one starts. The result may reuse the memory of buf.
 func (s *Scanner) Starts(old []uint32) []uint32 {
 	all := 1 + len(s.Ends)*s.Fields
 	starts := slices.Grow(old[:0], all+width)[:all+width]
@@ -121,7 +128,7 @@ func (s *Scanner) Starts(old []uint32) []uint32 {
 			return start
 		}
 		to := starts[n:]
-		for n += bits.OnesCount64(left); left != 0; to = to[4:] { // four at a time make the loop predictable
+		for n += bits.OnesCount64(left); left != 0; to = to[4:] { // unrolled to make the branch predictable
 			four := (*[4]uint32)(to)
 			four[0], four[1], four[2], four[3] = next(), next(), next(), next()
 		}

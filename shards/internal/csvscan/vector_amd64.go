@@ -2,6 +2,7 @@ package csvscan
 
 import "golang.org/x/sys/cpu"
 
+// vector indicates that the CPU supports the SIMD routines in vector_amd64.s.
 var vector = cpu.X86.HasAVX2 && cpu.X86.HasBMI1 && cpu.X86.HasBMI2
 
 //go:noescape

@@ -4,7 +4,7 @@ package csvscan
 
 var vector = false
 
-// These are never called.
+// These stubs are never called, because vector is false.
 
 func findVector([]marks, *byte, byte)                      {}
 func intsVector([]uint64, *byte, *uint32, int) int         { return 0 }

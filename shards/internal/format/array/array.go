@@ -1,19 +1,21 @@
-// Package array reads files that store arrays of numbers: NumPy's .npy and .npz, IDX of MNIST, and
-// tokens. The first dimension of an array counts the rows.
+// Package array reads files that store numeric arrays: NumPy's .npy and .npz, MNIST's IDX, and token files. The first
+// dimension of an array indexes the rows. As in NumPy, an "item" is one array element, which may consist of several
+// fields.
 //
-// NumPy's arrays may have either byte order, and Fortran order. Numbers and booleans keep their types. The
-// others become:
+// NumPy arrays may use either byte order, and C or Fortran order. Numbers and booleans keep their types. Other types
+// are converted as follows:
 //
 //	complex64, complex128     floats, with a last dimension of 2
 //	datetime64, timedelta64   int64 in the finest unit of the files; NaT is the lowest int64
 //	str, bytes                text or bytes; lists if a row has several
-//	structured                a column for each field: x if the array is alone, else points.x
+//	structured                one column per field: x if there is only one array, otherwise points.x
 //	object, longdouble        an error; pickles are never run
 //
-// An array without dimensions is left out, with a warning.
+// A zero-dimensional array is skipped, with a warning.
 //
-// A marker token is the last of its document by default. It is the first, with a warning, if the data
-// doesn't end with it, and either begins with it or is from llm.c.
+// The "marker" is the token that separates documents. By default, it is the last token of its document. It is treated
+// as the first token, with a warning, if the data does not end with it, and either begins with it or comes from
+// llm.c.
 package array
 
 import (
@@ -32,28 +34,28 @@ import (
 // Version is the format.Format.Version of this package's formats.
 const Version = 0
 
-// array is an array in a file. Its first dimension counts the rows.
+// array describes an array stored in a file. Its first dimension indexes the rows.
 type array struct {
 	batch.Field
-	kind    ipcfile.Kind // "" for numbers
+	kind    ipcfile.Kind // the column kind; "" means numeric
 	file    string
 	rows    int
-	swapped bool          // whether its byte order isn't this machine's
-	begin   int           // of the values in the file
-	fortran bool          // whether they are stored column by column
-	plain   *format.File  // that file, if any range of rows can be read from it
-	first   int           // the row at which a slice begins
-	unit    time.Duration // of times
-	// fields are the columns if the items aren't numbers. Field then describes their bytes: its last
-	// dimension is the size of an item.
+	swapped bool          // whether the byte order differs from the host's
+	begin   int           // the file offset of the first value
+	fortran bool          // whether the values are in column-major order
+	plain   *format.File  // the file, if it allows reading arbitrary row ranges; otherwise nil
+	first   int           // the first row to read, if the array is restricted to a row range
+	unit    time.Duration // the unit of datetime and timedelta values
+	// fields lists the dtype's fields, one per column, if the items are not plain numbers. The embedded Field then
+	// describes raw bytes, and its last dimension is the item size.
 	fields  []npyField
-	unread  string // why the array can't be a column, or ""
-	skipped bool   // whether none of its columns is wanted
-	// open returns a reader of its values, row by row. Nothing may follow them.
+	unread  string // why the array cannot be read as a column, or ""
+	skipped bool   // whether reading is skipped because no column was requested
+	// open returns a reader of the values in row-major order. The reader must end after the last value.
 	open func(ctx context.Context) (io.ReadCloser, error)
 }
 
-// columns returns the columns of the array, without rows.
+// columns returns the array's schema as a list of empty columns.
 func (a array) columns() (all []format.Column) {
 	if a.fields == nil {
 		return []format.Column{{Column: batch.Column{Field: a.Field}, Kind: cmp.Or(a.kind, ipcfile.Number), Unit: a.unit}}
@@ -64,7 +66,7 @@ func (a array) columns() (all []format.Column) {
 	return all
 }
 
-// readBytes returns how many bytes are read for a row.
+// bytesToReadPerRow returns the size of a row in bytes, or 0 if the array is skipped.
 func (a array) readBytes() int {
 	if a.skipped {
 		return 0
@@ -72,7 +74,8 @@ func (a array) readBytes() int {
 	return a.RowBytes()
 }
 
-// fill sets the array's columns from the bytes of some rows. It returns the columns after them.
+// fillColumns decodes data, which contains the given number of rows, into the leading elements of columns. It returns
+// the remaining columns, for the next array to fill.
 func (a array) fill(columns []format.Column, data []byte, rows int) []format.Column {
 	if a.skipped {
 		n, skip := max(1, len(a.fields)), format.Skipped(rows)
@@ -96,7 +99,8 @@ func (a array) fill(columns []format.Column, data []byte, rows int) []format.Col
 	return columns[len(a.fields):]
 }
 
-// sideBySide returns a part whose columns are arrays with the same number of rows.
+// newPart returns a format.Part that reads the arrays as columns of one table. All arrays must have the same number
+// of rows.
 func sideBySide(arrays []array) (format.Part, error) {
 	first := arrays[0]
 	p := format.Part{Name: first.file, Rows: first.rows}

@@ -14,12 +14,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// IDX is the format of MNIST: an array whose first dimension counts the rows. Files of
-// labels are stored beside files of images.
+// IDX is MNIST's file format: an array whose first dimension indexes the rows. Each image file has a label file in
+// the same directory.
 //
-// A file starts with two zero bytes, a byte for the type of the values, and a byte for
-// the number of dimensions. The dimensions follow as big-endian uint32, and then the
-// values, which are also big-endian.
+// A file starts with two zero bytes, one byte for the value type, and one byte for the number of dimensions. The
+// dimensions follow as big-endian uint32, and then the values, which are also big-endian.
 var IDX = &format.Format{
 	Name:       "idx",
 	Version:    Version,
@@ -38,7 +37,7 @@ func isIDX(head []byte) bool {
 	return len(head) >= 8 && head[0]|head[1] == 0 && idxTypes[head[2]] != 0 && head[3] > 0 && len(head) >= 4+4*int(head[3])
 }
 
-// endsWithinIDXHeader reports whether a whole file could be the start of a header.
+// isTruncatedIDXHeader reports whether content, the entire contents of a file, could be an incomplete IDX header.
 func endsWithinIDXHeader(file []byte) bool {
 	const longestHeader = 4 + 4*255
 	if len(file) < 4 {
@@ -47,7 +46,7 @@ func endsWithinIDXHeader(file []byte) bool {
 	return !isIDX(file) && isIDX(slices.Concat(file, make([]byte, longestHeader)))
 }
 
-// labelsOf turns the name of a file of images into the name of their labels.
+// imageToLabelName converts the name of an IDX image file to the name of its label file.
 var labelsOf = strings.NewReplacer("images", "labels", "idx3", "idx1")
 
 func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
@@ -87,7 +86,7 @@ func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err err
 	return parts, nil
 }
 
-// idxArray reads the header of a file.
+// readIDXHeader parses the header of an IDX file, and describes its array as a column with the given name.
 func idxArray(ctx context.Context, f *format.File, column string) (a array, err error) {
 	head, err := format.Head(ctx, f.File)
 	if err != nil {
@@ -119,7 +118,7 @@ func idxArray(ctx context.Context, f *format.File, column string) (a array, err 
 	return a, nil
 }
 
-// labelFiles returns the names of the files of labels that belong to images, without compression.
+// labelFileNames returns the expected label file name for each image file in files, without any compression suffix.
 func labelFiles(files []source.File) map[string]bool {
 	beside := map[string]bool{}
 	for _, f := range files {
@@ -131,7 +130,8 @@ func labelFiles(files []source.File) map[string]bool {
 	return beside
 }
 
-// withLabels implements Format.Divide. It groups each file of images with its labels.
+// groupImagesWithLabels implements Format.Divide. It groups each image file with its label file, and returns each
+// group as a list of indices into files.
 func withLabels(files []source.File) (lists [][]int) {
 	numbers := map[string][]int{}
 	for i, f := range files {

@@ -18,12 +18,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// NPY is the format of numpy.save. Files in a directory are columns of the same rows, as
-// images.npy and labels.npy are. Files such as images_0.npy and images_1.npy follow each
-// other.
+// NPY is the format of numpy.save. Files in one directory, such as images.npy and labels.npy, are columns of one
+// table. Numbered files, such as images_0.npy and images_1.npy, are concatenated.
 //
-// A file starts with a magic, a version of 2 bytes, the length of its header, and the
-// header, which is a dictionary of Python.
+// A file starts with a magic string, a 2-byte version, the header length, and the header, which is a Python dict
+// literal.
 var NPY = &format.Format{
 	Name:     "npy",
 	Version:  Version,
@@ -40,7 +39,8 @@ const npyMagic = "\x93NUMPY"
 
 var numbered = lazy.Regexp(`^(?:(.*)[-_.])?([0-9]+)$`)
 
-// npyKey returns what the files of the same rows have in common, and the column of a file.
+// parseNPYName splits the path of a .npy file into a group key and a column name. For example, "dir/images_0.npy" has
+// the key "dir/0" and the column "images". Files with the same key are columns of one table.
 func npyKey(file string) (key, column string) {
 	dir, name := path.Split(strings.TrimSuffix(format.Uncompressed(file), ".npy"))
 	if m := numbered().FindStringSubmatch(name); m != nil {
@@ -82,9 +82,9 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 	for i, key := range keys {
 		columns[key] = append(columns[key], arrays[i])
 	}
-	firstIn := map[string]format.Part{} // by directory
+	firstIn := map[string]format.Part{} // the first part in each directory
 	for i, key := range keys {
-		if columns[key] == nil { // it was the key of a file before
+		if columns[key] == nil { // this group was already handled
 			continue
 		}
 		some, err := npyParts(ctx, set, columns[key])
@@ -115,8 +115,9 @@ func shareColumn(a, b format.Part) bool {
 	return slices.ContainsFunc(b.Columns, func(c format.Column) bool { return names[c.Name] })
 }
 
-// npyParts returns the parts with some arrays. Those that can't be columns, or have other rows than
-// the largest, get a fault, so that the others can be read.
+// npyParts returns the parts that read the given arrays as columns of one table. An array that is unsupported, or
+// whose row count differs from the largest array's, becomes a column that fails only when it is used, so that the
+// other arrays stay readable.
 func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part, error) {
 	var read []array
 	var faulty []format.Column
@@ -138,7 +139,7 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 		case a.fields == nil:
 			read = append(read, a)
 		default:
-			if len(all) == 1 && a.fields[0].name != "" { // a table
+			if len(all) == 1 && a.fields[0].name != "" { // a single structured array needs no prefix for its columns
 				a.Name = ""
 			}
 			a.fields = slices.DeleteFunc(a.fields, func(f npyField) bool {
@@ -177,7 +178,8 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 	return parts, nil
 }
 
-// byKey implements Format.Divide. It groups the files whose names have the same npyKey.
+// groupNPYFiles implements Format.Divide. It groups the files that are columns of one table (see parseNPYName), and
+// returns each group as a list of indices into files.
 func byKey(files []source.File) (lists [][]int) {
 	numbers := map[string]int{}
 	for i, f := range files {

@@ -11,8 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// column returns the column of a field, without rows. outer is the shape of the items in a row.
-// Its Kind is empty if no column holds the values.
+// column returns an empty column with the field's type. rowShape is the array's shape without its first dimension.
+// The column's Kind is empty if the field is not supported.
 func (f npyField) column(name string, outer []int) format.Column {
 	c := format.Column{Column: batch.Column{Field: batch.Field{Name: name, Type: f.typ, Shape: slices.Concat(outer, f.shape)}}, Unit: f.unit}
 	switch {
@@ -32,7 +32,8 @@ func (f npyField) column(name string, outer []int) format.Column {
 	return c
 }
 
-// fill sets the values of the field's column, which has c.Rows rows, from items of a size.
+// fillColumn extracts this field from each array element in items, and stores the values in c. c.Rows must already be
+// set. rowShape is the array's shape without its first dimension.
 func (f npyField) fill(c *format.Column, items []byte, size int, outer []int) {
 	n := product(f.size, f.shape)
 	values := make([]byte, 0, len(items)/size*n)
@@ -49,7 +50,7 @@ func (f npyField) fill(c *format.Column, items []byte, size int, outer []int) {
 	c.Data, c.Offsets = c.Data[:0], append(c.Offsets[:0], 0)
 	for row := range slices.Chunk(values, len(values)/c.Rows) {
 		if c.Kind == ipcfile.JSON {
-			c.Data, _ = format.AppendJSON(c.Data, f.lists(row, slices.Concat(outer, f.shape))) // strings can be encoded
+			c.Data, _ = format.AppendJSON(c.Data, f.lists(row, slices.Concat(outer, f.shape))) // encoding strings cannot fail
 		} else {
 			c.Data = f.appendString(c.Data, row)
 		}
@@ -57,7 +58,8 @@ func (f npyField) fill(c *format.Column, items []byte, size int, outer []int) {
 	}
 }
 
-// appendString appends a string without the zeros that pad it. Text is stored as UTF-32.
+// appendString appends a fixed-width NumPy string to dst, without its zero padding. It converts Unicode strings from
+// UTF-32 to UTF-8.
 func (f npyField) appendString(to, value []byte) []byte {
 	if f.code == 'S' {
 		return append(to, bytes.TrimRight(value, "\x00")...)
@@ -71,7 +73,8 @@ func (f npyField) appendString(to, value []byte) []byte {
 	return to
 }
 
-// lists returns strings as nested lists for JSON. Bytes become base64 unless they are text.
+// toNestedLists converts an array of fixed-width strings with the given shape to nested slices, for encoding as JSON.
+// A string that is not valid UTF-8 stays a []byte, which JSON encodes as base64.
 func (f npyField) lists(values []byte, shape []int) any {
 	if len(shape) == 0 {
 		text := f.appendString(nil, values)

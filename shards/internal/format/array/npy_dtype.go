@@ -14,13 +14,14 @@ import (
 
 var errNPYHeader = errors.New("the .npy header is malformed; save the array again")
 
-// literal is the rest of the text of a Python value.
+// literalParser parses a Python literal. Its value is the text that has not been consumed yet.
 type literal string
 
 var literalWord = lazy.Regexp(`^(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)`)
 
-// next parses a value. Tuples, lists and dictionaries become []any, the last with keys and values
-// in turn. Integers become int, and all else string.
+// parseValue consumes and returns the next Python value. Tuples and lists become []any, and so do dicts, with
+// alternating keys and values. Integers become int, and everything else becomes string. depth is the current nesting
+// depth.
 func (l *literal) next(depth int) (any, error) {
 	if *l == "" || depth > 64 {
 		return nil, errNPYHeader
@@ -53,7 +54,7 @@ func (l *literal) next(depth int) (any, error) {
 	return word, nil
 }
 
-// dimensions returns the numbers of a tuple.
+// parseShape converts a parsed Python tuple of integers to an array shape.
 func dimensions(tuple any) (shape []int, err error) {
 	items, ok := tuple.([]any)
 	for _, item := range items {
@@ -66,7 +67,8 @@ func dimensions(tuple any) (shape []int, err error) {
 	return shape, nil
 }
 
-// product returns size times all dimensions, or format.MaxBlockBytes+1 if that is less.
+// cappedByteSize returns size multiplied by all dimensions of shape. The result is capped at format.MaxBlockBytes+1,
+// so it cannot overflow.
 func product(size int, shape []int) int {
 	for _, n := range shape {
 		size = min(size*min(n, format.MaxBlockBytes+1), format.MaxBlockBytes+1)
@@ -74,23 +76,22 @@ func product(size int, shape []int) int {
 	return size
 }
 
-// dtype is the type of the items of an array. It has one field without a name, unless it is
-// structured.
+// dtype is a parsed NumPy data type. An unstructured dtype has a single unnamed field.
 type dtype struct {
-	size   int // of an item in bytes
+	size   int // the size of one array element in bytes
 	fields []npyField
 }
 
-// npyField is a field of a dtype. Nested fields have dots in their names.
+// npyField is one field of a NumPy dtype. Nested fields have dotted names, such as "a.b".
 type npyField struct {
 	name    string
-	code    byte       // numpy's dtype.kind
-	typ     batch.Type // of numbers; 0 for others
+	code    byte       // NumPy's dtype.kind, such as 'f'
+	typ     batch.Type // the numeric type, or 0 if the field is not numeric
 	unit    time.Duration
 	swapped bool
-	size    int   // of a value in bytes
-	shape   []int // of the values in an item
-	offset  int   // in an item
+	size    int   // the size of one value in bytes
+	shape   []int // the field's subarray shape; empty for a scalar
+	offset  int   // the byte offset within an array element
 }
 
 var (
@@ -106,7 +107,8 @@ var (
 	}
 )
 
-// add adds a field. descr is a code such as <f4, or a list of fields: name, descr, and maybe shape.
+// addField appends the fields that a NumPy type descriptor defines. descr is either a type string such as "<f4", or a
+// list of (name, descr) or (name, descr, shape) tuples.
 func (d *dtype) add(name string, descr any, shape []int) error {
 	if code, ok := descr.(string); ok {
 		return d.addCode(name, code, shape)
@@ -134,7 +136,7 @@ func (d *dtype) add(name string, descr any, shape []int) error {
 			d.fields = d.fields[:before]
 		}
 	}
-	if len(shape) > 0 { // an array of records in a record stays bytes
+	if len(shape) > 0 { // a nested array of records is kept as raw bytes
 		size := d.size - begin
 		d.size, d.fields = begin, d.fields[:first]
 		return d.addCode(name, "|V"+strconv.Itoa(size), shape)
@@ -152,7 +154,7 @@ func (d *dtype) addCode(name, code string, shape []int) error {
 	if f.code == 'U' {
 		f.size *= 4
 	}
-	if m[4] == "" { // a unit such as 7s may not divide another one
+	if m[4] == "" { // ignore multiples such as 7s, which may not divide other units evenly
 		f.unit = npyUnits[m[5]]
 	}
 	switch {
@@ -166,17 +168,17 @@ func (d *dtype) addCode(name, code string, shape []int) error {
 	return nil
 }
 
-// pickled reports whether the file has a pickle instead of items.
+// isPickled reports whether the dtype contains Python objects, in which case NumPy stores the array as a pickle.
 func (d dtype) pickled() bool {
 	return slices.ContainsFunc(d.fields, func(f npyField) bool { return f.code == 'O' })
 }
 
-// plain reports whether an item is one number.
+// isPlainNumber reports whether each array element is a single number.
 func (d dtype) plain() bool {
 	return len(d.fields) == 1 && d.fields[0].name == "" && d.fields[0].typ != 0 && len(d.fields[0].shape) == 0
 }
 
-// dotted joins two names, of which one may be empty.
+// joinWithDot returns "a.b". It omits the dot if either name is empty.
 func dotted(a, b string) string {
 	if a == "" || b == "" {
 		return a + b

@@ -15,16 +15,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// npyHeader describes an array.
+// npyHeader is the parsed header of a .npy file.
 type npyHeader struct {
 	dtype
 	shape   []int
-	fortran bool // whether the first dimension changes fastest
+	fortran bool // whether the values are in column-major order
 }
 
 func parseNPY(text []byte) (h npyHeader, err error) {
-	if !utf8.Valid(text) { // before version 3
-		text, _ = charmap.ISO8859_1.NewDecoder().Bytes(text) // it takes any bytes
+	if !utf8.Valid(text) { // headers are Latin-1 before format version 3
+		text, _ = charmap.ISO8859_1.NewDecoder().Bytes(text) // decoding Latin-1 cannot fail
 	}
 	rest := literal(text)
 	parsed, err := rest.next(0)
@@ -47,10 +47,10 @@ func parseNPY(text []byte) (h npyHeader, err error) {
 	return h, err
 }
 
-// headerOfNPY returns the position of the header, given the first 12 bytes of a file.
+// locateNPYHeader returns the offset and length of the header dict, given the first 12 bytes of a .npy file.
 func headerOfNPY(head []byte) (begin, size int, err error) {
 	begin, size = 12, int(binary.LittleEndian.Uint32(head[8:]))
-	if head[6] == 1 { // the version
+	if head[6] == 1 { // the major format version
 		begin, size = 10, int(binary.LittleEndian.Uint16(head[8:]))
 	}
 	if string(head[:6]) != npyMagic || size < 2 || size > 1<<18 {
@@ -59,7 +59,8 @@ func headerOfNPY(head []byte) (begin, size int, err error) {
 	return begin, size, nil
 }
 
-// npyArray reads the header of an array.
+// readNPYHeader calls open, parses the .npy header, and returns a description of the array. name becomes the column
+// name, and file is used in error messages.
 func npyArray(ctx context.Context, file, name string, open func(context.Context) (io.ReadCloser, error)) (a array, err error) {
 	wrong := func(err error) (array, error) { return a, fmt.Errorf("%s: %w", file, err) }
 	in, err := open(ctx)
@@ -110,7 +111,8 @@ func npyArray(ctx context.Context, file, name string, open func(context.Context)
 
 const singleValue = "the array is a scalar; save an array with one row per sample"
 
-// array describes the array as a column, or as a column for each field.
+// toArray builds the array description for this header, with the given file and column name. If the array cannot be
+// read, the result's unsupportedReason says why.
 func (h npyHeader) array(file, name string) array {
 	a := array{file: file, Field: batch.Field{Name: name, Type: batch.Uint8}}
 	switch {

@@ -11,13 +11,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Some tokenizers, such as Dolma's, write through numpy.memmap, and name their files .npy. These have no
-// header. The format Tokens reads them.
+// Some tokenizers, such as Dolma's, write through numpy.memmap but still use the .npy extension. Their files have no
+// header, and are read by the Tokens format.
 
 var errNotNPY = errors.New("not a valid .npy file")
 
-// checkHeadless returns an error if a file that is about to be read as raw tokens has a header of
-// numpy.save, or the remains of one. typed says whether the user has given the type of the tokens.
+// checkNoHeader checks head, the first bytes of a file that is about to be read as raw tokens. A file named *.npy is
+// rejected if it has an intact or corrupt .npy header, or if the user has not set Options.TokenType. Any other
+// recognized header only causes a warning.
 func (f *tokenFile) checkHeadless(ctx context.Context, head []byte, typed bool) error {
 	named := NPY.HasSuffix(f.Name)
 	switch {
@@ -40,8 +41,8 @@ func (f *tokenFile) checkHeadless(ctx context.Context, head []byte, typed bool) 
 	return nil
 }
 
-// hasRemainsOfHeader reports whether a file begins with some part of a header of numpy.save: its magic,
-// its keys, or the spaces that pad it to 128 bytes.
+// hasNPYHeaderFragment reports whether the first 128 bytes of a file contain any recognizable piece of a .npy header:
+// the magic string, a dict key, or the trailing space padding.
 func hasRemainsOfHeader(head []byte) bool {
 	head = head[:min(len(head), 128)]
 	for _, part := range []string{"NUMPY", "{'descr':", "'fortran_order':", "'shape': ("} {
@@ -52,7 +53,8 @@ func hasRemainsOfHeader(head []byte) bool {
 	return len(head) == 128 && bytes.HasSuffix(head, []byte("                \n"))
 }
 
-// adviseOnHeadless adds the likely causes to the error for a file without a header among some that have one.
+// addMissingHeaderHint adds the likely causes to errNotNPY, which occurs when one file lacks the .npy header that the
+// rest of the dataset has. It returns other errors unchanged.
 func adviseOnHeadless(err error) error {
 	if !errors.Is(err, errNotNPY) {
 		return err

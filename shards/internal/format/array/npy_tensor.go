@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// NPYValue returns the array of a .npy file as a value for Rows.Set. It may change the text.
-// Arrays of objects or records stay the bytes of their files.
+// DecodeNPY decodes the contents of a .npy file into a value for Rows.Set. It may modify content. For object arrays
+// and structured arrays, it returns the file's bytes undecoded.
 func NPYValue(text []byte) (any, error) {
 	if len(text) < 12 {
 		return nil, errNotNPY

@@ -7,20 +7,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// transposed reads an array in Fortran's order, in which the first dimension changes first,
-// as if it were in C's order.
+// transposeReader reads an array that is stored in column-major (Fortran) order, and returns its values in row-major
+// (C) order.
 type transposed struct {
 	io.ReaderAt
 	io.Closer
-	size, rows int   // of a value in bytes, and of the array
-	at         []int // for each value of a row, its index in the first dimension's order
-	row        int   // the next one
+	size, rows int   // the bytes per value, and the number of rows in the array
+	at         []int // for each value in an output row, the index of the stored column that contains it
+	row        int   // the next row to transpose
 	block      []byte
-	left       []byte // of block
+	left       []byte // the suffix of block that Read has not returned yet
 }
 
-// transpose returns a reader of an array. It closes in, and stores the array in a temporary
-// file.
+// transpose returns a row-major reader for the column-major array that it reads from src. It copies the array to a
+// temporary file, and closes src.
 func transpose(in io.ReadCloser, size int, shape []int) (io.ReadCloser, error) {
 	defer in.Close()
 	file, stored, err := format.Temporary(in)
@@ -33,7 +33,7 @@ func transpose(in io.ReadCloser, size int, shape []int) (io.ReadCloser, error) {
 	return newTransposed(file, file, size, shape), nil
 }
 
-// newTransposed returns a reader of an array whose values have size bytes.
+// newTransposeReader returns a row-major reader for the column-major array in r. Each value occupies itemSize bytes.
 func newTransposed(r io.ReaderAt, c io.Closer, size int, shape []int) *transposed {
 	t := &transposed{ReaderAt: r, Closer: c, size: size, rows: shape[0], at: []int{0}}
 	if t.rows == 0 {

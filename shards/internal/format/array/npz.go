@@ -15,8 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// openEntry returns a reader of an entry whose data starts at begin in r. Unlike zip.File.Open, it
-// works after the archive was closed, so that its directory is parsed only once.
+// openZipEntry returns a reader for a zip entry whose data starts at offset begin in r. Unlike zip.File.Open, it
+// works after the archive was closed, so the zip directory needs to be parsed only once.
 func openEntry(r io.ReaderAt, entry *zip.File, begin int64) (io.ReadCloser, error) {
 	if entry.Method != zip.Store && entry.Method != zip.Deflate {
 		return nil, zip.ErrAlgorithm
@@ -29,7 +29,8 @@ func openEntry(r io.ReaderAt, entry *zip.File, begin int64) (io.ReadCloser, erro
 	return format.ReadCloser(data, stored), nil
 }
 
-// checksumReader fails at the end of its data if that has another checksum.
+// checksumReader computes the CRC-32 of the data that it reads. At EOF, it returns format.ErrChecksum if sum differs
+// from want.
 type checksumReader struct {
 	io.Reader
 	sum, want uint32
@@ -43,7 +44,7 @@ func (s *checksumReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// NPZ is the format of numpy.savez: a zip file of arrays, which are columns.
+// NPZ is the format of numpy.savez: a zip archive with one array per column.
 var NPZ = &format.Format{
 	Name:     "npz",
 	Version:  Version,

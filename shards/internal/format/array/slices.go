@@ -9,12 +9,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// sliceBytes is the least size of a slice, so none is joined with a small file. Indexes and saved
-// positions depend on it.
+// minSliceBytes is the minimum size of the row ranges into which a large array is split. It is large enough that no
+// range is merged with a small file. Indexes and saved positions depend on this value.
 const sliceBytes = 32 << 20
 
-// sliced is sideBySide, but splits large arrays into parts that can be fetched alone. It does so only
-// for Groups: other readers take all rows, and a whole file is checked against the server's checksum.
+// splitIntoParts combines the arrays into one table, and splits a large table into row ranges that can be fetched
+// independently. It splits only datasets that are opened through format.Groups. Other callers read all rows anyway,
+// and reading a whole file allows verifying the server's checksum.
 func sliced(s *format.Set, arrays []array) ([]format.Part, error) {
 	whole, err := sideBySide(arrays)
 	grouped := s.Shared != nil || s.Learned != nil
@@ -39,14 +40,15 @@ func sliced(s *format.Set, arrays []array) ([]format.Part, error) {
 	return parts, nil
 }
 
-// storedIn allows slices if the file isn't compressed, and has the expected size.
+// enableRangeReads records that row ranges can be read directly from f, provided that f is uncompressed, row-major
+// and exactly size bytes long.
 func (a *array) storedIn(f *format.File, size int) {
 	if format.Uncompressed(f.Name) == f.Name && f.Size == int64(size) && !a.fortran {
 		a.plain = f
 	}
 }
 
-// keepRows leaves only some rows.
+// restrictToRows narrows the array to the row range [first, first+rows). a.seekableFile must be set.
 func (a *array) keepRows(first, rows int) {
 	file, size := a.plain.File, int64(a.RowBytes())
 	begin := int64(a.begin) + int64(first)*size

@@ -13,8 +13,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// documents returns a part whose rows end at document boundaries. Longer documents have
-// several rows.
+// documentParts returns a single part with one row per document. A document longer than f.tokensPerRow is split into
+// several rows. The document boundaries come from the Megatron index if there is one, and otherwise from the
+// separator token mark.
 func (f *tokenFile) documents(ctx context.Context, mark marker) ([]format.Part, error) {
 	p := format.Part{Name: f.Name, Rows: -1, Bytes: int64(f.count * f.typ.Size()), Columns: []format.Column{format.NumberColumn(format.TokenColumn, f.typ, -1)}}
 	each := func(ctx context.Context, in *bufio.Reader, use func(row []byte) error) error {
@@ -58,7 +59,8 @@ func (f *tokenFile) documents(ctx context.Context, mark marker) ([]format.Part, 
 	return []format.Part{p}, nil
 }
 
-// untilToken calls use with each row. A marker separates documents.
+// splitAtMarker splits the token stream into documents at the separator token mark, and calls emit with each row. A
+// document longer than f.tokensPerRow yields several rows.
 func (f *tokenFile) untilToken(in *bufio.Reader, mark marker, use func(row []byte) error) error {
 	size := f.typ.Size()
 	row, end := make([]byte, 0, f.row*size), mark.in(f)
@@ -97,7 +99,8 @@ func (f *tokenFile) untilToken(in *bufio.Reader, mark marker, use func(row []byt
 	return nil
 }
 
-// byLength calls use with each row. The index has the lengths of the documents.
+// splitByIndex splits the token stream into documents, using the lengths in the Megatron index, and calls emit with
+// each row. A document longer than f.tokensPerRow yields several rows.
 func (f *tokenFile) byLength(ctx context.Context, in *bufio.Reader, use func(row []byte) error) error {
 	row := make([]byte, f.row*f.typ.Size())
 	return f.lengths(ctx, func(tokens int) error {
@@ -114,13 +117,15 @@ func (f *tokenFile) byLength(ctx context.Context, in *bufio.Reader, use func(row
 	})
 }
 
-// megatronHeader is the size of the header of an index. It ends with the numbers of sequences and documents, as uint64.
+// megatronHeaderSize is the size of a Megatron index's header in bytes. The header ends with the sequence count and
+// the document count, both uint64.
 const megatronHeader = 34
 
-// lengths calls use with the length of each document in Megatron's index. A document has
-// several sequences. The index has, after a header, the number of tokens in each sequence
-// as int32, its offset as int64, and the sequence after the end of each document as int64,
-// which begin with 0.
+// forEachDocumentLength calls visit with the token count of each document in the Megatron index.
+//
+// A document consists of consecutive sequences. After its header, the index contains three arrays: the token count of
+// each sequence (int32), the byte offset of each sequence (int64), and the document boundaries as sequence numbers
+// (int64), starting with 0.
 func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) error {
 	open := func(at int64) (*bufio.Reader, io.Closer, error) {
 		in, err := f.index.OpenSequential(ctx)

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// checkTokens refuses wrong options, and warns of those that the files overrule.
+// checkTokenOptions returns an error for invalid token options. It warns about options that have no effect because a
+// file's header or index overrides them.
 func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) error {
 	switch {
 	case (o.EndOfText != 0 || o.Marker != "") && !o.Documents:
@@ -31,7 +32,7 @@ func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) erro
 			"so Options.EndOfText and Options.Marker have no effect on its token file")
 	}
 	for _, f := range files {
-		sign := 0 // the bits that the type spends on it
+		sign := 0 // the number of sign bits
 		if f.typ <= batch.Int64 {
 			sign = 1
 		}
@@ -43,13 +44,13 @@ func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) erro
 	return nil
 }
 
-// marker is the token between documents.
+// marker is the token that separates documents.
 type marker struct {
 	token int
-	first bool // whether it belongs to the document after it
+	first bool // whether the token starts a document instead of ending one
 }
 
-// in returns the bytes that the token has in a file.
+// encodeFor returns the marker token as bytes, in the integer type and byte order of f.
 func (m marker) in(f *tokenFile) []byte {
 	token := binary.LittleEndian.AppendUint64(nil, uint64(m.token))[:f.typ.Size()]
 	if f.swapped != format.BigEndian {
@@ -58,8 +59,9 @@ func (m marker) in(f *tokenFile) []byte {
 	return token
 }
 
-// findMarker returns the marker of some files. Unless Options.Marker decides, it comes first if the
-// data doesn't end with it, and begins with it or is from llm.c, whose files begin anywhere.
+// detectMarker returns the document separator token, and decides whether it starts or ends a document. Options.Marker
+// takes precedence. Otherwise the token starts documents if the data begins with it but does not end with it. For
+// llm.c files, which may begin in the middle of a document, only the end is checked.
 func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (marker, error) {
 	m := marker{o.EndOfText, o.Marker == "first"}
 	if len(files) == 0 {
@@ -81,7 +83,7 @@ func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (mark
 	return m, err
 }
 
-// isAt reports whether token i of a file is the marker.
+// occursAt reports whether the i-th token of f is the marker token.
 func (m marker) isAt(ctx context.Context, f *tokenFile, i int) (bool, error) {
 	r, _, err := f.Open(ctx)
 	if err != nil {
@@ -95,7 +97,8 @@ func (m marker) isAt(ctx context.Context, f *tokenFile, i int) (bool, error) {
 	return bytes.Equal(token, m.in(f)), nil
 }
 
-// sharedMarker is findMarker for the whole data set, of which s may be one group.
+// datasetMarker returns the document separator for the whole dataset. If s covers only a subset of the files, it uses
+// the earlier result in s.Shared. Otherwise it calls detectMarker, and saves the result in s.Learned if that is set.
 func sharedMarker(ctx context.Context, s *format.Set, files []*tokenFile) (marker, error) {
 	if s.Shared != nil {
 		return marker{s.EndOfText, s.Shared.MarkerFirst}, nil

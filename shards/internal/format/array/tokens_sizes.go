@@ -13,10 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// endsName returns the name of datatrove's index for a file. It has the number of tokens up to the end of each document, as uint64.
+// datatroveIndexName returns the name of the datatrove index for the named token file. The index stores the end
+// position of each document, in tokens, as uint64.
 func endsName(name string) string { return format.Uncompressed(name) + ".index" }
 
-// compareWithIndex warns if the index of Megatron or datatrove gives the file another size.
+// checkSizeAgainstIndex warns if size, the file's actual size, differs from the size that its Megatron or datatrove
+// index implies.
 func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
 	index, measure := f.index, f.sizeByMegatron
 	if index == nil {
@@ -25,7 +27,8 @@ func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
 		}
 		file := f.File.File
 		if !source.IsRemote(f.Name) {
-			file = source.File{Name: f.Name} // so that it looks on the disk: an index of an earlier release doesn't list the other file
+			// Force a lookup on disk, because dataset indexes from earlier releases do not list the .index file.
+			file = source.File{Name: f.Name}
 		}
 		ends, err := source.Beside(ctx, file, path.Base(endsName(f.Name)))
 		if errors.Is(err, fs.ErrNotExist) {
@@ -58,7 +61,8 @@ func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
 	return nil
 }
 
-// sizeByMegatron returns the offset at which the last sequence ends. See tokenFile.lengths for the layout.
+// sizeFromMegatronIndex returns the expected size of the token file, which is the end offset of the last sequence in
+// the index. See forEachDocumentLength for the index layout.
 func (f *tokenFile) sizeByMegatron(index io.ReaderAt, size int64) (int64, error) {
 	counts, err := valueAt[struct{ Sequences, Documents uint64 }](index, 18)
 	if err != nil || counts.Sequences == 0 {
@@ -76,7 +80,8 @@ func (f *tokenFile) sizeByMegatron(index io.ReaderAt, size int64) (int64, error)
 	return offset + int64(tokens)*int64(f.typ.Size()), err
 }
 
-// sizeByDatatrove returns the offset at which the last document ends.
+// sizeFromDatatroveIndex returns the expected size of the token file, which is the end offset of the last document in
+// the index.
 func (f *tokenFile) sizeByDatatrove(index io.ReaderAt, size int64) (int64, error) {
 	if size == 0 {
 		return 0, nil
@@ -92,14 +97,14 @@ func valueAt[T any](r io.ReaderAt, offset int64) (value T, err error) {
 	return value, err
 }
 
-// compareWithHeader warns if the header of numpy.save gives the file another size. Reading wouldn't notice that, since it
-// ends with the last whole row.
+// checkSizeAgainstHeader warns if the file's size differs from the size that its .npy header implies. Reading could
+// miss the mismatch, because it stops after the last complete row.
 func (f *tokenFile) compareWithHeader(ctx context.Context) error {
 	described := int64(f.begin + f.count*f.typ.Size())
 	if f.Size == described || format.Uncompressed(f.Name) != f.Name {
 		return nil
 	}
-	r, size, err := f.Open(ctx) // a store may have compressed it
+	r, size, err := f.Open(ctx) // f.Size may be the compressed size in an object store
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 // Version is the format.Format.Version of this package's formats.
 const Version = 0 + text.Version
 
-// Format is files that end in .csv or .tsv.
+// Format reads files with the extension .csv or .tsv.
 var Format = &format.Format{
 	Name:      "csv",
 	Version:   Version,
@@ -33,7 +33,7 @@ var Format = &format.Format{
 	OldRows:   oldRows,
 }
 
-// Unnamed is tables in files whose names don't say so.
+// ByContent reads CSV files with generic extensions such as .txt, which it recognizes by their content.
 var Unnamed = &format.Format{
 	Name:       "csv",
 	Version:    Version,
@@ -53,8 +53,9 @@ func oldRows(format.Options, []source.File) string {
 		"skip_blank_lines=false to keep rows that contain only separators, or quoting=0 for unescaped quotes"
 }
 
-// unlessProse implements Format.Select. It refuses the files if most of the first ones are text, and
-// no tables. Among many short texts, one may look like a table.
+// rejectPlainText implements Format.Select. It returns nil if most of the first ten files contain plain text rather
+// than tables, and returns files otherwise. One file is not enough evidence, because a short text may look like a
+// table by chance.
 func unlessProse(ctx context.Context, _, files []source.File) []source.File {
 	first := files[:min(len(files), 10)]
 	prose := 0
@@ -72,48 +73,50 @@ func unlessProse(ctx context.Context, _, files []source.File) []source.File {
 
 var newline = []byte("\n")
 
-// isTable reports whether all lines have the same number of fields, and more than one, or are
-// a matrix of numbers.
+// looksLikeTable reports whether head, the start of a file, is tabular: either all lines have the same number of
+// fields (at least two), or they form a space-separated matrix of numbers.
 func isTable(head []byte) bool {
-	if len(head) < 4096 { // it is the whole file, and the last line may lack its end
+	if len(head) < 4096 { // head is the whole file, whose last line may lack a newline
 		head = ended(head)
 	}
 	if separator, all := separatorOf(newHead(head)); all {
-		return !bytes.Contains(head, []byte{separator, ' '}) // as in prose
+		return !bytes.Contains(head, []byte{separator, ' '}) // a space after the separator suggests prose
 	}
-	if !bytes.Contains(head, newline) { // a wide matrix
+	if !bytes.Contains(head, newline) { // possibly a matrix whose first line is longer than head
 		head = ended(head[:bytes.LastIndexByte(head, ' ')+1])
 	}
 	columns, _ := findMatrix(newHead(head))
 	return columns > 0
 }
 
-// dataSet is what the CSV files of a data set have in common.
+// dataset holds the settings and state shared by all CSV files of a dataset.
 type dataSet struct {
 	mode   format.Mode
 	wanted format.Wanted
 	opts   *options
-	types  map[string]columnType // of Options.Types
+	types  map[string]columnType // the parsed Options.Types
 
-	agree, differ bool             // whether several files have the same first row, or different ones
-	headless      bool             // whether Spark has written the files without a header
-	large         map[string]facts // of columns whose large numbers decide the type in all files
-	shared        format.SharedCSV // what compare has found, if another set has called it
+	// Whether the sampled files all start with the same row, or with different rows. Both are false for a single
+	// file.
+	agree, differ bool
+	headless      bool             // whether the files are Spark output without a header row
+	large         map[string]facts // the traits of columns whose large numbers determine the type in all files
+	shared        format.SharedCSV // the result of an earlier compareFiles call on the whole dataset
 
 	mutex sync.Mutex
-	said  map[string][]string // warnings by kind
+	said  map[string][]string // the warnings reported so far, by format string
 }
 
-// file is a file of a dataSet.
+// file is one CSV file, together with the detection results that are cached between reads.
 type file struct {
 	*format.File
 	set     *dataSet
-	quoting atomic.Int32 // that a row after the head has shown
+	quoting atomic.Int32 // a quoting style that was discovered only after initial detection, or 0
 	layout  atomic.Pointer[layout]
 	own     atomic.Pointer[findings]
 }
 
-// findings is what look has found in one file.
+// inferenceResult holds the column types and warnings that inferTypes derived from a single file.
 type findings struct {
 	types []fieldType
 	notes map[[2]string]note
@@ -143,14 +146,15 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	})(ctx, set)
 }
 
-// The names of the files that Spark writes, and those of similar tools.
+// Patterns for the names of output files from Spark and similar tools.
 var (
 	sparkFile = lazy.Regexp(`(^|/)part-\d{5,}-[^/]*c\d{3}\.[^/]*$`)
 	partFile  = lazy.Regexp(`(^|/)part-\d{5}[^/]*$`)
 )
 
-// compare looks at the start of some files for what no single file tells: whether the first row
-// is a header, and which type holds the large numbers of all.
+// compareFiles samples the start of up to 32 files to decide two things that no single file reveals: whether the
+// first row is a header, and which columns contain large numbers that affect their type in all files. It stores the
+// results in s.
 func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
 	if len(set.Files) == 0 || len(set.Files) == 1 && !partFile().MatchString(set.Files[0].Name) {
 		return nil
@@ -160,13 +164,13 @@ func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
 	firstLines := map[string]bool{}
 	named := map[string]facts{}
 	placed := map[string]facts{}
-	step := 1 + len(set.Files)/32 // some files are enough
+	step := 1 + len(set.Files)/32 // a sample of the files is enough
 	err := parallel.For(ctx, (len(set.Files)+step-1)/step, parallel.Requests, func(ctx context.Context, i int) error {
 		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).open(ctx)
 		if err != nil {
-			return nil // reading it returns the error
+			return nil // the error is reported when the file is read
 		}
-		columns, _, _ := t.survey(ctx, 1<<15) // likewise
+		columns, _, _ := t.survey(ctx, 1<<15) // errors are reported when the file is read
 		mutex.Lock()
 		defer mutex.Unlock()
 		if t.names != nil {
@@ -193,7 +197,8 @@ func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
 	return err
 }
 
-// look returns the types of the columns, by about the first limit bytes of the file.
+// inferTypes infers the type of each column from roughly the first limit bytes of the file. Types from Options.Types
+// take precedence.
 func (f *file) look(ctx context.Context, limit int) (map[string]columnType, error) {
 	t, err := f.open(ctx)
 	if err != nil {
@@ -215,7 +220,7 @@ func (f *file) look(ctx context.Context, limit int) (map[string]columnType, erro
 		types[name], own[i] = c, columns[i].facts.fieldType()
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
-		if _, ok := types[name]; !ok && !f.set.mode.Streamed { // a stream declares the columns of later files so
+		if _, ok := types[name]; !ok && !f.set.mode.Streamed { // for a stream, Options.Types may declare columns of later files
 			return nil, f.Err(fault.Optionf("Options.Types specifies column %q, but the file has no such column", name))
 		}
 	}
@@ -225,7 +230,7 @@ func (f *file) look(ctx context.Context, limit int) (map[string]columnType, erro
 	return types, nil
 }
 
-// typesOf returns the types that give these columns.
+// typesFromSchema returns, by column name, the parsing rules that produce columns of the given types.
 func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
 	types := map[string]columnType{}
 	for _, column := range columns {
@@ -236,14 +241,14 @@ func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
 		c.holds = c.typ.holds()
 		if c.typ == isFloat {
 			c.warn |= hasInexact
-			c.holds |= hasBool // the value for their nulls may need float64
+			c.holds |= hasBool // a boolean column may be float64 because of its fill value for nulls
 		}
 		if c.typ == isFloat && s.mode.Streamed {
-			c.holds = 0 // the first values decide: see decoder.widen
+			c.holds = 0 // determined by the first values; see decoder.widenType
 		}
 		several := s.agree || s.differ
 		if c.typ == isUint && s.mode.Exact && several && facts(s.shared.Large[column.Name])&hasUnsigned == 0 {
-			c.holds &^= hasUnsigned // a table reads other files as int64, and merges both into float64
+			c.holds &^= hasUnsigned // without streaming, other files are read as int64, and the merged type is float64
 		}
 		types[column.Name] = c
 	}
@@ -251,7 +256,9 @@ func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
 	return types
 }
 
-// compareAll is compare for the whole data set, of which set may be one group.
+// loadOrCompareFiles initializes the state that depends on all files of the dataset. If set covers only a subset of
+// the files, it copies that state from set.Shared. Otherwise it calls compareFiles, and saves the result in
+// set.Learned if that is not nil.
 func (s *dataSet) compareAll(ctx context.Context, set *format.Set) error {
 	if set.Shared != nil {
 		s.shared = set.Shared.CSV

@@ -6,11 +6,11 @@ import (
 	"strconv"
 )
 
-// separators are those that are detected. Commas are the most likely to be part of the text, so
-// they come last.
+// separators lists the candidates for separator detection, in order of preference. The comma comes last, because it
+// is the most likely to occur in ordinary text.
 const separators = "\t|;,"
 
-// with returns the number of rows that have n fields.
+// countWithFields returns the number of rows that have exactly n fields.
 func (rows headRows) with(n int) (count int) {
 	for _, row := range rows {
 		if len(row.fields) == n {
@@ -20,8 +20,9 @@ func (rows headRows) with(n int) (count int) {
 	return count
 }
 
-// separatorOf returns the separator that gives the most lines as many fields as the
-// first one, and reports whether these are all. It returns 0 if the first line has one field.
+// guessSeparator returns the separator for which the most rows have the same field count as the first row, or 0 if no
+// candidate splits the first row. allMatch reports whether there are several rows and all of them have that field
+// count.
 func separatorOf(head fileHead) (best byte, all bool) {
 	most := 0
 	for _, separator := range []byte(separators) {
@@ -41,8 +42,9 @@ func separatorOf(head fileHead) (best byte, all bool) {
 	return best, all
 }
 
-// findTable returns the separator and the offset of a table that may be below a title. first
-// is the separator of the first line. If sure is true, no other is tried.
+// findTable looks for a table below title or metadata lines, and returns its separator and byte offset. It tries the
+// separator guess first, and then the other candidates unless isCertain is set. If there are no lines to skip, it
+// returns guess and 0.
 func findTable(head fileHead, first byte, sure bool) (separator byte, at int) {
 	separator, most := first, 0
 	for i, c := range append([]byte{first}, separators...) {
@@ -65,12 +67,13 @@ func findTable(head fileHead, first byte, sure bool) (separator byte, at int) {
 	return separator, at
 }
 
-// isRemark reports whether a row looks like "# a comment" or "Source:,name".
+// isComment reports whether the row looks like a comment or metadata, such as "# a comment" or "Source:,name".
 func (r headRow) isRemark() bool {
 	return bytes.HasPrefix(r.fields[0], []byte("#")) || bytes.HasSuffix(r.fields[0], []byte(":"))
 }
 
-// shape returns the usual number of fields in the last rows, and how many of them are in use.
+// tableWidth estimates the width of the table. n is the most common field count above 1 in the last five rows, and
+// width is that count without trailing columns that are always blank.
 func (rows headRows) shape() (n, width int) {
 	last := rows[max(0, len(rows)-5):]
 	for _, row := range last {
@@ -86,14 +89,14 @@ func (rows headRows) shape() (n, width int) {
 	return n, width
 }
 
-// start returns the index of the first row of the table, or -1 if that is unclear. Titles and
-// metadata are narrower than the table, and a header follows them.
+// findTableStart returns the index of the table's first row, or -1 if it is ambiguous. It assumes that title and
+// metadata rows are narrower than the table, and are followed by a header.
 func (rows headRows) start(separator byte) int {
 	n, width := rows.shape()
 	if k := rows.belowPairs(); k > 0 {
 		return k
 	}
-	remarks, titles := true, true // whether all rows so far are such
+	remarks, titles := true, true // whether all rows so far are comments, or titles, respectively
 	for k, row := range rows {
 		sparse := row.width < width && row.filled <= max(2, width/2)
 		if len(row.fields) != n || sparse || row.isRemark() && rows[k+1:].hasHeaderBelowRemarks() {
@@ -113,8 +116,9 @@ func (rows headRows) start(separator byte) int {
 	return -1
 }
 
-// belowPairs returns the index of the header in a table of two columns that is below pairs such as
-// "Station,Oslo" and an empty row, or 0. Such a table begins its rows with a number or a date.
+// findHeaderAfterKeyValues detects a two-column table that follows key-value metadata, such as "Station,Oslo", and an
+// empty row. The table's data rows must start with a number or a date. It returns the index of the header row, or 0
+// if there is no such table.
 func (rows headRows) belowPairs() int {
 	numbered := func(r headRow) bool { return len(r.fields[0]) > 0 && r.fields[0][0]-'0' <= 9 }
 	k := slices.IndexFunc(rows, numbered) - 1
@@ -127,10 +131,11 @@ func (rows headRows) belowPairs() int {
 	return k
 }
 
-// repeatFirst reports whether a value of the first row comes again in its column, as data does.
+// firstRowValueRecurs reports whether any value in the first row occurs again in the same column, which suggests that
+// the row is data rather than a header.
 func (rows headRows) repeatFirst() bool {
 	for _, row := range rows[1:] {
-		if slices.EqualFunc(row.fields, rows[0].fields, bytes.Equal) { // a header may be on each page
+		if slices.EqualFunc(row.fields, rows[0].fields, bytes.Equal) { // the header may be repeated on each page
 			continue
 		}
 		for i, field := range row.fields[:min(len(row.fields), rows[0].width)] {
@@ -151,7 +156,8 @@ func (rows headRows) hasHeaderBelowRemarks() bool {
 	return words > 0 && numbers == 0
 }
 
-// aboveNumbers counts the words and the numbers of the first row that are above numbers.
+// countNumericColumnHeads examines the columns that are mostly numeric below the first row. It returns how many of
+// them have text in the first row, which suggests a header, and how many have a number there.
 func (rows headRows) aboveNumbers() (words, numbers int) {
 	if len(rows) == 0 {
 		return 0, 0
@@ -177,19 +183,22 @@ func (rows headRows) aboveNumbers() (words, numbers int) {
 	return words, numbers
 }
 
-// areNames reports whether fields are words, or words and several numbers that count up.
+// looksLikeColumnNames reports whether fields are plausible column names: at least one is text, and any numbers among
+// them form a sequence of two or more consecutive integers.
 func areNames(fields [][]byte) bool {
 	numbers := slices.DeleteFunc(slices.Clone(fields), func(field []byte) bool { return factsOf(field)&^hasWord == 0 })
 	return slices.ContainsFunc(fields, isWord) && (len(numbers) == 0 || len(numbers) > 1 && countUp(numbers))
 }
 
-// hasText reports whether a first line has a word, no number, or the unnamed index of pandas.
+// hasHeaderText reports whether the fields of a first row show any sign of being a header: a text field, no numbers
+// at all, or an empty first field, which pandas writes for an unnamed index.
 func hasText(fields [][]byte) bool {
 	return len(fields[0]) == 0 || slices.ContainsFunc(fields, isWord) ||
 		!slices.ContainsFunc(fields, isNumeral) && string(fields[0]) != "nan"
 }
 
-// countUp reports whether fields are like 0,1,2 of pandas, or 2019,2020.
+// areConsecutiveIntegers reports whether fields are consecutive integers, such as pandas' default column names
+// (0,1,2) or years (2019,2020).
 func countUp(fields [][]byte) bool {
 	if len(fields) > 2 && len(fields[len(fields)-1]) == 0 {
 		fields = fields[:len(fields)-1]
@@ -205,8 +214,9 @@ func countUp(fields [][]byte) bool {
 	return true
 }
 
-// findMatrix finds numbers between spaces below any comments, as numpy.savetxt writes them. It
-// returns the number of columns, or 0, and the offset of their names or else of the first row.
+// findMatrix detects the output of numpy.savetxt: space-separated numbers, optionally preceded by comments. It
+// returns the number of columns, or 0 if head is not in that format. offset points to the column names in the last
+// comment if there are any, and otherwise to the first row.
 func findMatrix(head fileHead) (columns, at int) {
 	rows := head.rows(dialect{separator: ' ', quoting: bareQuotes})
 	k := slices.IndexFunc(rows, func(r headRow) bool { return string(r.fields[0]) != "#" })
@@ -230,8 +240,9 @@ func findMatrix(head fileHead) (columns, at int) {
 	return columns, rows[k].at
 }
 
-// spacing reports whether a space follows each separator, in the header or in rows with numbers,
-// and whether one also precedes each separator.
+// detectSpacing detects padding around separators. after reports whether a space follows every separator, either in
+// the header or in data rows that contain numbers. before reports whether the header also has a space before a
+// separator.
 func spacing(head []byte, separator byte) (after, before bool) {
 	spaced := func(text []byte) bool {
 		n := bytes.Count(text, []byte{separator, ' '})
@@ -252,7 +263,8 @@ func spacing(head []byte, separator byte) (after, before bool) {
 	return spaced(rest) && s.split(rest) > 0 && slices.ContainsFunc(s.fields[1:], number), false
 }
 
-// detectQuoting returns the quoting that most rows show. whole says that head is all of the file.
+// detectQuoting returns the quoting style indicated by the most rows in head, or unknownQuotes if no row indicates
+// one.
 func detectQuoting(head fileHead, d dialect, whole bool) quoting {
 	if bytes.IndexByte(head.text, '"') < 0 {
 		return unknownQuotes

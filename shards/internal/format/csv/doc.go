@@ -1,5 +1,9 @@
-// Package csv reads CSV and TSV files. docs/formats/csv.md lists the settings, which override all that this
-// package detects.
+// Package csv reads CSV and TSV files. docs/formats/csv.md lists the settings, which override automatic
+// detection.
+//
+// The "head" is the start of a file, from which its "dialect" (separator, quoting and padding) is detected. The
+// "traits" of a field are the properties that determine its type. A "run" is a sequence of rows that package csvscan
+// can decode in bulk.
 //
 // # Detection
 //
@@ -10,13 +14,13 @@
 //   - Titles, metadata and comments above the header are skipped, with a warning. Above a table of two
 //     columns, pairs such as "Station,Oslo" count as metadata only if an empty row follows them and the
 //     table's first column has numbers or dates.
-//   - The first row is the header, unless it has only numbers that don't count up like 0,1,2. If it
+//   - The first row is the header, unless it has only numbers and they are not consecutive like 0,1,2. If it
 //     resembles the rows below, headless.go warns. Files named like Spark's, part-00000-…-c000.csv, have no
 //     header if their first rows look like data.
 //   - A quoted field escapes a quote as "" or, as Spark does, with a backslash. A TSV file may have no
 //     quoting.
 //   - Spaces around names and numbers are removed. So are spaces before text, if one follows every
-//     separator. They all stay if an option names a column with its spaces.
+//     separator. All spaces are kept if an option names a column with its spaces.
 //
 // Blank lines are skipped, and so are rows of only separators, with a warning. Columns without a name are
 // f0, f1 and so on, and are left out if they are empty. A repeated name a becomes a.1.
@@ -27,9 +31,9 @@
 // # Types
 //
 // A column gets the first of bool, int64, uint64, float64 and string that holds all its values, unless
-// Options.Types has one (types.go). It stays text, with a warning, if a number type would change a value:
-// for integers beyond 64 bits, 1e999, and fractions beside an integer that float64 would round. Between
-// files, only the first 32 KiB of up to 32 files are checked for such integers. One elsewhere is
+// Options.Types specifies a type (types.go). It stays text, with a warning, if a number type would change a value:
+// for integers beyond 64 bits, 1e999, and fractions mixed with an integer that float64 would round. Across
+// files, only the first 32 KiB of up to 32 files are checked for such integers. An integer found later is
 // rounded, with a warning.
 //
 // An empty field is null. Among numbers or booleans, so are NA, N/A, n/a, #N/A, <NA>, NaN, nan, NAN, -NaN,

@@ -8,22 +8,23 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// grid has the fields of some regular rows.
+// grid provides access by row and column to the fields that a csvscan.Scanner has located.
 type grid struct {
 	dialect
 	width   int      // the number of columns
-	content []byte   // the rows, and at least csvscan.Window bytes after them
-	starts  []uint32 // of the fields
-	values  []uint64 // of one column
+	content []byte   // the text of the rows, followed by at least csvscan.Window bytes of padding
+	starts  []uint32 // the offset of each field in content, in row-major order
+	values  []uint64 // scratch space for the parsed values of one column
 }
 
-// locate sets the rows to those that s has found. They start at an offset in a passage.
+// reset points g at the rows that s has just scanned, which start at the given offset in p.Text.
 func (g *grid) locate(s *csvscan.Scanner, d dialect, p *text.Passage, offset int) {
 	p.Text = slices.Grow(p.Text, csvscan.Window)
 	*g = grid{d, s.Fields, p.Text[offset:cap(p.Text)], s.Starts(g.starts), slices.Grow(g.values[:0], len(s.Ends))[:len(s.Ends)]}
 }
 
-// field returns a field as the splitter does, except that its quotes stay doubled.
+// field returns the text of a field without enclosing quotes or padding, and reports whether it was quoted. Doubled
+// quotes are not unescaped. An empty unquoted field is nil.
 func (g *grid) field(column, row int) (field []byte, quoted bool) {
 	at := row*g.width + column
 	field = g.content[g.starts[at] : g.starts[at+1]-1]
@@ -45,13 +46,13 @@ func (g *grid) field(column, row int) (field []byte, quoted bool) {
 	return field, false
 }
 
-// column returns a column from a row on.
+// column returns a view of the given column, starting at the given row.
 func (g *grid) column(column, row int) csvscan.Column {
 	return csvscan.Column{Text: g.content, Starts: g.starts[row*g.width+column:], Stride: g.width}
 }
 
-// plainNumbers sets the values from a row to end, as far as a column has plain numbers there, and
-// returns how many those are.
+// parseNumbersFast parses rows [row, end) of a column into g.values, using package csvscan. It stops at the first
+// field that csvscan cannot parse as typ, and returns the number of fields parsed. mark is the decimal mark.
 func (g *grid) plainNumbers(column, row, end int, plain fieldType, mark byte) int {
 	switch c := g.column(column, row); plain {
 	case isInt:
@@ -62,7 +63,9 @@ func (g *grid) plainNumbers(column, row, end int, plain fieldType, mark byte) in
 	return 0
 }
 
-// plain returns the type as which package csvscan may parse a column, and its decimal mark.
+// fastPathType returns the type and decimal mark with which package csvscan should parse a column of type typ.
+// allowedMarks selects the decimal marks that the column accepts; if none applies, the mark is '0', which rejects
+// fractions. The type is typeNull if custom null values or a thousands separator rule out csvscan.
 func (n *notation) plain(typ fieldType, marks facts) (fieldType, byte) {
 	switch {
 	case n.nulls != nil || n.thousands != "":

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// fileHead is the start of a file. Most detections split it alike, so it keeps its rows.
+// fileHead holds the first bytes of a CSV file, for format detection. It caches the parsed rows by dialect, because
+// most detection steps use the same dialect.
 type fileHead struct {
 	text  []byte
 	split map[dialect]headRows
@@ -13,7 +14,7 @@ type fileHead struct {
 
 func newHead(text []byte) fileHead { return fileHead{text, map[dialect]headRows{}} }
 
-// rows is rowsOf. The caller must not change the result.
+// rows splits the text into rows using dialect d. The result is cached, so the caller must not modify it.
 func (h fileHead) rows(d dialect) headRows {
 	d.quoting = max(d.quoting, doubledQuotes)
 	d.skipSpace = d.skipSpace && h.indented(d.separator)
@@ -23,30 +24,30 @@ func (h fileHead) rows(d dialect) headRows {
 	return h.split[d]
 }
 
-// indented reports whether a field may begin with a space.
+// hasLeadingSpace reports whether any field might begin with a space, given the separator.
 func (h fileHead) indented(separator byte) bool {
 	return bytes.HasPrefix(h.text, []byte(" ")) || bytes.Contains(h.text, []byte{separator, ' '}) || bytes.Contains(h.text, []byte("\n "))
 }
 
-// headRow is one of the first rows of a file.
+// headRow is a row from the start of a CSV file, parsed for format detection.
 type headRow struct {
 	fields [][]byte
-	at     int  // its offset in the text
-	gap    bool // whether an empty row is above it
+	at     int  // the byte offset of the row
+	gap    bool // whether the previous row is empty
 	quoted bool // whether all fields are quoted
-	filled int  // the number of fields that aren't blank
-	width  int  // the number of fields up to the last such one
+	filled int  // the number of non-blank fields
+	width  int  // the number of fields, excluding trailing blank ones
 }
 
-// headRows are the first rows of a file that aren't empty.
+// headRows holds the first non-empty rows of a CSV file.
 type headRows []headRow
 
-// rowsOf returns the first rows of a text.
+// splitHeadRows parses up to 500 non-empty rows from head, using dialect d.
 func rowsOf(head []byte, d dialect) (rows headRows) {
 	s, gap := splitter{dialect: d, raw: true}, false
 	for at := 0; len(rows) < 500; {
 		n := s.split(head[at:])
-		if n < 0 || s.stray && multiline(head[at:at+n]) { // a bare quote must not hide the next rows
+		if n < 0 || s.stray && multiline(head[at:at+n]) { // an unmatched quote must not swallow the following rows
 			s.quoting = bareQuotes
 			n, s.quoting = s.split(head[at:]), d.quoting
 		}

@@ -16,14 +16,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// separatorLine is a first line that tells Excel the separator.
+// separatorLine matches Excel's optional first line that declares the separator, such as "sep=;".
 var separatorLine = lazy.Regexp(`^"?(?i:sep)=([\t -!#-~])"?[,;\t]*\r?\n`)
 
 var errEncoding = badOption("%w; to read the CSV file without converting it, "+
 	"specify its encoding in the csv option, such as encoding=cp1252", text.ErrEncoding)
 
-// head returns the next lines: 64 KiB, or a few lines if they are long. whole reports whether
-// the file ends with them.
+// peekLines returns about 64 KiB of complete lines without consuming them, or more if the lines are very long. atEOF
+// reports whether they extend to the end of the file.
 func (t *table) head() (head []byte, whole bool, err error) {
 	for size := 1 << 16; ; size *= 2 {
 		for len(t.Text) <= size && !t.EOF {
@@ -40,13 +40,13 @@ func (t *table) head() (head []byte, whole bool, err error) {
 	}
 }
 
-// drop skips n bytes of the head.
+// discard skips the next n buffered bytes, and updates the line number.
 func (t *table) drop(n int) {
 	t.Lines.NextLine += bytes.Count(t.Text[:n], newline)
 	t.Text = t.Text[n:]
 }
 
-// findHeader skips what is above the table, and detects its dialect.
+// findHeader detects the CSV dialect, and skips any title or metadata lines before the table.
 func (t *table) findHeader(ctx context.Context) error {
 	t.separator = t.opts.separator
 	if m := separatorLine().FindSubmatch(t.Text); m != nil {
@@ -92,13 +92,13 @@ func (t *table) findHeader(ctx context.Context) error {
 	return nil
 }
 
-// layout is what the head of a file shows. It serves each reading of the file.
+// layout holds the properties detected from the start of a CSV file. It is cached for later reads of the file.
 type layout struct {
 	dialect
-	size, at       int // of the head, and the offset of the table there
-	words, numbers int
+	size, at       int // the number of bytes examined, and the offset of the table within them
+	words, numbers int // how many numeric columns have text, or a number, in the first row
 	quoteAll       bool
-	likeData       bool // see firstIsData
+	likeData       bool // whether the first row resembles data rather than a header
 }
 
 func (t *table) detect(head fileHead, whole bool) *layout {
@@ -121,7 +121,8 @@ func (t *table) detect(head fileHead, whole bool) *layout {
 	return l
 }
 
-// detectSeparator sets the separator if it is unknown, and returns the offset of the table.
+// detectSeparator detects t.separator unless it is already set. It returns the byte offset in head at which the table
+// starts.
 func (t *table) detectSeparator(head fileHead) (at int) {
 	given := t.separator != 0
 	sure, placed := given, t.opts.has("header") || t.opts.has("skiprows") && len(t.opts.skipLines) == 0
@@ -147,7 +148,8 @@ func (t *table) detectSeparator(head fileHead) (at int) {
 	return at
 }
 
-// readHeader reads the first row, and names the columns.
+// readHeader reads the first row and sets the column names. If the row is not a header, it generates names, and
+// queues the row to be read as data.
 func (t *table) readHeader(ctx context.Context) error {
 	text, err := t.nextRow(ctx)
 	if err != nil {
@@ -157,7 +159,7 @@ func (t *table) readHeader(ctx context.Context) error {
 	if t.opts.skipSpace || !t.opts.has("skipinitialspace") {
 		s.skipSpace, s.padded = true, true
 	}
-	if s.row(text) != nil { // a quote after a space is text
+	if s.row(text) != nil { // retry, treating a quote after a space as literal text
 		s.dialect = t.dialect
 	}
 	switch err = s.row(text); {
@@ -188,7 +190,7 @@ func (t *table) readHeader(ctx context.Context) error {
 		if !header || name == "" {
 			name = fmt.Sprintf("f%d", i)
 		}
-		for seen[name] { // as pandas does
+		for seen[name] { // make duplicate names unique, as pandas does
 			repeats[string(field)]++
 			name = fmt.Sprintf("%s.%d", field, repeats[string(field)])
 		}
@@ -197,7 +199,8 @@ func (t *table) readHeader(ctx context.Context) error {
 	return nil
 }
 
-// isHeader reports whether the first row has the names of the columns.
+// isHeader reports whether fields, the file's first row, contains column names. It records a warning in ambiguous
+// cases.
 func (t *table) isHeader(fields [][]byte) bool {
 	const doubt = "the first row is read as the header, but looks like a row of data; set header=none or header=0 in the csv option"
 	switch set := t.csv.set; {
@@ -207,7 +210,7 @@ func (t *table) isHeader(fields [][]byte) bool {
 		return false
 	case !hasText(fields):
 		header := !set.differ && countUp(fields)
-		if header && !set.agree && string(fields[0]) != "0" && len(fields[0]) != 4 { // neither from pandas, nor years
+		if header && !set.agree && string(fields[0]) != "0" && len(fields[0]) != 4 { // neither pandas' default names nor years
 			t.notes.add(t.Line, "", doubt)
 		}
 		return header

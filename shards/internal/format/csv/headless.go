@@ -11,22 +11,23 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// The functions in this file decide only on a warning. The rows don't depend on them.
+// The heuristics in this file only decide whether to warn about a missing header. They never affect the rows that are
+// read.
 
-// evidence is what one column says about the first row.
+// headerVote is one column's verdict on whether the first row of a file is a header or data.
 type evidence int
 
 const (
 	ofNothing evidence = iota
 	ofData
 	ofName
-	ofSureName // a word above numbers
+	ofSureName // text at the top of a numeric column
 )
 
-// judgedRows limits the rows that the first one is compared with.
+// maxComparedRows limits the number of rows that are compared with the first row.
 const judgedRows = 100
 
-// firstIsData reports whether the first row looks more like the other rows than like their names.
+// firstRowLooksLikeData reports whether the first row resembles the following data rows more than a header.
 func (rows headRows) firstIsData() bool {
 	if len(rows) < 2 {
 		return false
@@ -34,12 +35,12 @@ func (rows headRows) firstIsData() bool {
 	first := rows[0].fields
 	var below [][][]byte
 	for _, row := range rows[1:min(len(rows), judgedRows)] {
-		repeated := len(first) > 1 && slices.EqualFunc(row.fields, first, bytes.Equal) // a header may be on each page
+		repeated := len(first) > 1 && slices.EqualFunc(row.fields, first, bytes.Equal) // the header may be repeated on each page
 		if len(row.fields) == len(first) && !repeated {
 			below = append(below, row.fields)
 		}
 	}
-	// Numbers may be names: years, or the columns of a DataFrame beside its unnamed index.
+	// Column names can be numbers, such as years, or the default names of a DataFrame with an unnamed index.
 	indexed := len(first[0]) == 0 && !slices.ContainsFunc(below, func(row [][]byte) bool { return len(row[0]) == 0 })
 	numbered := indexed || areNames(first)
 	var votes [ofSureName + 1]int
@@ -58,14 +59,14 @@ func (rows headRows) firstIsData() bool {
 	return votes[ofSureName] == 0 && votes[ofData] > votes[ofName]
 }
 
-// missingMark matches what tables have in place of a missing value.
+// nullPlaceholder matches common placeholders for a missing value.
 var missingMark = lazy.Regexp(`^(?i:\?+|[-–—.*]+|\\N|#?n[./]?[ad]\.?|<na>|nan|null|nil|none|missing|unknown)$`)
 
-// wordLike matches the marks that may also be names, such as Na for sodium.
+// capitalizedWord matches null placeholders that could also be column names, such as Na for sodium.
 var wordLike = lazy.Regexp(`^[A-Z][a-z]+$`)
 
-// judge compares the first field of a column with the values below it, which aren't empty. alone
-// says that there is no other column.
+// voteOnColumn decides whether first, the top field of a column, looks like a column name or like data. values holds
+// the non-empty fields below it.
 func judge(first string, values []string, alone bool) evidence {
 	known := slices.DeleteFunc(slices.Clone(values), missingMark().MatchString)
 	repeats := countIf(values, func(value string) bool { return value == first })
@@ -91,7 +92,8 @@ func judge(first string, values []string, alone bool) evidence {
 	return ofData
 }
 
-// judgeText is judge for a column of text, in which the first field comes again so many times.
+// voteOnTextColumn decides whether first, the top field of a text column, looks like a column name or like data.
+// values holds the fields below it, and repeats is the number of them that equal first.
 func judgeText(first string, values []string, repeats int, alone bool) evidence {
 	classes := 2*len(slices.Compact(slices.Sorted(slices.Values(values)))) <= len(values)+1
 	usual := isUsualName(first)
@@ -124,19 +126,21 @@ func judgeText(first string, values []string, repeats int, alone bool) evidence 
 	return ofNothing
 }
 
-// forms return what values of a kind have in common, and names of columns lack. They return "" for
-// other text.
+// signatureFuncs recognize kinds of text that are common in data but rare in column names. Each function returns a
+// signature that similar values share, or "" if the text is not of its kind.
 var forms = []func(text string) string{
 	formMatching(`^[a-z][a-z0-9]*(://)`),                        // a URL
 	formMatching(`^[^\s@]+(@)[^\s@]+\.\pL+$`),                   // an e-mail address
-	formMatching(`[^\s.](\.\pL[\pL\d]{1,4})$`),                  // a file
+	formMatching(`[^\s.](\.\pL[\pL\d]{1,4})$`),                  // a file name
 	formMatching(`^[[:xdigit:]]{8}[[:xdigit:]-]*[[:xdigit:]]$`), // a hash or a UUID
 	formMatching(`^([\[{]).*[\]}]$`),                            // JSON
 	formOfNumbered,
 	formOfSentence,
 }
 
-// formMatching returns a form for the texts that match. They must agree in the pattern's group.
+// regexpSignature returns a function that computes a signature for comparing field values. Two values that match
+// pattern have the same signature if their capture groups are equal, ignoring case. A value that does not match has
+// the signature "".
 func formMatching(pattern string) func(string) string {
 	form := regexp.MustCompile(pattern)
 	return func(text string) string {
@@ -150,8 +154,9 @@ func formMatching(pattern string) func(string) string {
 
 var digitRun = lazy.Regexp(`\d+`)
 
-// formOfNumbered is the form of dates and of IDs such as LJ001-0001. One digit isn't enough, since
-// item1 may be a name above item7.
+// digitSignature replaces each run of digits in text with "0", so that dates, or IDs such as LJ001-0001, compare
+// equal. It returns "" for long text, and for text with fewer than two digits, because "item1" could be the name of a
+// column that contains "item7".
 func formOfNumbered(text string) string {
 	if len(text) > 100 {
 		return ""
@@ -167,10 +172,11 @@ func formOfNumbered(text string) string {
 	return form
 }
 
-// abbreviation matches names that are often shortened.
+// abbreviation matches text that ends in an abbreviation common in column names, such as "qty.".
 var abbreviation = lazy.Regexp(`(?i)\b(no|nr|abbr|desc|descr|def|ref|qty|amt|dept|addr|cat|pos|num|max|min|avg|temp|lang)\.$`)
 
-// formOfSentence tells statements from questions, since a survey has questions above statements.
+// sentenceSignature returns "." if text is a statement, "?" if it is a question, and "" otherwise. The two are
+// distinguished because questionnaires use questions as column names and statements as values.
 func formOfSentence(text string) string {
 	last, _ := utf8.DecodeLastRuneInString(strings.TrimRight(text, `"'”’`))
 	switch last {
@@ -184,7 +190,8 @@ func formOfSentence(text string) string {
 	return ""
 }
 
-// wordsIn estimates the number of words, also in scripts without spaces.
+// estimateWordCount estimates the number of words in the first 256 bytes of text. It also handles scripts that do not
+// use spaces, such as Chinese.
 func wordsIn(text string) int {
 	text = text[:min(len(text), 256)]
 	unspaced := 0
@@ -200,7 +207,8 @@ var usualNames = strings.Fields(`answer audio caption category class code commen
 	id image index input key label message name output path prompt question response review sentence source tag target
 	text time timestamp title transcript transcription translation type url value word`)
 
-// isUsualName reports whether a field is a short name that ends in a usual word, such as image_id.
+// isCommonColumnName reports whether field has at most three words and ends in a typical column name, as "image_id"
+// does.
 func isUsualName(field string) bool {
 	words := strings.FieldsFunc(strings.ToLower(field), func(c rune) bool { return c == '_' || c == ' ' || c == '-' })
 	return len(words) > 0 && len(words) <= 3 && slices.Contains(usualNames, words[len(words)-1])

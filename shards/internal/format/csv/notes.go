@@ -13,10 +13,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// notes collects the warnings about a file: the first one of each kind for each column.
+// warningSet collects the warnings about one file. For each column, it keeps only the earliest warning of each kind.
 type notes struct {
 	mutex sync.Mutex
-	first map[[2]string]note // by kind and column
+	first map[[2]string]note // keyed by format string and column name
 }
 
 type note struct {
@@ -24,7 +24,8 @@ type note struct {
 	kind, text string
 }
 
-// add adds a warning. column is "" if it concerns the whole line.
+// add records a warning for the given line, unless the same kind of warning exists for this column at the same or an
+// earlier line. column is "" if the warning concerns the whole line.
 func (n *notes) add(line int, column, format string, args ...any) {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
@@ -41,10 +42,11 @@ func (n *notes) add(line int, column, format string, args ...any) {
 	n.first[key] = note{line, format, text}
 }
 
-// maxSimilar limits the warnings of one kind, for all files and columns together.
+// maxSimilarWarnings limits the number of warnings of one kind, across all files and columns.
 const maxSimilar = 5
 
-// warn reports the warnings about a file, in the order of its lines.
+// reportWarnings emits the warnings collected for a file, in line order. It suppresses those that exceed
+// maxSimilarWarnings.
 func (s *dataSet) warn(ctx context.Context, file string, notes *notes) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
@@ -62,10 +64,11 @@ func (s *dataSet) warn(ctx context.Context, file string, notes *notes) {
 	}
 }
 
-// totalRow matches a row that starts with a word for a sum.
+// totalRow matches a summary row that starts with "Total" or an equivalent in another language.
 var totalRow = lazy.Regexp(`(?i)^[\s",;|]*((grand |sub)?total(s|e|es| general| général)?|totaal|sum|summe|gesamt(summe|ergebnis)?|insgesamt|итого|合计|总计|合計)[ :"]*[,;|\t].*\d`)
 
-// noteRows adds the warnings that are known after the last row.
+// addEndOfFileWarnings records warnings about a trailing totals row and about skipped empty rows. It is called after
+// the last row has been read.
 func (t *table) noteRows() {
 	if m := totalRow().FindSubmatch(t.last.text); m != nil && !t.opts.has("skipfooter") {
 		t.notes.add(t.last.line, "", "the last row starts with %q and may be a total; "+
@@ -82,27 +85,28 @@ func (t *table) noteRows() {
 	}
 }
 
-// Numbers as spreadsheets show them.
+// Patterns for numbers with spreadsheet formatting, such as thousands separators and currency symbols.
 var (
 	groupedNumber   = lazy.Regexp(`^[-+]?[1-9]\d{0,2}(?:(?:(,)\d{2,3})*(,)\d{3}(?:\.\d+)?|(?:(\.)\d{3})+(?:,\d+)?|(?:([ '’\x{a0}\x{202f}])\d{3})+(?:[.,]\d+)?)$`)
 	formattedNumber = lazy.Regexp(`^(?:` + beforeDigits + `(?:` + digitGroups + `)` + afterDigits + `|` + zeroAmount + `)$`)
 )
 
-// The parts of formattedNumber. A sign, a currency and parentheses come in any order: -$5, $-5, $ (5), 5- €.
+// The components of formattedNumber. The sign, currency and parentheses may come in any order: -$5, $-5, $ (5), 5- €.
 const (
 	currency     = `(?:[A-Z]{0,3}\p{Sc}|USD|EUR|GBP|JPY|CNY|RMB|CHF|INR|CAD|AUD|BRL|RUB|KRW|SEK|NOK|DKK|PLN|Rs\.?|kr\.?|zł|Kč|元|円)`
 	beforeDigits = `(?:[-+−–(\p{Zs}]|` + currency + `){0,5}`
 	digitGroups  = `(?:\p{Nd}+|\d{1,3}(?:[.,'’\p{Zs}]\d{3})+|\d{1,2}(?:,\d\d)+,\d{3})(?:[.,．]\p{Nd}+|[.,]-)?|[.,]\d+`
 	afterDigits  = `(?:[-−–)%‰\p{Zs}]|` + currency + `){0,5}`
-	zeroAmount   = currency + `\p{Zs}*[-–]|[-–]\p{Zs}*` + currency // in Excel's format for accounting
+	zeroAmount   = currency + `\p{Zs}*[-–]|[-–]\p{Zs}*` + currency // zero in Excel's accounting format
 )
 
-// isFormatted reports whether a word is a number as spreadsheets show it.
+// isFormattedNumber reports whether field is a number with spreadsheet formatting, such as "1,250", "$5" or "25%".
 func isFormatted(field []byte) bool {
 	return thousandsOf(field) != "" || formattedNumber().Match(bytes.TrimSpace(field))
 }
 
-// thousandsOf returns the thousands separator that a number seems to have, or "".
+// guessThousandsSeparator returns the thousands separator that the number in field appears to use, or "" if there is
+// none.
 func thousandsOf(field []byte) string {
 	m := groupedNumber().FindSubmatch(bytes.TrimSpace(field))
 	if m == nil {
@@ -116,10 +120,10 @@ const plainDigits = "write numbers as plain digits with an optional leading minu
 const twoReadings = "value %q is read as a decimal fraction, but may contain a thousands separator; " +
 	"set decimal=%q or thousands=%[2]q in the csv option"
 
-// noteColumns warns of columns that look like numbers and are text, and of numbers with two
-// readings. first is the line of the first row.
+// addColumnWarnings records warnings about columns that look numeric but are read as text, and about decimal marks
+// that might be thousands separators. firstLine is the line number of the first data row.
 func (t *table) noteColumns(columns []columnSurvey, first int) {
-	var marks facts // that are decimal marks for sure
+	var marks facts // the characters that are known to be decimal marks
 	for _, c := range columns {
 		if c.fractions && c.facts.fieldType() == isFloat {
 			marks |= c.facts & (hasPoint | hasComma)
@@ -152,7 +156,7 @@ func (t *table) noteColumns(columns []columnSurvey, first int) {
 			word(plainDigits)
 		case c.words == 1 && c.numbers > 0 && c.word.line == first:
 			word("if the line is a second header row or contains units, set skiprows=[%d] in the csv option", first-1)
-		case c.words == 1 && c.word.line == t.last.line && totalRow().Match(t.last.text): // see noteRows
+		case c.words == 1 && c.word.line == t.last.line && totalRow().Match(t.last.text): // addEndOfFileWarnings covers this case
 		case c.numbers >= 10*c.words || c.numbers > c.words && !c.various:
 			word("most values are numbers, so if this value marks missing data, add it to na_values in the csv option")
 		case c.prose <= maxProse && c.words-c.prose > c.prose: // such as "free" among prices
@@ -161,14 +165,15 @@ func (t *table) noteColumns(columns []columnSurvey, first int) {
 	}
 }
 
-// noteFindings adds the warnings of look, and warns of columns that are text only because of other files.
+// addInferenceWarnings copies the warnings from type inference to t. It also warns about columns that are read as
+// text only because of values in other files.
 func (f *file) noteFindings(t *table, columns []columnType) {
 	own := f.own.Load()
 	if own == nil || len(own.types) != len(columns) {
 		return
 	}
 	t.notes.first = maps.Clone(own.notes)
-	if f.set.mode.Streamed { // only the columns that aren't read are text for another reason
+	if f.set.mode.Streamed { // in a stream, only unused columns are forced to text
 		return
 	}
 	for i, typ := range own.types {

@@ -15,22 +15,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// options is Options.CSV, parsed. Settings that aren't given are detected.
+// options is the parsed form of Options.CSV. Settings that the user omits are detected from the file.
 type options struct {
 	given      map[string]string
 	separator  byte
 	quoting    quoting
-	header     int // the number of rows above it, or -1 if there is none
+	header     int // the number of rows before the header, or -1 if there is no header
 	skipFirst  int
-	skipLines  map[int]bool // counted from 1
+	skipLines  map[int]bool // the 1-based numbers of the lines to skip
 	skipFooter int
 	skipSpace  bool
 	keepEmpty  bool
-	encoding   encoding.Encoding // nil for UTF-8, and UTF-16 with a byte order mark
+	encoding   encoding.Encoding // nil means UTF-8, or UTF-16 with a byte order mark
 	notation   notation
 }
 
-// has reports whether a setting is given.
+// isSet reports whether the user specified the setting named key.
 func (o *options) has(key string) bool {
 	_, ok := o.given[key]
 	return ok
@@ -138,7 +138,8 @@ func countSetting(value string) (int, error) {
 	return n, nil
 }
 
-// listSetting returns the items of a list such as [1, 2] or ['?', '-'], or else the value itself.
+// parseList splits an option value such as [1, 2] or ['?', '-'] into its items. A value without brackets is returned
+// as a single item, and isList is then false.
 func listSetting(value string) (items []string, isList bool) {
 	if !strings.HasPrefix(value, "[") || !strings.HasSuffix(value, "]") {
 		return []string{value}, false
@@ -149,7 +150,7 @@ func listSetting(value string) (items []string, isList bool) {
 	return items, true
 }
 
-// pythonEncodings turns Python's names of encodings into those of the web.
+// pythonEncodings converts Python's encoding names to the WHATWG names that package htmlindex accepts.
 var pythonEncodings = strings.NewReplacer("_", "-", "latin-", "latin", "latin_", "latin", "-sig", "", "16-", "16",
 	"cp932", "sjis", "cp936", "gbk", "cp949", "euc-kr", "cp950", "big5", "mac_roman", "mac")
 
@@ -165,7 +166,7 @@ func encodingOf(name string) (encoding.Encoding, error) {
 	return e, nil
 }
 
-// badOption is fmt.Errorf for an error that Options.CSV causes or fixes.
+// optionErrorf is like fmt.Errorf, but marks the error as one that the user can fix by changing Options.CSV.
 func badOption(message string, args ...any) error {
 	return fault.Option("Options.CSV", fmt.Errorf(message, args...))
 }

@@ -9,15 +9,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// useScanner is false in tests that read every row with the splitter.
+// useScanner enables the csvscan fast path. Tests turn it off to parse every row with the splitter.
 var useScanner = true
 
-// scannable reports whether package csvscan can read the dialect.
+// supportsFastScan reports whether the fast scanner in package csvscan can parse this dialect.
 func (d dialect) scannable() bool {
 	return useScanner && d.separator < utf8.RuneSelf && strings.IndexByte("\x00\"\r\n", d.separator) < 0
 }
 
-// syntax returns what package csvscan and the splitter read alike.
+// fastScanSyntax returns the CSV features that package csvscan may accept for this dialect, because it parses them
+// exactly as the general parser does.
 func (d dialect) syntax() (allowed csvscan.Syntax) {
 	switch d.quoting {
 	case unknownQuotes, doubledQuotes:
@@ -31,8 +32,9 @@ func (d dialect) syntax() (allowed csvscan.Syntax) {
 	return allowed
 }
 
-// regularRows adds the next rows to a passage, as far as next would return them without
-// learning or noting anything. It stops when the passage has size bytes, or earlier.
+// appendRowsFast appends buffered rows to p in bulk, using package csvscan. It stops once p holds size bytes, or
+// earlier, and always before a row that t.next must handle because it could affect quoting detection or cause a
+// warning.
 func (t *table) regularRows(p *text.Passage, size int) {
 	if len(t.held) > 0 || t.opts.skipFooter > 0 || len(t.opts.skipLines) > 0 || t.opts.encoding != nil || !t.scannable() {
 		return
@@ -41,7 +43,7 @@ func (t *table) regularRows(p *text.Passage, size int) {
 	s.Separator = t.separator
 	s.Fields = len(t.names)
 	s.Allowed = t.syntax()
-	if t.quoting == unknownQuotes { // checkQuotes has to see these
+	if t.quoting == unknownQuotes { // leave these rows to checkQuotes
 		s.Allowed &^= csvscan.Doubled | csvscan.Newlines
 	} else if t.separator == '\t' {
 		s.Allowed &^= csvscan.Newlines
@@ -63,14 +65,15 @@ func (t *table) regularRows(p *text.Passage, size int) {
 			t.Lines.NextLine += bytes.Count(row, newline) - 1
 		}
 	}
-	t.reach = 2 * taken
-	if taken > 0 { // rows after an empty one were scanned for nothing
+	t.reach = 2 * taken // limits wasted work, since rows scanned after an empty row are discarded
+	if taken > 0 {
 		t.keepLast(last)
 		p.Text, t.Text = append(p.Text, t.Text[:taken]...), t.Text[taken:]
 	}
 }
 
-// mayBeEmpty is a quick test before isEmpty. If it returns false, the row isn't empty.
+// mayBeEmpty is a fast, conservative test for a row without any values. If it returns false, the row is definitely
+// not empty.
 func (t *table) mayBeEmpty(row []byte) bool {
 	for _, c := range row {
 		if c > '"' && c != t.separator {

@@ -13,15 +13,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// columnType says how the fields of a column are read.
+// columnType specifies how the fields of a column are parsed.
 type columnType struct {
 	typ     fieldType
-	holds   facts // a value with other facts needs another type
-	warn    facts // a value with one of these loses something
-	guessed bool  // whether another type may be tried
+	holds   facts // the value traits that the column accepts; any other trait is a type mismatch
+	warn    facts // the traits that cause a warning because parsing loses information
+	guessed bool  // whether typ was inferred, and so may change after a mismatch
 }
 
-// rows reads the rows. It fails with format.ErrType if a value doesn't have the type that was guessed.
+// readRows decodes the file with the given column types, and passes each block of rows to write. It returns
+// format.ErrType if a value does not match an inferred type.
 func (f *file) rows(ctx context.Context, types map[string]columnType, write func([]format.Column) error) error {
 	t, err := f.open(ctx)
 	if err != nil {
@@ -32,18 +33,18 @@ func (f *file) rows(ctx context.Context, types map[string]columnType, write func
 	for i, name := range t.names {
 		var known bool
 		if columns[i], known = types[name]; f.set.mode.Streamed && (!known || !f.set.wanted.Has(name)) {
-			columns[i] = columnType{typ: isText} // any value will do
+			columns[i] = columnType{typ: isText} // text accepts any value
 		}
 	}
 	f.noteFindings(t, columns)
-	dialect := t.dialect // t.next changes it
+	dialect := t.dialect // copied because t.next may change it
 	t.More = t.regularRows
 	reader := text.Parallel{File: f.Name, Next: t.Passages(t.next), Columns: func(*text.Passage) int { return len(columns) }}
 	reader.Serial = f.set.mode.Streamed
 	reader.Decode = func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
 		d := decoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*format.Builder, len(columns)), format.Faults{}}
 		if reader.Serial {
-			d.columns = columns // what widen changes holds for the rest of the file
+			d.columns = columns // keep the changes of widenType for the rest of the file
 		}
 		return d.read(ctx, p)
 	}
@@ -51,7 +52,7 @@ func (f *file) rows(ctx context.Context, types map[string]columnType, write func
 		for i := range columns {
 			columns[i].Index = t.index && columns[i].Name == t.names[0]
 		}
-		if reader.Serial { // the end of the file may come much later
+		if reader.Serial { // warn now, since a stream may reach the end of the file much later
 			f.set.warn(ctx, f.Name, &t.notes)
 		}
 		return write(columns)
@@ -63,23 +64,24 @@ func (f *file) rows(ctx context.Context, types map[string]columnType, write func
 	return err
 }
 
-// decoder turns the rows of a passage into columns.
+// decoder converts the text of CSV rows into typed columns.
 type decoder struct {
 	t       *table
 	split   splitter
 	rows    *format.Rows
 	columns []columnType
-	built   []*format.Builder // the columns of rows that have their type: values are appended to them
+	built   []*format.Builder // the builder for each column; nil until a value has established its type
 	faults  format.Faults
 }
 
-// read reads a passage in runs, and the rows between them one by one.
+// decodeSegment decodes all rows of p. It decodes runs of rows in bulk where possible, and falls back to one row at a
+// time in between.
 func (d *decoder) read(ctx context.Context, p *text.Passage) error {
 	run := oldRuns.Get().(*run)
 	run.decoder = d
 	defer oldRuns.Put(run)
 	longest := max(runRows, runBytes/(len(p.Text)/len(p.Ends)))
-	// A run that stops early wastes work. The next one is shorter, and comes later.
+	// A run that stops early wastes work, so back off: shorten the next run, and decode more single rows before it.
 	length, pause := longest, 1
 	for i := 0; i < len(p.Ends); {
 		most := min(length, len(p.Ends)-i)
@@ -127,7 +129,7 @@ func (d *decoder) row(text []byte, line int, first bool) error {
 		var err error
 		switch {
 		case len(field) == 0 && d.t.unnamed[i]: // Excel may end all lines with a separator
-			d.built[i] = nil // Set adds the nulls
+			d.built[i] = nil // Rows.Set adds the nulls later
 		case d.columns[i].typ == isText:
 			if err = d.text(i, field); err == errEncoding {
 				d.built[i] = nil
@@ -143,7 +145,8 @@ func (d *decoder) row(text []byte, line int, first bool) error {
 	return nil
 }
 
-// suspectEncoding is suspectTruncation for a field that isn't UTF-8.
+// addEncodingTruncationHint adds a hint to the encoding error err if the file appears to be truncated, that is, if
+// field ends in an incomplete UTF-8 character and belongs to an unterminated last row.
 func (t *table) suspectEncoding(err error, field []byte, line int) error {
 	if !text.EndsWithinCharacter(field) {
 		return err
@@ -225,14 +228,15 @@ func (d *decoder) null(i int) error {
 	return nil
 }
 
-// set sets the first value of a column, which gives it its type.
+// setFirstValue stores a value in column i through Rows.Set, which establishes the column's type. It caches the
+// column's builder, so that later values can be appended directly.
 func (d *decoder) set(i int, value any) error {
 	err := d.rows.Set(d.t.names[i], value)
 	d.built[i] = d.rows.Lookup(d.t.names[i])
 	return err
 }
 
-// grow adds a row to a column. The caller appends its value.
+// growColumn adds a non-null row to column i, and returns the column's builder. The caller must append the value.
 func (d *decoder) grow(i int) *format.Builder {
 	b := d.built[i]
 	b.Rows++

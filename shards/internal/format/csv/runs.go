@@ -11,25 +11,26 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// run reads runs of regular rows, a column at a time. It stops before a row that would give a
-// column its type, a warning or an error: decoder.row reads that one.
+// runDecoder is the fast path of decoder. It decodes a run of consecutive rows one column at a time. It stops before
+// any row that would establish a column's type, or cause a warning or an error, and leaves that row to
+// decoder.decodeRow.
 type run struct {
 	*decoder
 	grid
 	scanner csvscan.Scanner
-	nulls   []int // the rows that are null in a column
+	nulls   []int // the indices of the null rows in the current column
 }
 
 var oldRuns = sync.Pool{New: func() any { return new(run) }}
 
 const (
-	runBytes = 24 << 10 // so that a run stays in the fastest cache
-	runRows  = 16       // at least, to share the work for each column
+	runBytes = 24 << 10 // the target size of a run, which fits in the L1 cache
+	runRows  = 16       // the minimum rows to attempt, to amortize the per-column overhead
 )
 
-// read reads up to most rows of a passage from first on, and returns how many it has read.
+// decodeRun decodes up to maxRows rows of p, starting at index first. It returns the number of rows decoded.
 func (r *run) read(p *text.Passage, first, most int) int {
-	if r.rows.Len() == 0 || !r.split.scannable() { // the first row makes the columns
+	if r.rows.Len() == 0 || !r.split.scannable() { // the first row creates the columns, so it takes the slow path
 		return 0
 	}
 	begin, s := p.Ends[first-1], &r.scanner
@@ -47,7 +48,7 @@ func (r *run) read(p *text.Passage, first, most int) int {
 		b := r.built[i]
 		switch r.nulls = r.nulls[:0]; {
 		case b == nil:
-			n = r.onlyNulls(i, n) // Rows adds them later
+			n = r.onlyNulls(i, n) // Rows adds the nulls later
 			continue
 		case r.columns[i].typ == isText:
 			if !checked {
@@ -76,7 +77,8 @@ func (r *run) read(p *text.Passage, first, most int) int {
 	return n
 }
 
-// onlyNulls returns how many of n rows are null in a column, before one that may not be.
+// countLeadingNulls returns the number of consecutive rows, up to n, that are definitely null at the start of the
+// given column.
 func (r *run) onlyNulls(column, n int) int {
 	for row := range n {
 		field, quoted := r.field(column, row)
@@ -97,7 +99,8 @@ func (r *run) onlyNulls(column, n int) int {
 	return n
 }
 
-// texts appends up to n values to a column, and returns their number. valid says that all are UTF-8.
+// appendTexts appends up to n text fields to the given column, and returns the number appended. If isValidUTF8 is
+// set, the fields are not validated again.
 func (r *run) texts(column, n int, valid bool) (row int) {
 	b, unnamed := r.built[column], r.t.unnamed[column]
 	data, offsets := b.Data, b.Offsets
@@ -135,7 +138,7 @@ func (r *run) texts(column, n int, valid bool) (row int) {
 	return row
 }
 
-// numbers is texts for numbers and booleans.
+// appendNumbers appends up to n numeric or boolean fields to the given column, and returns the number appended.
 func (r *run) numbers(column, n int) (row int) {
 	b, c := r.built[column], &r.columns[column]
 	plain, mark := r.t.notation.plain(c.typ, c.holds)
@@ -162,8 +165,9 @@ func (r *run) numbers(column, n int) (row int) {
 	return row
 }
 
-// number sets the value of a field that is more than a plain number. It returns false if the
-// run has to stop there.
+// parseNumberSlow parses a field that the bulk parser rejected, and stores it in r.values[row]. It returns false if
+// the row must be decoded individually, for example because of a type mismatch or a warning. fastType and mark are
+// the results of notation.fastPathType.
 func (r *run) number(column, row int, plain fieldType, mark byte) (ok bool) {
 	field, quoted := r.field(column, row)
 	switch {

@@ -7,45 +7,45 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// maxFields limits the columns of a CSV file, and so the memory that a row takes.
+// maxFields limits the number of columns in a CSV file, which bounds the memory used per row.
 const maxFields = 1 << 18
 
-// quoting says how a file writes a quotation mark in a field.
+// quoting is the convention that a CSV file uses for quotation marks inside fields.
 type quoting int32
 
 const (
-	unknownQuotes   quoting = iota // read like doubledQuotes until a row tells
+	unknownQuotes   quoting = iota // treated as doubledQuotes until a row reveals the style
 	doubledQuotes                  // "a ""b""", as in RFC 4180
 	backslashQuotes                // "a \"b\"", as Spark writes
 	bareQuotes                     // a "b": no field is quoted
 )
 
-// dialect says how rows consist of fields.
+// dialect specifies how CSV rows are split into fields.
 type dialect struct {
-	separator byte // a space means any number of spaces
+	separator byte // a space matches any run of spaces
 	quoting   quoting
-	skipSpace bool // whether spaces at the start of a field are dropped
-	padded    bool // likewise, at its end
+	skipSpace bool // whether leading spaces are removed from fields
+	padded    bool // whether trailing spaces are removed from fields
 }
 
-// splitter splits rows into fields.
+// splitter splits CSV rows into fields.
 type splitter struct {
 	dialect
-	raw bool // whether escaped quotes stay escaped, which saves a copy
+	raw bool // whether to leave escaped quotes as they are, which avoids a copy
 
-	// Of the last row:
-	fields   [][]byte // at most maxFields+1. An empty field is nil unless it is quoted.
+	// The results for the most recently split row:
+	fields   [][]byte // at most maxFields+1 fields; an empty unquoted field is nil
 	enclosed int      // the number of quoted fields
-	escaped  bool     // whether a quoted field has a quote
+	escaped  bool     // whether a quoted field contains an escape sequence
 	stray    bool     // whether text follows a closing quote
 }
 
-// errRest says that the rest of the file can't be read. It may have many rows, so it isn't
-// one that may be skipped.
+// errUnterminatedQuote reports an unclosed quote that makes the rest of the file unreadable. That text may contain
+// many rows, so it cannot be skipped as a single bad row.
 var errRest = format.Mark(badOption("unterminated quoted field extends to the end of the file; "+
 	"add or remove a quote, or set quoting=none in the csv option"), format.ErrRest)
 
-// ended returns a row with its line end, which the last one of a file may lack.
+// ensureNewline returns row with a trailing newline, which the last row of a file may lack. It does not modify row.
 func ended(row []byte) []byte {
 	if bytes.HasSuffix(row, newline) {
 		return row
@@ -53,10 +53,11 @@ func ended(row []byte) []byte {
 	return append(row[:len(row):len(row)], '\n')
 }
 
-// multiline reports whether a row has several lines.
+// isMultiline reports whether row spans more than one line.
 func multiline(row []byte) bool { return bytes.IndexByte(row[:len(row)-1], '\n') >= 0 }
 
-// row sets the fields to those of a row.
+// splitRow splits text, which must be exactly one row, into s.fields. It returns an error if a quoted field is not
+// terminated.
 func (s *splitter) row(text []byte) error {
 	if text = ended(text); s.split(text) == len(text) {
 		return nil
@@ -66,7 +67,8 @@ func (s *splitter) row(text []byte) error {
 	return errors.New("unterminated quoted field")
 }
 
-// split sets the fields to those of the first row, and returns its length, or -1.
+// split parses the first row of text into s.fields. It returns the row's length in bytes, or -1 if the row is
+// incomplete.
 func (s *splitter) split(text []byte) int {
 	s.fields = s.fields[:0]
 	s.enclosed = 0
@@ -113,8 +115,8 @@ func (s *splitter) split(text []byte) int {
 	}
 }
 
-// quoted returns the value between the quote at the start of text and the closing one, and its
-// length with both, or -1.
+// parseQuoted parses the quoted field at the start of text. It returns the field's value and its length including
+// both quotes. The length is -1 if the field is incomplete.
 func (s *splitter) quoted(text []byte) ([]byte, int) {
 	escape, escaped := byte('"'), false
 	if s.quoting == backslashQuotes {
@@ -158,8 +160,9 @@ func withoutEscapes(text []byte, escape byte) []byte {
 	return value
 }
 
-// quotingOf returns the quoting that a row shows, if rows have n fields. s has just split the
-// row with doubled quotes, and closed says whether that has found its end.
+// inferQuoting returns the quoting style that row indicates, given that it should have n fields, or unknownQuotes if
+// the row is inconclusive. s must have just split the row assuming doubled quotes, and isComplete says whether that
+// found the end of the row.
 func (s *splitter) quotingOf(row []byte, closed bool, n int) quoting {
 	if closed && !s.stray && len(s.fields) == n {
 		switch several := multiline(row); {
@@ -179,8 +182,8 @@ func (s *splitter) quotingOf(row []byte, closed bool, n int) quoting {
 	return unknownQuotes
 }
 
-// linesAreRows reports whether all lines have n fields between tabs, with numbers in the same
-// columns. Blank lines don't count.
+// linesLookLikeTSVRows reports whether every non-blank line of text has n tab-separated fields, with numbers in the
+// same columns.
 func linesAreRows(text []byte, n int) bool {
 	var first [][]byte
 	for line := range bytes.Lines(text) {

@@ -6,23 +6,25 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// A stream has the types of its first rows, and can't read earlier rows again. A later value may turn a
-// column of integers or nulls into float64, which keeps the meaning of those rows. Any other change is
-// a format.TypeError.
+// A stream infers its column types from its first rows, and cannot reread earlier rows. A later value may widen an
+// integer or all-null column to float64, which preserves the meaning of the earlier rows. Any other type change is a
+// format.TypeError.
 
 const hasMark = hasPoint | hasComma
 
-// widen lets column i of a stream hold a field with the facts t, if that changes no earlier value.
+// widenType widens the type of column i while streaming, so that it accepts field, whose traits are t. It leaves the
+// type unchanged if widening would alter an earlier value.
 func (d *decoder) widen(i int, t facts, field []byte, line int) {
 	c, name := &d.columns[i], d.t.names[i]
 	numbers := isFloat.holds() &^ hasMark
 	exact := d.t.csv.set.mode.Exact
-	if exact { // with these, and with booleans beside numbers, a table may have text
+	if exact { // without streaming, large numbers (or booleans among numbers) may turn the column into text
 		numbers &^= hasLarge
 	}
 	was := c.typ
 	switch {
-	case c.typ == isFloat && c.holds == 0 && t == hasBool && !exact: // the value for their nulls has made booleans float64
+	// A boolean column that is float64 because of its fill value for nulls.
+	case c.typ == isFloat && c.holds == 0 && t == hasBool && !exact:
 		c.holds = hasBool
 	case t&^isFloat.holds() != 0 || c.holds&(hasMark|hasBool) != 0:
 		return
@@ -36,7 +38,7 @@ func (d *decoder) widen(i int, t facts, field []byte, line int) {
 		}
 		c.typ = isFloat
 		c.holds = numbers&^hasInexact | t&hasMark
-		d.built[i] = nil // Set converts the column
+		d.built[i] = nil // Rows.Set converts the column
 	}
 	doubtful := t&hasComma != 0 || t&hasPoint != 0 && was == isInt
 	if mark := thousandsOf(field); doubtful && mark != "" && d.t.notation.decimal == 0 && c.typ == isFloat {
@@ -44,7 +46,8 @@ func (d *decoder) widen(i int, t facts, field []byte, line int) {
 	}
 }
 
-// misguessed returns the error for a value that lacks the type of the first rows of a stream.
+// streamTypeError returns the error for a field that does not match typ, the type inferred from the first rows of a
+// stream.
 func misguessed(column string, field []byte, typ fieldType) error {
 	const text = "column %q: value %.40q does not match type %s, which was inferred from earlier rows of the stream; " +
 		"specify the column type in Options.Types"

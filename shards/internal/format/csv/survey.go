@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// survey describes the columns in about the next limit bytes. first is the line of the first row.
+// collectStats reads about limit bytes of rows, and returns per-column statistics for type inference. firstLine is
+// the line number of the first row read.
 func (t *table) survey(ctx context.Context, limit int) (columns []columnSurvey, first int, err error) {
 	columns = make([]columnSurvey, len(t.names))
 	s := splitter{dialect: t.dialect, raw: true}
@@ -25,7 +26,7 @@ func (t *table) survey(ctx context.Context, limit int) (columns []columnSurvey, 
 		}
 		read += len(row)
 		if s.row(row) != nil || len(s.fields) != len(t.names) {
-			continue // reading the row returns the error
+			continue // the error is reported when the row is decoded
 		}
 		for i, field := range s.fields {
 			columns[i].add(&t.notation, field, t.Line)
@@ -45,21 +46,24 @@ func (t *table) survey(ctx context.Context, limit int) (columns []columnSurvey, 
 	return columns, first, nil
 }
 
-// columnSurvey describes the values of a column.
+// columnStats summarizes the values of a CSV column, for type inference and warnings.
 type columnSurvey struct {
 	facts          facts
 	numbers, words int
-	prose          int  // the words that aren't formatted numbers, up to maxProse+1
-	various        bool // whether the words differ
-	fractions      bool // whether a decimal mark can't be a thousands separator
+	prose          int  // the number of text values that are not formatted numbers, capped at maxPlainTexts+1
+	various        bool // whether the text values are not all equal
+	fractions      bool // whether a value has a decimal mark that cannot be a thousands separator
 
-	word, formatted, large, marked heldRow // the first such values
+	// Examples for warnings: the first text value, formatted number (such as "$5"), very large number, and number
+	// with a decimal mark.
+	word, formatted, large, marked heldRow
 }
 
-// maxProse is the number of words after which a column isn't searched for formatted numbers.
+// maxPlainTexts is the number of ordinary text values after which a column is no longer searched for formatted
+// numbers.
 const maxProse = 100
 
-// isText reports whether further values don't matter.
+// isClearlyText reports whether the column has so many text values that further values need not be examined.
 func (c *columnSurvey) isText() bool { return c.words > 100 && c.words > c.numbers }
 
 func (c *columnSurvey) add(n *notation, field []byte, line int) {
@@ -96,8 +100,8 @@ func (c *columnSurvey) add(n *notation, field []byte, line int) {
 	}
 }
 
-// addAll adds the rows of a column, which begin in these lines. It only counts the plain numbers
-// that can't change the type or the warnings.
+// addColumn adds all values in the given column of g to the statistics. lines holds each row's line number. Simple
+// numbers that cannot affect the type or the warnings are parsed in bulk, and only counted.
 func (c *columnSurvey) addAll(n *notation, g *grid, column int, lines []int) {
 	plain, mark := n.plain(isInt, 0)
 	if c.fractions {
@@ -107,7 +111,7 @@ func (c *columnSurvey) addAll(n *notation, g *grid, column int, lines []int) {
 		end := row + g.plainNumbers(column, row, len(lines), plain, mark)
 		for ; row < end && plain == isInt; row++ {
 			v := g.values[row]
-			if v+1<<53 > 1<<54 { // float64 may round it
+			if v+1<<53 > 1<<54 { // float64 may round this integer
 				plain, end = isNull, row
 				break
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// table reads the rows of a CSV file as text. Fields in quotes may have several lines.
+// rowReader reads the rows of a CSV file as raw text. A row may span several lines if it has quoted fields.
 type table struct {
 	*text.Lines
 	splitter
@@ -22,35 +22,37 @@ type table struct {
 	notation notation
 	notes    notes
 	scanner  csvscan.Scanner
-	reach    int // how many bytes regularRows scans next
+	reach    int // the byte limit for the next scan in appendRowsFast
 
-	names          []string // of the columns
-	unnamed        []bool   // which of them have no name in the file
-	index          bool     // whether the first one is the index of a DataFrame
-	quoteAll       bool     // whether all fields are quoted, so that "" may be a null
-	firstLine      string   // the fields of the first row
-	words, numbers int      // see aboveNumbers
-	likeData       bool     // see firstIsData
+	names          []string // the column names
+	unnamed        []bool   // for each column, whether its name is empty in the file
+	index          bool     // whether the first column is a pandas DataFrame index
+	quoteAll       bool     // whether all fields are quoted, in which case "" may mean null
+	firstLine      string   // the fields of the first row, joined with newlines
+	words, numbers int      // how many numeric columns have text, or a number, in the first row
+	likeData       bool     // whether the first row resembles data rather than a header
 
-	held    []heldRow // read, and not returned yet
-	last    heldRow   // the start of the last row that was returned
-	blank   int       // the first blank line below the header
-	empty   int       // the number of rows of separators that were skipped
-	emptyAt int       // the line of the first one
-	quotes  bool      // whether the last record has a quote, and was split
-	closed  bool      // whether its end was found
+	held    []heldRow // rows that were read ahead, but not returned yet
+	last    heldRow   // a prefix of the most recently returned row
+	blank   int       // the number of the first blank line after the header, or 0
+	empty   int       // the number of skipped rows that contained only separators
+	emptyAt int       // the line number of the first separator-only row
+	quotes  bool      // whether the current row contains a quote, and so was split into fields
+	closed  bool      // whether the end of the current row was found
 
-	// unfinished is the line of the last row if the file ends within it, and otherwise 0. Decoders read it concurrently.
+	// unterminatedLine is the line number of the last row if the file ends in the middle of that row, and 0
+	// otherwise. Decoders read it concurrently.
 	unfinished atomic.Int64
 }
 
-// heldRow is the copy of a row.
+// savedText is a copy of a row or field, together with its line number.
 type heldRow struct {
 	text []byte
 	line int
 }
 
-// next returns the text of the next row of data, or io.EOF.
+// next returns the text of the next data row, or io.EOF. It omits the footer rows that the skipfooter option
+// excludes.
 func (t *table) next(ctx context.Context) (text []byte, err error) {
 	for len(t.held) <= t.opts.skipFooter {
 		if text, err = t.nextRow(ctx); err != nil {
@@ -73,7 +75,8 @@ func (t *table) keepLast(row []byte) {
 	t.last = heldRow{append(t.last.text[:0], row[:min(len(row), 256)]...), t.Line}
 }
 
-// nextRow returns the next row that isn't empty or skipped, or io.EOF.
+// nextRow returns the text of the next row, or io.EOF. It skips the lines listed in the skiprows option and, by
+// default, empty rows.
 func (t *table) nextRow(ctx context.Context) ([]byte, error) {
 	for {
 		for t.opts.skipLines[t.Lines.NextLine] {
@@ -125,7 +128,8 @@ func (t *table) nextRow(ctx context.Context) ([]byte, error) {
 
 func isBlankLine(line []byte) bool { return len(bytes.TrimLeft(line, " \r\n")) == 0 }
 
-// isEmpty reports whether the last record has only separators and spaces.
+// isEmptyRow reports whether text, the most recently read row, contains only separators and spaces. In a file that
+// quotes every field, empty quoted fields also count as empty.
 func (t *table) isEmpty(text []byte) bool {
 	if t.quotes && t.closed && t.quoteAll && len(t.fields) > 1 {
 		return !slices.ContainsFunc(t.fields, func(field []byte) bool { return len(field) > 0 })
@@ -138,7 +142,8 @@ func (t *table) isEmpty(text []byte) bool {
 	return true
 }
 
-// end returns the length of the first row, or -1.
+// findRowEnd returns the length in bytes of the first row in rows, or -1 if that row is incomplete. It updates
+// t.rowHasQuote and t.rowIsComplete.
 func (t *table) end(rows []byte) int {
 	n := text.EndOfLine(rows)
 	if t.quotes = n >= 0 && bytes.IndexByte(rows[:n], '"') >= 0; t.quotes {
@@ -148,8 +153,8 @@ func (t *table) end(rows []byte) int {
 	return n
 }
 
-// checkQuotes checks the quotes of the last record. It fails with ErrAgain if the record shows
-// that the file has another quoting.
+// checkQuotes examines the quotes in text, the most recently read row, and records a warning if they are suspicious.
+// It returns format.ErrAgain if the row reveals a different quoting style, so that the file must be read again.
 func (t *table) checkQuotes(text []byte) error {
 	switch {
 	case t.names == nil || t.opts.quoting != unknownQuotes:
@@ -173,7 +178,8 @@ func (t *table) checkQuotes(text []byte) error {
 	return nil
 }
 
-// suspectTruncation adds the likely cause to the error for an incomplete row, if the file ends within that row.
+// addTruncationHint adds a hint to err that the file may be truncated, if the file ends in the middle of the row at
+// the given line. Otherwise it returns err unchanged.
 func (t *table) suspectTruncation(err error, line int) error {
 	if int64(line) != t.unfinished.Load() {
 		return err
@@ -181,7 +187,8 @@ func (t *table) suspectTruncation(err error, line int) error {
 	return fmt.Errorf("%w; the file ends in the middle of this row, so it may be truncated; try copying it again", err)
 }
 
-// misfit returns the error for a row that has another number of fields than the header.
+// fieldCountError returns the error for a row whose field count differs from the header's. It examines the row's text
+// to suggest a fix.
 func (t *table) misfit(fields int, text []byte, first bool) error {
 	var cause string
 	switch {

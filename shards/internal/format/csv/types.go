@@ -27,10 +27,10 @@ const (
 	isUint
 )
 
-// fieldTypes are the names of the types.
+// fieldTypeNames holds the name of each fieldType, as used in Options.Types and in messages.
 var fieldTypes = []string{"null", "bool", "int64", "float64", "string", "uint64"}
 
-// fieldTypeOf returns the type of the fields in a column.
+// fieldTypeOf returns the CSV field type that corresponds to the type of column c.
 func fieldTypeOf(c format.Column) fieldType {
 	switch {
 	case c.Kind == "":
@@ -47,28 +47,29 @@ func fieldTypeOf(c format.Column) fieldType {
 	return isFloat
 }
 
-// facts is a set of properties of a field, or of any field of a column. A null has none.
+// traits is a bit set of the properties of a field that matter for type inference. The traits of a column are the
+// union over its fields. A null has no traits.
 type facts uint16
 
 const (
 	hasBool     facts = 1 << iota
-	hasInteger        // of int64 or uint64
-	hasMinus          // an integer below 0
-	hasUnsigned       // an integer that only uint64 holds
-	hasHuge           // an integer that neither holds
+	hasInteger        // an integer that fits in int64 or uint64
+	hasMinus          // a negative integer
+	hasUnsigned       // an integer that fits only in uint64
+	hasHuge           // an integer that fits in neither int64 nor uint64
 	hasZeros          // an integer with leading zeros
 	hasFloat          // a fraction, an exponent, or infinity
 	hasPoint          // a decimal point
 	hasComma          // a decimal comma
-	hasInexact        // a number whose integer part float64 rounds
-	hasExtreme        // a number that float64 turns into infinity or 0
-	hasWord           // anything else
+	hasInexact        // a number whose integer part float64 would round
+	hasExtreme        // a number that overflows or underflows float64
+	hasWord           // any other text
 
 	hasNumber = hasInteger | hasHuge | hasFloat
 	hasLarge  = hasUnsigned | hasHuge | hasInexact | hasExtreme
 )
 
-// fieldType returns the type that holds all the values.
+// fieldType returns the narrowest type that can represent all values with the traits t.
 func (t facts) fieldType() fieldType {
 	if t&hasFloat != 0 && t&^(isFloat.holds()&^hasInexact) == 0 && (t&hasPoint == 0 || t&hasComma == 0) {
 		return isFloat
@@ -81,7 +82,7 @@ func (t facts) fieldType() fieldType {
 	return isText
 }
 
-// holds returns the facts of the values that can be read as a type.
+// allowedTraits returns the traits that a value may have and still be parsed as type t.
 func (t fieldType) holds() facts {
 	switch t {
 	case isNull:
@@ -98,18 +99,19 @@ func (t fieldType) holds() facts {
 	return ^facts(0)
 }
 
-// notation says how a file writes numbers and nulls.
+// notation specifies how numbers and nulls are written in a CSV file.
 type notation struct {
-	decimal   byte // 0 allows a point or a comma
+	decimal   byte // the decimal mark; 0 accepts both a period and a comma
 	thousands string
-	nulls     []string // in columns of any type
+	nulls     []string // additional strings that mean null, in columns of any type
 }
 
 func (n *notation) isNull(text []byte) bool {
 	return n.nulls != nil && slices.Contains(n.nulls, string(bytes.TrimSpace(text)))
 }
 
-// parse returns the facts of a field, and its value as an integer or boolean, and as a float.
+// parse classifies the field text, and returns its traits, which are 0 for a null. integer holds the bits of an
+// integer or boolean value, and float holds any numeric value as a float64.
 func (n *notation) parse(text []byte) (t facts, integer uint64, float float64) {
 	if len(text) == 0 || n.isNull(text) {
 		return 0, 0, 0
@@ -157,7 +159,7 @@ func (n *notation) parse(text []byte) (t facts, integer uint64, float float64) {
 	return t, -integer, -float
 }
 
-// markOf returns the fact for a decimal mark, or 0 for other characters.
+// decimalMarkTrait returns hasPoint or hasComma if c is a valid decimal mark in this notation, and 0 otherwise.
 func (n *notation) markOf(c byte) facts {
 	switch {
 	case c == '.' && n.decimal != ',':
@@ -168,7 +170,8 @@ func (n *notation) markOf(c byte) facts {
 	return 0
 }
 
-// parseAny is parse without the fast path for short, plain numbers.
+// parseSlow is the general case of parse, and has the same results. It handles every field that is not a short,
+// simple number.
 func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float64) {
 	field = bytes.TrimSpace(field)
 	switch string(field) {
@@ -223,8 +226,8 @@ func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float6
 	return t, 0, float
 }
 
-// boolOf returns 1 for true, True or TRUE, and 0 for false. It has no branch that depends on
-// which of the two it is, since the processor couldn't predict that.
+// parseBool parses "true" as 1 and "false" as 0, in lower, upper or title case. It avoids branching on the value,
+// which the CPU could not predict.
 func boolOf(field []byte) (value uint64, ok bool) {
 	if value = uint64(5 - len(field)); value > 1 {
 		return 0, false
@@ -237,7 +240,8 @@ func boolOf(field []byte) (value uint64, ok bool) {
 	return 0, false
 }
 
-// integerOf is parse for digits with a sign. It returns hasHuge for all that doesn't fit 64 bits.
+// parseInteger parses an optionally signed decimal integer, and returns its traits, its bits and its float64 value.
+// The traits are hasHuge if text is not a valid 64-bit integer.
 func integerOf(text string) (t facts, integer uint64, float float64) {
 	digits, minus := strings.CutPrefix(text, "-")
 	if !minus {
@@ -265,10 +269,11 @@ func integerOf(text string) (t facts, integer uint64, float float64) {
 	return t, integer, float
 }
 
-// noBreakSpaces are what spreadsheets write for a space between thousands.
+// noBreakSpaces replaces the no-break spaces that spreadsheets use as thousands separators with ordinary spaces.
 var noBreakSpaces = strings.NewReplacer("\u00a0", " ", "\u202f", " ")
 
-// ungrouped removes the thousands separators, if three digits follow the last one.
+// stripThousands removes the thousands separators from text, provided that exactly three digits follow the last
+// separator.
 func (n *notation) ungrouped(text string) string {
 	if n.thousands == " " {
 		text = noBreakSpaces.Replace(text)
@@ -283,7 +288,7 @@ func (n *notation) ungrouped(text string) string {
 	return strings.ReplaceAll(text, n.thousands, "")
 }
 
-// factsOf returns the facts of a field with either decimal mark.
+// traitsOf classifies field for type inference, accepting both a period and a comma as the decimal mark.
 func factsOf(field []byte) facts {
 	t, _, _ := new(notation).parse(field)
 	return t

@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// captionsOf finds the captions of samples among all files, by the name of the sample. The
-// caption of a.jpg is a.jpg.txt or a.txt. The result is nil if fewer than half have one.
+// findCaptions searches allFiles for the caption file of each sample, and returns the captions by sample name. The
+// caption of a.jpg is a.jpg.txt or a.txt. It returns nil if fewer than half of the samples have a caption.
 func captionsOf(all, samples []source.File) map[string]*source.File {
 	byStem, captions := map[string]*source.File{}, map[string]*source.File{}
 	is := format.ByExt(format.IsCaption)
@@ -40,7 +40,8 @@ func captionsOf(all, samples []source.File) map[string]*source.File {
 	return captions
 }
 
-// withCaptions returns the samples and their captions, in the order of all.
+// addCaptionFiles returns the sample files together with their caption files, in the order in which they appear in
+// allFiles.
 func withCaptions(all, samples []source.File) []source.File {
 	captions := captionsOf(all, samples)
 	if len(captions) == 0 {
@@ -56,8 +57,8 @@ func withCaptions(all, samples []source.File) []source.File {
 	return format.FilesWith(all, func(name string) bool { return read[name] })
 }
 
-// captionText returns a caption in UTF-8, without the line breaks at its end. No caption is an
-// error, since the program may only want the images.
+// decodeCaption converts the contents of a caption file to UTF-8, and removes trailing line breaks. An invalid
+// encoding causes a warning, not an error, because the program may not use the captions.
 func captionText(ctx context.Context, file *source.File, content []byte) format.Text {
 	if format.IsUTF16(content) {
 		content, _ = io.ReadAll(format.UTF8Reader(bytes.NewReader(content), len(content))) // reading memory can't fail
@@ -65,7 +66,7 @@ func captionText(ctx context.Context, file *source.File, content []byte) format.
 	if content = bytes.TrimPrefix(content, format.ByteOrderMark); !utf8.Valid(content) {
 		format.Warn(ctx, fmt.Sprintf("%s: some captions are not valid UTF-8 and are read as Windows-1252; "+
 			"convert them to UTF-8 if they use a different encoding", path.Dir(file.Name)))
-		content, _ = charmap.Windows1252.NewDecoder().Bytes(content) // it takes any bytes
+		content, _ = charmap.Windows1252.NewDecoder().Bytes(content) // this decoder accepts any bytes
 	}
 	return bytes.TrimRight(bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n")), "\r\n")
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// HasMetadata reports whether a table describes the samples of a folder.
+// HasMetadata reports whether files includes a metadata file, such as metadata.csv.
 func HasMetadata(files []source.File) bool { return format.FilesWith(files, isMetadata) != nil }
 
-// classesOf returns the class of each file, or "" if it has none, and the sorted names of all
-// classes. The files are those of the set that are samples, without captions and metadata.
+// assignClasses returns the class name of each file ("" if it has none), and the sorted list of all class names.
+// files must contain only samples, not caption or metadata files.
 func (d *folder) classesOf(files []source.File) (of, names []string) {
 	if d.Classes != nil && len(d.Classes) == 0 {
 		return make([]string, len(files)), nil
@@ -32,7 +32,9 @@ func (d *folder) classesOf(files []source.File) (of, names []string) {
 	return of, slices.DeleteFunc(slices.Compact(names), func(class string) bool { return class == "" })
 }
 
-// ClassesBelow returns the class of each file, or "" if it has none.
+// ClassesFromPaths returns the class name of each file, or "" if it has none. The class is the first directory below
+// the path that the user specified. If no file is in a subdirectory, but the files span several directories, those
+// directories are the classes.
 func ClassesBelow(files []source.File) []string {
 	classes, folders := make([]string, len(files)), map[string]bool{}
 	deeper, dirOf := false, format.ByDir(path.Clean)
@@ -50,7 +52,7 @@ func ClassesBelow(files []source.File) []string {
 	}
 	for i, f := range files {
 		folder := path.Dir(f.Name)
-		if whole, err := filepath.Abs(folder); err == nil && !source.IsRemote(f.Name) { // it may be . or ..
+		if whole, err := filepath.Abs(folder); err == nil && !source.IsRemote(f.Name) { // resolve "." and ".."
 			folder = filepath.ToSlash(whole)
 		}
 		classes[i] = path.Base(folder)
@@ -58,7 +60,8 @@ func ClassesBelow(files []source.File) []string {
 	return classes
 }
 
-// renumbered returns the parts with the class numbers of Options.Classes, if these aren't sorted.
+// remapLabels changes parts so that each label is an index into classes, the user's Options.Classes, instead of into
+// the sorted class names. It does nothing if classes is already sorted.
 func renumbered(parts []format.Part, classes []string) []format.Part {
 	if slices.IsSorted(classes) {
 		return parts

@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// readWhole reads a file into memory, which has its listed size. The result has other memory if
-// the file is stored with Content-Encoding: gzip.
+// readFile reads all of f into buf, whose length must be f.Size, and returns the contents. If the file is stored with
+// Content-Encoding: gzip, it returns the decompressed contents in a new buffer.
 func readWhole(ctx context.Context, f source.File, memory []byte) ([]byte, error) {
 	content, err := readListed(ctx, f, memory)
 	if errors.Is(err, source.ErrDecoded) {
@@ -23,7 +23,7 @@ func readWhole(ctx context.Context, f source.File, memory []byte) ([]byte, error
 		}
 		content, err = readListed(ctx, f, make([]byte, min(f.Size, format.MaxBlockBytes+1)))
 	}
-	// No medium and no text begins like gzip, except by chance in raw samples.
+	// Media and text files never start with the gzip magic number, except by chance in raw sample data.
 	if err != nil || !format.IsGzip(content) || !source.IsRemote(f.Name) || format.Uncompressed(f.Name) != f.Name {
 		return content, err
 	}
@@ -31,14 +31,14 @@ func readWhole(ctx context.Context, f source.File, memory []byte) ([]byte, error
 	if err != nil {
 		return content, nil
 	}
-	content, err = io.ReadAll(io.LimitReader(z, format.MaxBlockBytes+1)) // Rows.Set refuses more
+	content, err = io.ReadAll(io.LimitReader(z, format.MaxBlockBytes+1)) // Rows.Set rejects larger values
 	if err != nil {
 		return nil, fmt.Errorf("%s: gzip data is corrupt: %w", f.Name, format.Truncated(err))
 	}
 	return content, nil
 }
 
-// readListed fills content from the start of a file, and returns it.
+// readFull reads exactly len(content) bytes from the start of f into content, and returns content.
 func readListed(ctx context.Context, f source.File, content []byte) ([]byte, error) {
 	r, err := source.Open(ctx, f)
 	if err != nil {

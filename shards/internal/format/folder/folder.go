@@ -15,29 +15,29 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// folder is a data set of image, audio or video files.
+// folder is a dataset of image, audio or video files.
 type folder struct {
 	*format.Set
-	zipped  map[string]zipEntry // the files in archives, by name
-	columns []format.Column     // nil if the rows tell them
+	zipped  map[string]zipEntry // the files inside zip archives, by name; nil for a plain directory
+	columns []format.Column     // the schema, or nil if it is known only after reading the rows
 	classes []string
-	labels  map[string]int64 // by class
-	// declared has what Rows doesn't keep of the columns of metadata, such as their classes.
+	labels  map[string]int64 // the label for each class name
+	// columnAttrs holds the attributes of metadata columns that format.Rows does not preserve, such as class names.
 	declared map[string]format.Column
-	keys     []format.Key // of metadata.jsonl
-	flat     bool         // whether the files have no classes, though they are in several archives
+	keys     []format.Key // the JSON keys found in metadata.jsonl
+	flat     bool         // whether the zip archives lack class directories, so the samples have no labels
 }
 
-// sample is a row of a folder.
+// sample describes how to build one row of a folder dataset.
 type sample struct {
-	files   []source.File // that are copied
-	inPlace int64         // the size of the others
-	// main is the file that errors name. Only its size decides the part boundaries, so that captions
-	// and masks don't change the shards.
+	files   []source.File // the files whose contents are copied into the row
+	inPlace int64         // the total size of the files that are referenced instead of copied
+	// main is the file named in error messages. Only its size counts when rows are divided into parts, so that adding
+	// captions or masks does not change the shards.
 	main *source.File
-	// set sets the columns from the contents of the files.
+	// setColumns fills in the row, given the contents of files.
 	set    func(ctx context.Context, number int, rows *format.Rows, contents [][]byte) error
-	number int // for set
+	number int // the number to pass to setColumns
 }
 
 func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
@@ -50,11 +50,11 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 		return d.described(ctx, tables)
 	}
 	files, m := d.Files, format.MainMedium(d.Files)
-	if m != nil { // else their content has told that they are images
+	if m != nil { // otherwise the files were recognized as images by their content
 		files = format.FilesWith(files, format.ByExt(func(name string) bool { return !format.IsCaption(name) }))
 	}
 	m, captions := cmp.Or(m, format.ImageMedium), captionsOf(d.Files, files)
-	numbers := make([]int, 0, len(files)) // in d.Files
+	numbers := make([]int, 0, len(files)) // the index of each sample in d.Files
 	for i := range d.Files {
 		if n := len(numbers); n < len(files) && d.Files[i].Name == files[n].Name {
 			numbers = append(numbers, i)
@@ -126,8 +126,8 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 	}), nil
 }
 
-// findPointer fails early if Git LFS hasn't downloaded files that stay in place. Other files are
-// checked when they are copied.
+// checkLFSPointers returns an error if it finds a Git LFS pointer in place of a file's contents. It checks only if
+// the files are referenced rather than copied, because copied files are checked when they are read.
 func (d *folder) findPointer(ctx context.Context, files []source.File) error {
 	if !d.Refs {
 		return nil
@@ -145,10 +145,10 @@ func (d *folder) setLabel(rows *format.Rows, class string) error {
 	return rows.Set("label", nil)
 }
 
-// byClass returns the indices of files in the order of torchvision's ImageFolder. Files without a
-// class come last.
+// imageFolderOrder returns the indices of files in the order used by torchvision's ImageFolder. class[i] is the class
+// name of files[i]. Files without a class come last.
 func byClass(files []source.File, class []string) []int {
-	type run struct { // of files that follow each other in one directory
+	type run struct { // a range of consecutive files in one directory
 		dir        string
 		first, end int
 	}
@@ -183,7 +183,8 @@ var (
 	maskFolder  = lazy.Regexp(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
 )
 
-// WarnOfMasks warns if the names of two directories suggest images and their masks. how says how they are read.
+// WarnIfMaskDirs warns if two of the directory names suggest images and their segmentation masks. how is a phrase for
+// the message that says how the directories are read, such as "as classes".
 func WarnOfMasks(ctx context.Context, dirs []string, how string) {
 	masks := slices.IndexFunc(dirs, maskFolder().MatchString)
 	photos := slices.IndexFunc(dirs, func(name string) bool { return photoFolder().MatchString(name) && !maskFolder().MatchString(name) })

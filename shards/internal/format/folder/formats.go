@@ -1,18 +1,18 @@
-// Package folder reads directories and zip archives with a file for each sample: images, audio or video.
+// Package folder reads directories and zip archives that contain one image, audio or video file per sample.
 //
-// The directories below a folder that the user has named are the classes, in the order of their
-// names. If all samples are in the named folders themselves, these are the classes, unless there is
-// only one. The rows are in the order of torchvision's ImageFolder. Samples beside the classes
-// follow, and their label is null. If there is a metadata file, that has the rows and the columns.
+// The subdirectories of the folder that the user specifies are the classes, sorted by name. If the user specifies
+// several folders and all samples are directly inside them, those folders are the classes. Rows are ordered as in
+// torchvision's ImageFolder. Samples outside the class directories come last, and have a null label.
 //
-// A metadata file may be in each directory, and its paths are relative to that. A column of paths is
-// replaced by the files: file_name becomes image, audio or video, mask_file_name becomes mask, and
-// file_names and frames_file_names become lists. These names also work in records and in lists of records.
-// In batches, the files of a list are base64 in JSON. A missing image in file_name is a bad row. Any other
-// column with a missing file keeps its paths, with a warning.
+// If there is a "metadata file", such as metadata.csv, it defines the rows and columns instead. Each directory may
+// have one, with paths relative to that directory. A "path column" is replaced by the contents of its files:
+// file_name becomes image, audio or video, mask_file_name becomes mask, and file_names and frames_file_names become
+// lists. These names also work in records and in lists of records. In batches, a list of files is JSON with base64
+// contents. A missing image in file_name makes the row bad. Any other column with a missing file keeps its paths,
+// with a warning.
 //
-// Audio, video, zip archives and images that need Pillow are read only if the folder has no other data, or
-// if the path names them.
+// Audio, video, zip archives and images that need Pillow are read only if the folder has no other data, or if the
+// path selects them explicitly.
 package folder
 
 import (
@@ -34,7 +34,7 @@ const Version = 0 + array.Version + csv.Version + json.Version + parquet.Version
 
 var imagesFormat, rareImagesFormat, audioFormat, videoFormat lazy.Value[*format.Format]
 
-// Images are folders of the image files that package images decodes.
+// Images returns the format for folders of the image files that package images can decode.
 func Images() *format.Format { return imagesFormat.Get(newImages) }
 
 func newImages() *format.Format {
@@ -49,17 +49,18 @@ func newImages() *format.Format {
 	return f
 }
 
-// illustrations is how many images may belong to a README.
+// maxReadmeImages is the largest number of images that may be illustrations for a README rather than data.
 const illustrations = 10
 
-// RareImages are folders of other image files, which are known by their extensions alone.
+// RareImages returns the format for folders of less common image types, which are recognized only by their
+// extensions.
 func RareImages() *format.Format {
 	return rareImagesFormat.Get(func() *format.Format {
 		return newFormat("images", slices.Concat(format.ImageAliases, format.PillowExts), format.IsCommonImage)
 	})
 }
 
-// Audio is folders of audio files, which are known by their extensions and read as bytes.
+// Audio returns the format for folders of audio files, which are recognized by their extensions and read as bytes.
 func Audio() *format.Format {
 	return audioFormat.Get(func() *format.Format { return newFormat("audio", format.AudioExts, format.AudioMedium.Has) })
 }
@@ -69,7 +70,8 @@ func Video() *format.Format {
 	return videoFormat.Get(func() *format.Format { return newFormat("video", format.VideoExts, format.VideoMedium.Has) })
 }
 
-// newFormat returns a format whose samples have one of some extensions, or pass isSample.
+// newFormat returns a folder format with the given name. A file counts as a sample if its extension is in exts, or if
+// isSample accepts its name.
 func newFormat(name string, exts []string, isSample func(name string) bool) *format.Format {
 	return &format.Format{
 		Name:          name,
@@ -88,7 +90,7 @@ func newFormat(name string, exts []string, isSample func(name string) bool) *for
 	}
 }
 
-// formatOf returns the format that takes all files of a medium.
+// formatForMedium returns the folder format that reads all files of media type m (images, audio or video).
 func formatOf(m *format.Medium) *format.Format {
 	switch m {
 	case format.AudioMedium:

@@ -18,11 +18,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// pathColumn matches the names of columns and fields that have paths.
+// pathColumn matches the names of metadata columns and fields that contain file paths.
 var pathColumn = lazy.Regexp(`^(?:(.+)_|(.+\.))?file_name(s?)$`)
 
-// fileColumn returns the name for the files of a column of paths: image for file_name, images for
-// file_names, and mask for mask_file_name or mask_file_names. Other names stay.
+// contentColumnName returns the name that a path column gets once its paths are replaced by file contents. For
+// images, "file_name" becomes "image", "file_names" becomes "images", and "mask_file_name" or "mask_file_names"
+// becomes "mask". Other names are returned unchanged.
 func fileColumn(m *format.Medium, name string) string {
 	if match := pathColumn().FindStringSubmatch(name); match != nil {
 		return cmp.Or(match[1], match[2]+m.Column+match[3])
@@ -30,16 +31,16 @@ func fileColumn(m *format.Medium, name string) string {
 	return name
 }
 
-// links connects metadata with the files that it names.
+// pathResolver resolves the paths in a folder's metadata files to media files.
 type links struct {
 	files   []source.File
-	numbers map[string]int       // in files, by name
-	named   []bool               // whether a row names each file
-	inPlace map[string]bool      // the columns that become references
-	columns map[string]link      // those whose paths become files
-	skipped map[metadataRow]bool // the rows whose file is missing
+	numbers map[string]int       // maps a file name to its index in files
+	named   []bool               // for each file, whether a metadata row refers to it
+	inPlace map[string]bool      // the columns that store file references instead of copied contents
+	columns map[string]link      // the columns whose paths are replaced by files, by original name
+	skipped map[metadataRow]bool // the rows that are skipped because a file is missing
 
-	keepsPaths bool // whether the metadata's own column FileName stays text
+	keepsPaths bool // whether the metadata has a file_name column that is kept as text
 }
 
 // metadataRow identifies a row of metadata.
@@ -48,15 +49,16 @@ type metadataRow struct {
 	row   int
 }
 
-// link is a column of files.
+// mediaColumn describes a metadata column whose paths are replaced by the contents of media files.
 type link struct {
 	*format.Medium
 	name  string
-	paths bool // whether the column's name says so; otherwise some fields in it have paths
+	paths bool // true if the values themselves are paths, false if the paths are in nested fields
 }
 
-// findLinks finds the columns whose paths all name files. The others stay text.
-// required is format.Options.Required, and skip is format.Mode.Skip.
+// newPathResolver finds the metadata columns in which every path refers to an existing file. Other columns keep their
+// paths as text. required lists the columns that the user needs (Options.Required). If skip is not nil, rows that
+// lack an essential file are passed to it and omitted.
 func findLinks(ctx context.Context, files []source.File, all []*metadata, required []string, skip func(*format.RowError) error) (*links, error) {
 	l := &links{files: files, numbers: make(map[string]int, len(files)), named: make([]bool, len(files)), inPlace: map[string]bool{}, columns: map[string]link{}}
 	isSample := format.ByExt(format.IsSample)
@@ -65,7 +67,7 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata, requir
 			continue
 		}
 		l.numbers[f.Name] = i
-		composed := norm.NFC.String(f.Name) // macOS stores accents apart
+		composed := norm.NFC.String(f.Name) // macOS stores file names in decomposed Unicode form
 		if _, ok := l.numbers[composed]; !ok {
 			l.numbers[composed] = i
 		}
@@ -119,9 +121,9 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata, requir
 	return l, nil
 }
 
-// essentialColumns returns the columns of paths in which a missing file makes a row bad: the file_name of
-// images, and those whose contents are required. It omits a column if none of its files exist, since
-// the paths are then wrong.
+// essentialColumns returns the path columns in which a missing file invalidates the row: file_name in an image
+// dataset, and any column whose contents are listed in required. It omits a column if none of its files exist, since
+// the paths themselves are then wrong.
 func (l *links) essentialColumns(all []*metadata, required []string, hasImages bool) map[string]bool {
 	names := map[string]bool{}
 	contentNames := map[string]string{} // such as "mask" for "mask_file_name"
@@ -146,7 +148,7 @@ func (l *links) essentialColumns(all []*metadata, required []string, hasImages b
 	return essential
 }
 
-// eachPath calls visit for each path in one row of a column of paths.
+// forEachPath calls visit for each file path in the given row of column c.
 func eachPath(c format.Column, row int, visit func(name string)) {
 	link{format.ImageMedium, "", true}.replace(c.Value(row), func(name string) []byte {
 		visit(name)
@@ -154,7 +156,8 @@ func eachPath(c format.Column, row int, visit func(name string)) {
 	})
 }
 
-// skipMissing leaves out the rows that name a missing file in an essential column.
+// skipRowsWithMissingFiles finds the rows that refer to a missing file in one of the essential columns. It reports
+// each row to skip, and records it in l.skipped.
 func (l *links) skipMissing(ctx context.Context, all []*metadata, essential map[string]bool, skip func(*format.RowError) error) error {
 	var bad []*format.RowError
 	skipped := map[metadataRow]bool{}
@@ -180,12 +183,12 @@ func (l *links) skipMissing(ctx context.Context, all []*metadata, essential map[
 		}
 	}
 	l.skipped = skipped
-	// The cache repeats this warning at later starts, which don't call skip.
+	// The cache replays this warning in later runs, which do not call skip.
 	format.Warn(ctx, fmt.Sprintf("%v; rows with a missing file are skipped (%d in total)", bad[0], len(bad)))
 	return nil
 }
 
-// errMissing returns the error for a row that names a missing file.
+// missingFileError returns the error for a metadata row that refers to the nonexistent file name.
 func (l *links) errMissing(m *metadata, row int, name string) *format.RowError {
 	medium := format.MediumOf(name)
 	if medium == nil {
@@ -194,7 +197,7 @@ func (l *links) errMissing(m *metadata, row int, name string) *format.RowError {
 	return &format.RowError{File: m.file.Name, Row: m.first + row, Err: fmt.Errorf("cannot find %s %q relative to the metadata file", medium.Column, name)}
 }
 
-// find returns the number of the file with a path from the directory of the metadata.
+// lookup resolves name, a path relative to the directory of m's metadata file, to an index in l.files.
 func (l *links) find(m *metadata, name string) (number int, ok bool) {
 	dir, _ := path.Split(m.file.Name)
 	if number, ok = l.numbers[dir+path.Clean(name)]; !ok {
@@ -203,7 +206,8 @@ func (l *links) find(m *metadata, name string) (number int, ok bool) {
 	return number, ok
 }
 
-// keepInPlace makes references of the columns with one file a row. Lists and records have copies.
+// useReferences marks the columns with one path per row to store file references instead of copied contents. Files
+// inside lists and records are still copied.
 func (l *links) keepInPlace(all []*metadata) {
 	for name := range l.columns {
 		l.inPlace[name] = true
@@ -217,7 +221,8 @@ func (l *links) keepInPlace(all []*metadata) {
 	}
 }
 
-// keepNested gives linked lists and records the kind Value, in which files need no base64.
+// convertNestedColumns converts the list and record columns that contain paths to the binary ipcfile.Value encoding.
+// Unlike JSON, it can hold file contents without base64.
 func (l *links) keepNested(all []*metadata) {
 	for _, m := range all {
 		for i, c := range m.columns {
@@ -228,7 +233,8 @@ func (l *links) keepNested(all []*metadata) {
 	}
 }
 
-// row returns a row of metadata. If named is set, it keeps the path of its main file as FileName.
+// newSample returns the sample for the given row of m. If addFileName is set, the sample also stores the path of its
+// main file in the file_name column.
 func (l *links) row(m *metadata, row int, named bool) (r sample) {
 	var first *source.File
 	var fileName string

@@ -20,8 +20,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// metadataFiles have the rows of a folder, as in Python's datasets. Some of their columns have
-// the paths of files: see fileColumn.
+// metadataFormats maps each recognized metadata file name to its format. As in Hugging Face Datasets, a metadata file
+// lists the rows of a folder, and refers to the media files by path.
 func metadataFiles() map[string]*format.Format {
 	return map[string]*format.Format{"metadata.csv": csv.Format, "metadata.jsonl": json.Lines(), "metadata.parquet": parquet.Format}
 }
@@ -30,14 +30,15 @@ func isMetadata(name string) bool {
 	return (strings.HasSuffix(name, ".csv") || strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".parquet")) && metadataFiles()[path.Base(name)] != nil
 }
 
-// metadata is some rows of a metadata file.
+// metadataBlock holds consecutive decoded rows of a metadata file.
 type metadata struct {
 	file    source.File
-	first   int // row
+	first   int // the index of the block's first row in the file
 	columns []format.Column
 }
 
-// described returns the rows of metadata files, with files in place of their paths.
+// openWithMetadata reads the metadata files in tables, and returns parts that yield their rows, with each path
+// replaced by the file that it refers to.
 func (d *folder) described(ctx context.Context, tables []source.File) ([]format.Part, error) {
 	blocks := make([][]*metadata, len(tables))
 	err := parallel.For(ctx, len(tables), parallel.Requests, func(ctx context.Context, i int) (err error) {
@@ -105,7 +106,8 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 	return d.parts(len(rows), func(i int) sample { return rows[i] }), nil
 }
 
-// declare adds a column of a metadata file to d.declared.
+// mergeColumnAttrs merges the attributes of metadata column c, such as its class names and time unit, into
+// d.columnAttrs. If they conflict with an earlier file's, it records an error for the column.
 func (d *folder) declare(c format.Column, file string) {
 	to := d.declared[c.Name]
 	to.Index = to.Index || c.Index
@@ -126,7 +128,7 @@ func (d *folder) declare(c format.Column, file string) {
 // readMetadata reads a metadata file into memory.
 func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metadata, err error) {
 	set := &format.Set{Files: []source.File{f}, Options: d.Options, Mode: d.Mode}
-	set.Wanted = nil // the folder needs the names of its files
+	set.Wanted = nil // read all columns, because the path columns are always needed
 	if d.zipped != nil {
 		dir, failed := os.MkdirTemp("", "shardfeed-*")
 		if failed != nil {
@@ -169,7 +171,8 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metada
 	return all, err
 }
 
-// warnUnread counts the files that aren't read, by extension.
+// warnAboutUnreadFiles warns about the files that are in allFiles but not in readFiles. The warning counts them by
+// extension, and ends with advice.
 func warnUnread(ctx context.Context, all, read []source.File, advice string) {
 	isRead, counts := map[string]bool{}, map[string]int{}
 	for _, f := range read {

@@ -10,11 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// fileName returns the path of a sample from its class on, or from its folder if it has no class.
-// It stays the same if the folder is moved.
+// relativeFileName returns a sample's path starting with its class directory, or relative to the dataset folder if it
+// has no class. The result does not change when the folder is moved.
 func fileName(f source.File, class string) string {
 	name := f.Below()
-	if class != "" && !strings.Contains(name, "/") { // the user has named the directories of the classes
+	if class != "" && !strings.Contains(name, "/") { // the user specified the class directories directly
 		name = class + "/" + name
 	}
 	if strings.HasPrefix(f.Name, "http://") || strings.HasPrefix(f.Name, "https://") {
@@ -26,7 +26,7 @@ func fileName(f source.File, class string) string {
 	return name
 }
 
-// setFileName sets the column FileName.
+// setFileName stores name in the file_name column of the current row. It returns an error if name is not valid UTF-8.
 func setFileName(rows *format.Rows, name string) error {
 	if !utf8.ValidString(name) {
 		return rows.Err(fmt.Errorf("file name %q is not valid UTF-8; rename the file", name))

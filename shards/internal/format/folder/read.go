@@ -12,10 +12,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// refBytes is about the size of a row in the cache, without the files that are copied.
+// refBytes is the approximate size of a cached row, excluding any copied file contents.
 const refBytes = 32
 
-// size returns the size of the files that are copied.
+// copiedBytes returns the total size of the files whose contents are copied into the row.
 func (r sample) size() (n int64) {
 	for _, f := range r.files {
 		n += min(f.Size, format.MaxBlockBytes+1)
@@ -23,7 +23,8 @@ func (r sample) size() (n int64) {
 	return n
 }
 
-// parts divides some rows into parts with about 128 MiB of files.
+// splitIntoParts divides the given number of rows into parts that each cover about 128 MiB of files. sampleAt returns
+// the sample for a row index.
 func (d *folder) parts(rows int, row func(int) sample) (parts []format.Part) {
 	for done := 0; done < rows; {
 		first := done
@@ -41,7 +42,7 @@ func (d *folder) parts(rows int, row func(int) sample) (parts []format.Part) {
 			Read:   func(ctx context.Context, write func([]format.Column) error) error { return d.read(ctx, n, own, write) },
 			FileOf: func(row int) (string, int) { return own(row).main.Name, row },
 		}
-		if d.Refs { // the rows tell which columns have references
+		if d.Refs { // only reading the rows reveals which columns hold references
 			p.Columns = nil
 			p.Bytes = size + int64(n)*refBytes
 			p.File = source.File{Name: p.Name, Size: inPlace}
@@ -54,7 +55,7 @@ func (d *folder) parts(rows int, row func(int) sample) (parts []format.Part) {
 func (d *folder) read(ctx context.Context, n int, row func(int) sample, write func([]format.Column) error) error {
 	rows := format.NewRows(row(0).main.Name, func(columns []format.Column) error {
 		if len(d.classes) > 0 {
-			columns[1].Classes = d.classes // of the label
+			columns[1].Classes = d.classes // column 1 is the label
 		}
 		for i := range columns {
 			c := &columns[i]
@@ -81,7 +82,8 @@ func (d *folder) read(ctx context.Context, n int, row func(int) sample, write fu
 	for done := 0; done < n; done += len(some) {
 		var files []source.File
 		size := 0
-		for some = some[:0]; len(some) < min(n-done, 32) && size < 32*format.BlockBytes; { // together, since they may be remote
+		// Fetch several samples at once, since their files may be remote.
+		for some = some[:0]; len(some) < min(n-done, 32) && size < 32*format.BlockBytes; {
 			r := row(done + len(some))
 			if r.size()+r.inPlace > format.MaxBlockBytes {
 				return fmt.Errorf("%s exceeds the size limit of 1 GiB per row; split it into smaller files", r.main.Name)
@@ -108,7 +110,8 @@ func (d *folder) read(ctx context.Context, n int, row func(int) sample, write fu
 	return rows.Flush()
 }
 
-// contents reads files into memory, which has the sum of their sizes.
+// readFiles reads all files into buf, whose length must be the sum of their sizes, and returns the contents of each
+// file. zips caches the open archives of a zipped dataset.
 func (d *folder) contents(ctx context.Context, open archives, files []source.File, memory []byte) ([][]byte, error) {
 	if len(files) == 0 {
 		return nil, context.Cause(ctx)
@@ -135,7 +138,7 @@ func (d *folder) contents(ctx context.Context, open archives, files []source.Fil
 	return contents, context.Cause(ctx)
 }
 
-// sampleValue returns the content of a file for Rows.Set.
+// sampleValue wraps the contents of a media file in the type that Rows.Set expects for media type m.
 func sampleValue(m *format.Medium, content []byte) any {
 	if m.Kind == ipcfile.Image {
 		return format.Image(content)
@@ -143,7 +146,7 @@ func sampleValue(m *format.Medium, content []byte) any {
 	return content
 }
 
-// sampleRef returns a reference to a file for Rows.Set.
+// sampleRef returns a reference to files[index], which Rows.Set stores instead of the file's contents.
 func sampleRef(m *format.Medium, files []source.File, number int) format.Ref {
 	return format.Ref{Kind: m.Kind, Begin: int64(number), End: int64(number) + files[number].Size}
 }

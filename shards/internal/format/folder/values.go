@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// replace returns a value with the content of a file in place of each path. In lists, which are
-// JSON, the content is in base64.
+// replacePaths returns the metadata value cell with each file path replaced by content(path). Inside JSON values, the
+// contents are base64-encoded.
 func (l link) replace(cell any, content func(path string) []byte) any {
 	switch v := cell.(type) {
 	case format.Text:
@@ -31,14 +31,15 @@ func (l link) replace(cell any, content func(path string) []byte) any {
 		decoder := json.NewDecoder(bytes.NewReader(v))
 		decoder.UseNumber()
 		if decoder.Decode(&parsed) == nil {
-			text, _ := format.AppendJSON(nil, l.replaceIn(parsed, l.paths, content)) // parsed JSON and bytes can be encoded
+			text, _ := format.AppendJSON(nil, l.replaceIn(parsed, l.paths, content)) // encoding parsed JSON and bytes cannot fail
 			return format.JSON(text)
 		}
 	}
 	return cell
 }
 
-// replaceIn is replace for parsed JSON. isPath says whether its strings are paths.
+// replacePathsInJSON recursively replaces each file path in a parsed JSON value with content(path). isPath says
+// whether strings at this level are paths. Inside objects, the key determines that.
 func (l link) replaceIn(value any, isPath bool, content func(path string) []byte) any {
 	switch v := value.(type) {
 	case string:
@@ -63,9 +64,11 @@ func (l link) replaceIn(value any, isPath bool, content func(path string) []byte
 	return value
 }
 
-// replaceEncoded is replaceIn for the first of some encoded values. It returns the others.
+// replacePathsInEncoded copies the first binary-encoded value in values to dst, replacing each file path with
+// content(path). isPath says whether strings at this level are paths. It returns the bytes that follow the first
+// value.
 func (l link) replaceEncoded(to *value.Buffer, values []byte, isPath bool, content func(path string) []byte) []byte {
-	tag, body, rest, _ := value.Next(values) // this process has encoded them
+	tag, body, rest, _ := value.Next(values) // cannot fail, because this process encoded the values
 	var parsed value.Buffer
 	switch {
 	case tag == value.JSON && parsed.Parse(body) == nil:

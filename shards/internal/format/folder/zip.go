@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Zips are folders of images, audio or video in zip archives. Archives without these are read as .npz files.
+// Zips is the format for zip archives of images, audio or video. Archives without media files are read as .npz files.
 var Zips = &format.Format{
 	Name:           "zip",
 	Version:        Version,
@@ -30,7 +30,7 @@ var Zips = &format.Format{
 	FileNames:      true,
 }
 
-// zipEntry is a file in an archive.
+// zipEntry identifies a file inside a zip archive.
 type zipEntry struct {
 	archive *format.File
 	index   int
@@ -60,7 +60,8 @@ func zipClasses(ctx context.Context, archives []source.File) ([]string, error) {
 	return classes, nil
 }
 
-// zippedFolder lists some archives as one folder. It returns nil if they have no images, audio or video.
+// newZipFolder lists the zip archives in set, and presents their entries as a single folder. It returns nil if they
+// contain no images, audio or video.
 func zippedFolder(ctx context.Context, set *format.Set) (*folder, error) {
 	inner := *set
 	inner.Refs = false
@@ -83,7 +84,7 @@ func zippedFolder(ctx context.Context, set *format.Set) (*folder, error) {
 	}
 	warnUnread(ctx, all, d.Files, "the zip archive is read as a dataset of media files; "+
 		"to read its other files, unzip it and pass their paths")
-	// The classes begin below the directories that all files have in common.
+	// The class directories start below the directory prefix that all files share.
 	common := path.Dir(d.Files[0].Below())
 	for _, f := range d.Files {
 		for common != "." && !strings.HasPrefix(f.Below(), common+"/") {
@@ -99,7 +100,7 @@ func zippedFolder(ctx context.Context, set *format.Set) (*folder, error) {
 	return d, nil
 }
 
-// list returns the files of an archive as if it were a directory.
+// listArchive lists the files in a zip archive as if it were a directory, and records them in d.zipEntries.
 func (d *folder) list(ctx context.Context, in *format.File) (files []source.File, err error) {
 	z, err := in.OpenZip(ctx)
 	if err != nil {
@@ -121,12 +122,12 @@ func (d *folder) list(ctx context.Context, in *format.File) (files []source.File
 		d.zipped[in.Name+name] = zipEntry{in, i}
 		files = append(files, source.File{Name: in.Name + name, Root: in.Name, Size: int64(min(entry.UncompressedSize64, format.MaxBlockBytes+1))})
 	}
-	slices.Reverse(files) // of entries with the same name, the last one counts
+	slices.Reverse(files) // if several entries have the same name, the last one wins
 	slices.SortStableFunc(files, func(a, b source.File) int { return cmp.Compare(a.Name, b.Name) })
 	return slices.CompactFunc(files, func(a, b source.File) bool { return a.Name == b.Name }), nil
 }
 
-// extract copies a file of an archive into a directory.
+// extract copies the zip entry f into dir, and returns the extracted file as a one-element list.
 func (d *folder) extract(ctx context.Context, f source.File, dir string) ([]source.File, error) {
 	open, name := archives{}, path.Join(dir, path.Base(f.Name))
 	defer open.close()
@@ -140,7 +141,7 @@ func (d *folder) extract(ctx context.Context, f source.File, dir string) ([]sour
 	return source.List(ctx, name)
 }
 
-// archives keeps some archives open.
+// zipCache keeps a limited number of zip archives open for reuse.
 type archives map[*format.File]format.Zip
 
 func (a archives) close() {
@@ -150,7 +151,7 @@ func (a archives) close() {
 	clear(a)
 }
 
-// read reads an entry into content, which has its size.
+// readEntry reads a zip entry into content, whose length must be the entry's uncompressed size.
 func (a archives) read(ctx context.Context, entry zipEntry, content []byte) error {
 	if _, ok := a[entry.archive]; !ok {
 		if len(a) == 32 {
@@ -174,6 +175,6 @@ func (a archives) read(ctx context.Context, entry zipEntry, content []byte) erro
 	if _, err := io.ReadFull(in, content); err != nil {
 		return format.Truncated(err)
 	}
-	_, err = io.Copy(io.Discard, in) // checks the checksum
+	_, err = io.Copy(io.Discard, in) // reading to EOF verifies the checksum
 	return err
 }

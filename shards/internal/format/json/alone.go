@@ -8,8 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// decodeAlone decodes a passage of a stream. A stream can't survey its data set, so an irregular
-// passage gets its own plan. The stream then compares the columns with those of its first rows.
+// decodeStreamed decodes the records of p into rows while streaming. A stream cannot infer a schema from the whole
+// dataset, so if the records are irregular, a schema is inferred from p alone. The stream later checks the resulting
+// columns against those of its first rows.
 func (f *file) decodeAlone(ctx context.Context, p *text.Passage, rows *format.Rows) error {
 	err := f.decodeRegular(ctx, p, rows)
 	if err == errNeedsPlan {
@@ -23,15 +24,15 @@ func (f *file) decodeAlone(ctx context.Context, p *text.Passage, rows *format.Ro
 		err = f.newObjects(ctx, mode, rows).read(ctx, p)
 	}
 	if rows.Width() == 0 {
-		rows.Column("") // rows need a column, and the stream ignores this one
+		rows.Column("") // Rows needs at least one column, and the stream ignores this one
 	}
 	return err
 }
 
 var errNeedsPlan = errors.New("internal error: JSON rows that differ in structure were decoded before the schema was inferred")
 
-// decodeRegular decodes a passage, or fails with errNeedsPlan. Then no row counts as skipped, since the
-// plan may accept it.
+// tryDecode decodes the records of p into rows, or returns errNeedsPlan if they require schema inference first. In
+// that case it reports no skipped rows, because they may be valid under the inferred schema.
 func (f *file) decodeRegular(ctx context.Context, p *text.Passage, rows *format.Rows) error {
 	var skipped []*format.RowError
 	mode := f.mode
@@ -42,7 +43,7 @@ func (f *file) decodeRegular(ctx context.Context, p *text.Passage, rows *format.
 		}
 	}
 	o := f.newObjects(ctx, mode, rows)
-	var empty []string // a plan may keep these objects, so their warnings have to wait
+	var empty []string // Defer the warnings about empty objects, because a plan may keep those objects as JSON.
 	warnEmpty := o.warnEmpty
 	o.warnEmpty = func(column string) { empty = append(empty, column) }
 	o.apart = true
@@ -61,11 +62,11 @@ func (f *file) decodeRegular(ctx context.Context, p *text.Passage, rows *format.
 	return err
 }
 
-// planFor returns the plan for the wanted columns of a passage.
+// inferSegmentPlan runs schema inference on the records of p, and returns a decoding plan for the requested columns.
 func (f *file) planFor(ctx context.Context, p *text.Passage) (*format.Plan, error) {
 	s := &survey{only: onlyColumns(f.wanted)}
 	mode := format.Mode{Whole: f.mode.Whole, Plan: &format.Plan{}, Survey: s}
-	mode.Skip = func(*format.RowError) error { return nil } // decoding reports them
+	mode.Skip = func(*format.RowError) error { return nil } // bad rows are reported during decoding
 	rows := format.NewRows(f.Name, nil)
 	rows.Reset(f.Name, p.Row)
 	quiet, _ := format.Collect(ctx)

@@ -12,14 +12,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// outline describes a member of the object that has all rows of a file.
+// memberSummary summarizes one member of a JSON file's outer object, for layout detection.
 type outline struct {
 	key     string
-	kind    byte   // the first byte of its value
-	item    byte   // the first byte of its first entry
-	entries int    // of a list or an object
-	keys    uint32 // a checksum of their keys
-	indexed bool   // whether these look like the index of a DataFrame
+	kind    byte   // the first byte of the member's value, such as '{' or '['
+	item    byte   // the first byte of the first value nested in that array or object
+	entries int    // the number of entries in the array or object
+	keys    uint32 // a checksum of the nested object's keys
+	indexed bool   // whether the nested keys look like a pandas index
 }
 
 // indexKey matches the numbers, dates and tuples that pandas writes for an index.
@@ -27,14 +27,14 @@ var indexKey = lazy.Regexp(`^(-?\d+(\.\d+)?$|\d{4}-\d\d-\d\d|\(.*,.*\)$)`)
 
 var numberList = lazy.Regexp(`^\[\s*[-\d]`)
 
-// outlines reads an object, and describes its first members. It sets what they say about the
-// columns in l.
+// summarizeMembers consumes the next JSON object, and returns a summary of each member, up to a limit. If it finds
+// column names or a table schema written by pandas, it records them in l.
 func (s *tokenReader) outlines(l *fileLayout) (all []outline) {
 	for key := range s.entries {
 		m := outline{key: key, kind: s.peek(), indexed: true}
 		if m.kind != '{' && m.kind != '[' || len(all) > maxNames {
 			s.value()
-		} else if key != "columns" && numberList().Match(s.Text[:min(len(s.Text), 100)]) { // much faster as a whole
+		} else if key != "columns" && numberList().Match(s.Text[:min(len(s.Text), 100)]) { // much faster than reading each number
 			m.entries = bytes.Count(s.value(), []byte(",")) + 1
 		} else {
 			for inner := range s.entries {
@@ -49,7 +49,7 @@ func (s *tokenReader) outlines(l *fileLayout) (all []outline) {
 				switch text := s.value(); {
 				case key == "columns" && m.kind == '[' && m.entries <= maxNames+1:
 					name := string(text)
-					_ = json.Unmarshal(text, &name) // other values than strings stay as they are written
+					_ = json.Unmarshal(text, &name) // a non-string value keeps its JSON text
 					l.names = append(l.names, name)
 				case key == "schema" && inner == "fields":
 					l.schema = bytes.HasPrefix(text, []byte("["))
@@ -65,24 +65,25 @@ func (s *tokenReader) outlines(l *fileLayout) (all []outline) {
 	return all
 }
 
-// Keys that usually have the rows of a file, and keys that usually describe them.
+// rowKeys lists the keys that typically contain a file's rows, and metadataKeys those that typically contain
+// metadata.
 var (
 	rowKeys   = strings.Fields("data rows records items results examples samples instances entries")
 	aboutKeys = strings.Fields("version meta metadata info count total status description license next previous page")
 )
 
-// objectShape sums up the members of a file that is one object.
+// objectShape summarizes the structure of a JSON file that consists of a single object, for layout detection.
 type objectShape struct {
 	members []outline
 	data    outline  // the member "data", in which pandas stores the rows
-	lists   []string // the keys of the lists of objects, each of which could hold the rows
-	others  []string // the remaining keys, without aboutKeys
+	lists   []string // the keys whose values are arrays of objects, and so could hold the rows
+	others  []string // the remaining keys, except those in metadataKeys
 
 	objects  bool // whether all members are objects
 	aligned  bool // whether all members have the same number of entries, with the same keys
-	numbered bool // whether all keys look like the index of a DataFrame
-	columns  bool // whether all members are lists of one length
-	wrapped  bool // whether there is one list of objects, and its key is among rowKeys
+	numbered bool // whether all keys look like a pandas index
+	columns  bool // whether all members are arrays of equal length
+	wrapped  bool // whether there is exactly one array of objects, and its key is in rowKeys
 }
 
 func shapeOf(members []outline) *objectShape {
@@ -105,13 +106,13 @@ func shapeOf(members []outline) *objectShape {
 	return s
 }
 
-// every reports whether the object has members, and test accepts all of them.
+// allMembers reports whether the object is non-empty and all of its members satisfy test.
 func (s *objectShape) every(test func(outline) bool) bool {
 	return len(s.members) > 0 && !slices.ContainsFunc(s.members, func(m outline) bool { return !test(m) })
 }
 
-// detect sets the layout of a file that is one object. If alone is false, the data set has other
-// files, so each may well be a row. It returns a warning if the object can be read in another way.
+// detect determines the layout of a file that consists of a single JSON object with the given members. If isOnlyFile
+// is false, it is more inclined to treat the whole file as one row. It returns a warning if the layout is ambiguous.
 func (l *fileLayout) detect(members []outline, alone bool) (warning string) {
 	s := shapeOf(members)
 	l.orient = "row"
@@ -146,13 +147,15 @@ func (l *fileLayout) detect(members []outline, alone bool) (warning string) {
 	return ""
 }
 
-// isPandasSplit reports whether the object is like {"columns": ["a"], "index": [0], "data": [[1]]}.
+// isPandasSplit reports whether the object has pandas' "split" layout, as in {"columns": ["a"], "index": [0], "data":
+// [[1]]}.
 func (s *objectShape) isPandasSplit() bool {
 	listsInData := s.data.kind == '[' && (s.data.item == '[' || s.data.entries == 0)
 	return listsInData && s.every(func(m outline) bool { return m.key == "columns" || m.key == "index" || m.key == "data" })
 }
 
-// isPandasColumns reports whether the object is like {"a": {"0": 1, "1": 2}, "b": {"0": 3, "1": 4}}.
+// isPandasColumns reports whether the object has pandas' "columns" layout, as in {"a": {"0": 1, "1": 2}, "b": {"0":
+// 3, "1": 4}}.
 func (s *objectShape) isPandasColumns(alone bool) bool {
 	if !s.objects || !s.aligned || len(s.members) > maxNames {
 		return false
@@ -161,7 +164,8 @@ func (s *objectShape) isPandasColumns(alone bool) bool {
 	return first.indexed && (first.entries > 0 || alone)
 }
 
-// hasOneListOfRows reports whether the object is like {"version": 2, "data": [{"a": 1}, {"a": 2}]}.
+// hasOneListOfRows reports whether the object wraps a single array of rows, as in {"version": 2, "data": [{"a": 1},
+// {"a": 2}]}. The test is stricter if the dataset has several files.
 func (s *objectShape) hasOneListOfRows(alone bool) bool {
 	if len(s.lists) == 1 && len(s.others) == 0 {
 		return alone || s.wrapped
@@ -169,8 +173,8 @@ func (s *objectShape) hasOneListOfRows(alone bool) bool {
 	return s.wrapped && alone && !s.columns
 }
 
-// lostKeysWarning returns the warning for an object whose members are read as rows, or "" if no key is
-// a number that differs from its row's.
+// discardedKeysWarning returns a warning that integer keys are discarded when the object's members are read as rows.
+// It returns "" if every integer key equals its row index, since nothing is lost then.
 func (s *objectShape) lostKeysWarning() string {
 	for i, m := range s.members {
 		if n, err := strconv.Atoi(m.key); err == nil && n != i {
@@ -181,7 +185,8 @@ func (s *objectShape) lostKeysWarning() string {
 	return ""
 }
 
-// oneRowWarning returns the warning for an object that is read as one row, or "" if it looks like one.
+// oneRowWarning returns a warning for an object that is read as a single row, but looks as if it contained many rows.
+// It returns "" if a single row is plausible.
 func (s *objectShape) oneRowWarning(alone bool) string {
 	const oneRow = `the file contains a single JSON object, which is read as one row; %s; ` +
 		`if one row is intended, set Options.Orient to "row"`

@@ -25,15 +25,16 @@ const formatName = "jsonl"
 // The formats differ only in how their files are recognized.
 var linesFormat, filesFormat, unnamedFormat, byNameFormat lazy.Value[*format.Format]
 
-// Lines is files with an object on each line, or with another layout: see fileLayout.
+// Lines returns the format for .jsonl and .ndjson files. They usually contain one object per line, but other layouts
+// are also accepted: see fileLayout.
 func Lines() *format.Format {
 	return linesFormat.Get(func() *format.Format {
 		return newFormat(format.Format{Suffixes: []string{".jsonl", ".ndjson"}, Sniff: isLines})
 	})
 }
 
-// Files reads files that end in .json. An object may span several lines. Some, such as
-// tokenizer.json, are not data.
+// Files returns the format for .json files, in which an object may span several lines. It allows for .json files that
+// are metadata rather than data, such as tokenizer.json.
 func Files() *format.Format {
 	return filesFormat.Get(func() *format.Format {
 		return newFormat(format.Format{
@@ -44,22 +45,22 @@ func Files() *format.Format {
 	})
 }
 
-// Unnamed is JSON lines in files whose names don't say so.
+// ByContent returns the format for JSON Lines in .txt files, which it recognizes by their content.
 func Unnamed() *format.Format {
 	return unnamedFormat.Get(func() *format.Format {
 		return newFormat(format.Format{Suffixes: []string{".txt"}, Sniff: isLines, LastResort: true})
 	})
 }
 
-// ByName is files that only their names call JSON: lists of lists or texts, and files with an
-// error in line 1.
+// ByName returns the format for files that are recognized as JSON only by their extension: arrays of arrays or
+// strings, and files with an error in the first line.
 func ByName() *format.Format {
 	return byNameFormat.Get(func() *format.Format {
 		return newFormat(format.Format{Suffixes: []string{".json", ".jsonl", ".ndjson"}, LastResort: true})
 	})
 }
 
-// newFormat adds what all formats of this package have.
+// newFormat completes f with the fields that all JSON formats share.
 func newFormat(f format.Format) *format.Format {
 	f.Name = formatName
 	f.Version = Version
@@ -102,8 +103,8 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 // objectStart matches the start of an object.
 var objectStart = lazy.Regexp(`^\{\s*"`)
 
-// asciiOf returns the first bytes of a file without a byte order mark and white space around them.
-// Of UTF-16, only ASCII characters come out right.
+// normalizeHead strips the byte order mark and surrounding white space from head, the first bytes of a file. It
+// converts UTF-16 by dropping zero bytes, which is correct only for ASCII characters.
 func asciiOf(head []byte) []byte {
 	if format.IsUTF16(head) {
 		head = bytes.ReplaceAll(head[2:], []byte{0}, nil)
@@ -111,7 +112,7 @@ func asciiOf(head []byte) []byte {
 	return bytes.TrimSpace(bytes.TrimPrefix(head, format.ByteOrderMark))
 }
 
-// isLines reports whether a file has objects on its first line, or a list of them.
+// looksLikeRecords reports whether head, the start of a file, looks like JSON Lines or like a JSON array of objects.
 func isLines(head []byte) bool {
 	text := asciiOf(head)
 	if list, ok := bytes.CutPrefix(text, []byte("[")); ok {
@@ -122,31 +123,34 @@ func isLines(head []byte) bool {
 	return bytes.HasPrefix(first, []byte("{")) && (bytes.HasSuffix(first, []byte("}")) || !more && len(first) > 1)
 }
 
-// isLongObject reports whether a file begins with an object that has several lines.
+// startsWithMultilineObject reports whether head begins with a pretty-printed JSON object, whose opening brace is on
+// a line by itself.
 func isLongObject(head []byte) bool {
 	first, rest, _ := bytes.Cut(bytes.TrimSpace(bytes.TrimPrefix(head, format.ByteOrderMark)), newline)
 	return string(bytes.TrimSpace(first)) == "{" && bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`))
 }
 
-// isObject reports whether a file has a single object, as far as its first bytes tell.
+// looksLikeSingleObject reports whether head, the start of a JSON file, has only one non-blank line and is not an
+// array.
 func isObject(head []byte) bool {
 	first, rest, _ := bytes.Cut(asciiOf(head), newline)
 	return !bytes.HasPrefix(first, []byte("[")) && len(bytes.TrimSpace(rest)) == 0
 }
 
-// file reads objects on all cores.
+// file reads the rows of one JSON file, normally in parallel.
 type file struct {
 	*format.File
 	mode   format.Mode
 	wanted format.Wanted
-	given  fileLayout // by the user
-	alone  bool       // whether the data set has no other file
-	// together is set if passages of the file don't fit together. Then it is read from
-	// first to last, which finds the row at fault.
+	given  fileLayout // the layout implied by the user's options and the file extension
+	alone  bool       // whether this is the dataset's only file
+	// needsSequentialRead is set if segments that were decoded in parallel had incompatible columns. The file is then
+	// decoded again in order, which identifies the offending row.
 	together atomic.Bool
 }
 
-// layout finds the layout of the file, and a warning about it. It leaves l at the start.
+// detectLayout determines how the file arranges its rows, and returns a warning if that is ambiguous. It does not
+// advance l.
 func (f *file) layout(ctx context.Context, l *text.Lines) (layout fileLayout, warning string, err error) {
 	layout = f.given
 	if layout.field == "" && layout.orient == "" {
@@ -169,7 +173,7 @@ func (f *file) layout(ctx context.Context, l *text.Lines) (layout fileLayout, wa
 	}
 	s.within(layout.field, func() {
 		if s.peek() != '{' {
-			s.err = io.EOF // a list needs no closer look
+			s.err = io.EOF // an array needs no further detection
 			return
 		}
 		members := s.outlines(&layout)
@@ -178,7 +182,7 @@ func (f *file) layout(ctx context.Context, l *text.Lines) (layout fileLayout, wa
 		}
 	})
 	if s.err == io.EOF || errors.Is(s.err, errSyntax) && layout.orient == "row" || s.peek() != 0 && f.given.orient == "" {
-		return f.given, "", nil // a list, or several objects, or an error that reading them reports
+		return f.given, "", nil // an array, several objects, or an error that is reported when the rows are read
 	}
 	return layout, warning, s.err
 }
@@ -235,7 +239,8 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 		}
 	}
 	all := names{columns: map[string]format.Column{}, objects: map[string]bool{}}
-	idle := make(chan *Objects, text.Workers(ctx)) // a passage of wide rows is too short to learn their names
+	// Reuse decoders for wide rows, where a segment has too few rows to amortize learning the keys.
+	idle := make(chan *Objects, text.Workers(ctx))
 	reader := text.Parallel{File: f.Name, Next: passages, Columns: keysInFirstRow}
 	reader.Decode = func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
 		var o *Objects
@@ -248,7 +253,7 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 		o.rows, o.apart = rows, true
 		err := o.read(ctx, p)
 		if err == nil && rows.Width() > manyColumns {
-			idle <- o // there are no more of them than workers
+			idle <- o // never blocks, because there are no more decoders than workers
 		}
 		return err
 	}
@@ -265,34 +270,34 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 	return err
 }
 
-// newObjects is NewObjects for the wanted columns of the file.
+// newDecoder returns a Decoder that warns about empty objects only in the columns that the user requested.
 func (f *file) newObjects(ctx context.Context, mode format.Mode, rows *format.Rows) *Objects {
 	o := NewObjects(ctx, mode, rows)
 	o.wanted = f.wanted
 	return o
 }
 
-// keysInFirstRow estimates the columns of a passage.
+// estimateColumns estimates the number of columns in p by counting the keys in its first record.
 func keysInFirstRow(p *text.Passage) int { return bytes.Count(p.Record(0), []byte(`":`)) }
 
 var errMisfit = errors.New("cannot combine JSON rows: their keys or value types differ too much")
 
-// read sets a row for each record.
+// decodeSegment decodes each JSON record in p, and appends it to o.rows as one row.
 func (o *Objects) read(ctx context.Context, p *text.Passage) error {
 	for i := range p.Ends {
-		text := bytes.TrimRight(p.Record(i), "\r\n") // so that errors at its end name its line
+		text := bytes.TrimRight(p.Record(i), "\r\n") // so that an error at the end of the record reports the right line
 		o.line = p.Lines[i]
 		err := o.set(text)
 		if err == nil {
 			if o.mode.Plan != nil && o.mode.Plan.First != "" && o.rows.Width() == 0 && (i == len(p.Ends)-1 || o.rows.Len() >= format.BlockBytes/16) {
-				o.rows.Column(o.mode.Plan.First) // before the rows are written
+				o.rows.Column(o.mode.Plan.First) // rows need at least one column before they are written
 			}
 			if o.apart && o.rows.Len()*o.rows.Width() > 8*format.BlockBytes {
-				return errMisfit // the nulls of the whole passage would take too much memory
+				return errMisfit // padding the whole segment with nulls would take too much memory
 			}
 			err = o.rows.End()
 		} else if o.apart && o.mode.Plan == nil && err != errPlan && o.isValidAlone(text) {
-			return errMisfit // with a row before it, which may be the bad one
+			return errMisfit // the row conflicts with an earlier row, which may be the bad one
 		} else {
 			err = o.rows.Skip(ctx, o.mode, o.rows.ErrAt(p.Lines[i]+bytes.Count(text[:o.at], newline), err))
 		}
@@ -303,19 +308,22 @@ func (o *Objects) read(ctx context.Context, p *text.Passage) error {
 	return nil
 }
 
-// isValidAlone reports whether a row could be read if there were no rows before it. It gives no warnings.
+// isValidInIsolation reports whether the JSON record text decodes without an error when earlier rows are ignored. It
+// emits no warnings.
 func (o *Objects) isValidAlone(text []byte) bool {
 	return NewObjects(context.Background(), o.mode, format.NewRows("", nil)).set(text) == nil
 }
 
-// names has the columns and objects of a file.
+// schemaTracker accumulates the columns and nested object names seen in decoded JSON, to detect conflicts between
+// blocks of rows.
 type names struct {
 	columns map[string]format.Column
 	objects map[string]bool
-	last    []format.Column // the types of the last call of add, which rarely change
+	last    []format.Column // the column types from the previous call to add, cached because they rarely change
 }
 
-// add adds columns. It returns false if they don't fit to those before.
+// add merges columns into the schema. It returns false if a name or type conflicts with an earlier column, or if
+// there are too many columns.
 func (n *names) add(columns []format.Column) bool {
 	n.last = append(n.last, make([]format.Column, max(0, len(columns)-len(n.last)))...)
 	for i := range columns {
@@ -346,10 +354,10 @@ func (n *names) add(columns []format.Column) bool {
 	return true
 }
 
-// items are the objects in a list.
+// arrayReader reads the elements of a top-level JSON array one at a time.
 type items struct {
 	*text.Lines
-	skips        bool // whether bad rows are left out
+	skips        bool
 	begun, ended bool
 }
 
@@ -380,7 +388,7 @@ func (l *items) next(ctx context.Context) ([]byte, error) {
 	return bytes.TrimSuffix(item, []byte(",")), nil
 }
 
-// nextObject returns the text of the next object, which may have several lines.
+// nextObject returns the text of the next JSON object, which may span several lines, or io.EOF.
 func nextObject(ctx context.Context, l *text.Lines) ([]byte, error) {
 	text, err := l.Record(ctx, func(text []byte) int { return endOf(text, true) })
 	if err == nil && len(bytes.TrimSpace(text)) == 0 {
@@ -389,8 +397,9 @@ func nextObject(ctx context.Context, l *text.Lines) ([]byte, error) {
 	return text, err
 }
 
-// endOf returns the length of the first object, or -1. If that isn't alone, but an item of a list,
-// the comma or bracket after it is included.
+// objectLength returns the length of the first JSON object or array in text, or -1 if it is incomplete. If
+// isStandalone is false, the value is an array element, and the length includes the comma or closing bracket that
+// follows it.
 func endOf(text []byte, alone bool) int {
 	depth := 0
 	for i := 0; i < len(text); i++ {

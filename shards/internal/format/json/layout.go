@@ -17,16 +17,18 @@ import (
 // fileLayout describes how a JSON file arranges its rows.
 type fileLayout struct {
 	field, orient string
-	lines         bool     // whether the name of the file promises JSON lines
-	names         []string // of the columns, for "split"
-	schema        bool     // whether the file has the schema of "table"
-	index         []string // its primary key
+	lines         bool     // whether the file extension indicates JSON Lines
+	names         []string // the column names in pandas' "split" layout
+	schema        bool     // whether the file has the schema of pandas' "table" layout
+	index         []string // the primary key columns listed in that schema
 }
 
-// orients are the layouts of DataFrame.to_json, and "row" for objects that are rows.
+// orients lists the valid values of Options.Orient: the layouts of DataFrame.to_json, and "row", in which each object
+// is one row.
 var orients = []string{"records", "columns", "index", "split", "table", "values", "row"}
 
-// records returns a function that returns each row as an object, and then io.EOF.
+// iterRecords returns a pull iterator over the rows in s. next returns each row as the text of a JSON object, and
+// io.EOF after the last row. The caller must call stop when it is done.
 func (l *fileLayout) records(s *tokenReader) (next func(context.Context) ([]byte, error), stop func()) {
 	pull, stop := iter.Pull(func(yield func([]byte) bool) {
 		emit := func(row []byte) {
@@ -65,10 +67,10 @@ func (l *fileLayout) read(s *tokenReader, emit func([]byte)) {
 	}
 }
 
-// unnamedIndex matches the names that pandas gives to an index that has none.
+// unnamedIndex matches the default names that pandas assigns to an unnamed index.
 var unnamedIndex = lazy.Regexp(`^(index|level_\d+)$`)
 
-// rows emits each entry of a list or an object.
+// emitEntries consumes the next JSON array or object, and calls emit with each of its entries as one row.
 func (l *fileLayout) rows(s *tokenReader, emit func([]byte)) {
 	var row objectText
 	var objects, labeled, begun bool
@@ -87,7 +89,7 @@ func (l *fileLayout) rows(s *tokenReader, emit func([]byte)) {
 		if kind == '{' || kind == '[' {
 			l.cells(s, &row)
 		} else {
-			row.add("text", s.value()) // as in Python's datasets
+			row.add("text", s.value()) // the column name that Hugging Face Datasets uses
 		}
 		if labeled {
 			row.addLabel(key)
@@ -96,7 +98,7 @@ func (l *fileLayout) rows(s *tokenReader, emit func([]byte)) {
 	}
 }
 
-// cells adds the entries of a list or an object to a row.
+// addCells consumes the next JSON array or object, and adds each of its entries to row as one column value.
 func (l *fileLayout) cells(s *tokenReader, row *objectText) {
 	n, list := 0, s.peek() == '['
 	for key := range s.entries {
@@ -119,10 +121,11 @@ func (l *fileLayout) cells(s *tokenReader, row *objectText) {
 	}
 }
 
-// maxTransposed limits the text that transpose holds in memory.
+// maxTransposeBytes limits the amount of JSON text that transpose holds in memory.
 const maxTransposed = 256 << 20
 
-// transpose emits the rows of an object whose members are columns.
+// transpose consumes a column-oriented JSON object, in which each member is a column, and calls emit with each row as
+// a JSON object.
 func transpose(s *tokenReader, emit func([]byte)) {
 	var names []string
 	var columns []scanner
@@ -168,8 +171,8 @@ func transpose(s *tokenReader, emit func([]byte)) {
 	}
 }
 
-// entry returns the next entry of the list or object that is the whole text. At the end, the
-// value is nil.
+// nextEntry returns the next key and value from s.text, which must be a single JSON array or object. key is nil for
+// arrays, and value is nil after the last entry.
 func (s *scanner) entry() (key, value []byte, err error) {
 	first := s.at == 0
 	s.at = max(s.at, 1)
@@ -189,13 +192,13 @@ func (s *scanner) entry() (key, value []byte, err error) {
 	return key, s.text[begin:s.at], err
 }
 
-// isRowLabel reports whether the key of a row is more than its number.
+// isRowLabel reports whether a row's key is a label worth keeping, that is, neither empty nor an integer.
 func isRowLabel(key string) bool {
 	_, err := strconv.ParseInt(key, 10, 64)
 	return key != "" && err != nil
 }
 
-// objectText is a JSON object without its closing brace.
+// objectBuilder builds the text of a JSON object one member at a time.
 type objectText []byte
 
 func (o *objectText) add(key string, value []byte) {
@@ -212,7 +215,7 @@ func (o objectText) end() []byte {
 	return append(o, '}')
 }
 
-// appendQuoted appends text as a JSON string.
+// appendQuoted appends text to dst as a quoted JSON string.
 func appendQuoted(to []byte, text string) []byte {
 	to = append(to, '"')
 	for _, c := range []byte(text) {

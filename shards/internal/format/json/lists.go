@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// list reads a list of numbers, or of lists of them that have the same length. It
-// returns false if there is anything else. The column is valid until the next list.
+// readNumericArray parses a JSON array of numbers, which may be nested but must be rectangular, into a one-row
+// column. It returns false for any other array. The column is valid only until the next call.
 func (o *Objects) list() (c batch.Column, ok bool) {
 	o.ints = o.ints[:0]
 	o.floats = o.floats[:0]
@@ -27,7 +27,8 @@ func (o *Objects) list() (c batch.Column, ok bool) {
 	return c, true
 }
 
-// items reads a list that is nested in depth others.
+// readArrayLevel parses a numeric JSON array at the given nesting depth into o.ints or o.floats, and records its
+// length in o.shape. It reports whether the array is numeric and rectangular.
 func (o *Objects) items(depth int) bool {
 	first := depth == len(o.shape)
 	if first {
@@ -75,7 +76,8 @@ func (o *Objects) items(depth int) bool {
 
 var errNoNumber = errors.New("the JSON value is not a number")
 
-// compact appends a value as JSON without white space.
+// appendCompact consumes the next JSON value, and appends it to dst without insignificant white space. depth is the
+// current nesting depth.
 func (o *Objects) compact(to []byte, depth int) (_ []byte, err error) {
 	if depth > maxDepth {
 		return nil, errDeep

@@ -14,52 +14,53 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Objects sets the columns of rows from JSON objects. Names of members in nested
-// objects have dots. Members that are null are left out.
+// Decoder decodes JSON objects into the columns of a format.Rows. Nested objects are flattened into dotted column
+// names. Null members are omitted.
 type Objects struct {
 	rows *format.Rows
 	root member
 	scanner
 	mode   format.Mode
-	nested *atomic.Bool // mode.Nested; nil once it is set
-	survey *survey      // if it isn't nil, it gets the values instead of rows
+	nested *atomic.Bool // mode.Nested, or nil after the flag has been set
+	survey *survey      // if not nil, values go to schema inference instead of to rows
 	warn   func(string)
-	line   int  // of the start of the text in its file, or 0
-	visits int  // the number of objects that were read
-	names  int  // the number of members
-	apart  bool // whether other objects read the rows before these
+	line   int  // the line of the file on which the current text starts, or 0 if unknown
+	visits int  // the number of objects read so far
+	names  int  // the number of members created so far
+	apart  bool // whether other Decoders handle the file's earlier rows
 
-	wanted    format.Wanted       // the columns whose empty objects get a warning
-	warnEmpty func(column string) // gives that warning
+	wanted    format.Wanted       // the columns for which an empty object causes a warning
+	warnEmpty func(column string) // emits the warning about an empty object
 
-	// These are used again for each value.
+	// Scratch buffers, reused for each value.
 	scratch []byte
 	ints    []int64
 	floats  []float64
 	shape   []int
 }
 
-// member is a name in an object. Objects usually have the same names in the same order.
+// member holds the decoding state for one key of a JSON object. Members form a tree that mirrors the nesting of the
+// objects. Lookups are fastest when all rows have the same keys in the same order.
 type member struct {
 	name           string
 	column         string
-	path           string      // the names from the root to here, each followed by format.PathEnd
-	key            int         // see format.Rows.AddKey
-	visit          int         // the last object that had it: see objects.visits
-	numbers        numberKinds // that it has had
-	empty          bool        // whether it has been an empty object
-	json, unsigned bool        // see Plan
-	around         bool        // whether only members in it are read
-	null           bool        // whether a null makes a column
-	value          bool        // whether the last value wasn't an object
-	whole          bool        // whether an object stays JSON
-	note           string      // see Plan.Notes
+	path           string      // the keys from the root to this member, each followed by format.PathEnd
+	key            int         // the previous result of format.Rows.AddKey for this member
+	visit          int         // the serial number of the last object that contained this key, to detect duplicates
+	numbers        numberKinds // the kinds of numbers seen so far
+	empty          bool        // whether any value was an empty object
+	json, unsigned bool        // whether values are stored as JSON text, or as uint64
+	around         bool        // whether only nested members were requested, not this member itself
+	null           bool        // whether a null value creates a column
+	value          bool        // whether the most recent value was not an object
+	whole          bool        // whether objects are stored as JSON text instead of being flattened
+	note           string      // a warning to attach to the column, from format.Plan.Notes
 	members        []*member
 	byName         map[string]int
-	next           int // the member after the last one
+	next           int // the index in members of the key that is expected next
 }
 
-// forget forgets the values that a member and those in it have had.
+// reset clears the state that m and its descendants have recorded about earlier values. It keeps the tree of keys.
 func (m *member) forget() {
 	m.numbers = 0
 	m.empty = false
@@ -69,7 +70,8 @@ func (m *member) forget() {
 	}
 }
 
-// memberColumn returns the column for a member of an object. The column of a row is "".
+// memberColumnName returns the dotted column name for the key name inside the object whose column name is parent.
+// parent is "" at the top level.
 func memberColumn(object, name string) string {
 	if object == "" {
 		return cmp.Or(name, "Unnamed")
@@ -77,10 +79,10 @@ func memberColumn(object, name string) string {
 	return object + "." + name
 }
 
-// maxDepth is the number of objects and lists that may be nested.
+// maxDepth is the maximum nesting depth of objects and arrays.
 const maxDepth = 1000
 
-// NewObjects returns Objects that set the columns of rows. Their warnings go to ctx.
+// NewDecoder returns a Decoder that writes to rows, and reports warnings through ctx.
 func NewObjects(ctx context.Context, mode format.Mode, rows *format.Rows) *Objects {
 	o := &Objects{rows: rows, root: member{byName: map[string]int{}}, mode: mode, nested: mode.Nested}
 	o.survey, _ = mode.Survey.(*survey)
@@ -94,7 +96,7 @@ func NewObjects(ctx context.Context, mode format.Mode, rows *format.Rows) *Objec
 	return o
 }
 
-// set sets the columns from an object. Nothing may follow it.
+// decodeRow sets the columns of the current row from text, which must contain exactly one JSON object.
 func (o *Objects) set(text []byte) error {
 	o.text, o.at = text, 0
 	if o.peek() != '{' {
@@ -109,7 +111,8 @@ func (o *Objects) set(text []byte) error {
 	return o.end()
 }
 
-// SetMember sets a column to a value. If it is an object, its members are the columns.
+// SetMember decodes the JSON value text into the named column of the current row. An object is flattened into one
+// column per member.
 func (o *Objects) SetMember(column string, text []byte) error {
 	o.text, o.at = text, 0
 	if o.survey != nil {
@@ -160,7 +163,7 @@ func (o *Objects) object(m *member, depth int) error {
 	return err
 }
 
-// unset removes the values of a member from the current row.
+// unset removes the values of m and its descendants from the current row.
 func (o *Objects) unset(m *member) {
 	if b := o.rows.Lookup(m.column); b != nil && b.Rows > o.rows.Len() {
 		b.Truncate(o.rows.Len())
@@ -170,7 +173,8 @@ func (o *Objects) unset(m *member) {
 	}
 }
 
-// member returns the member of m with a name, or nil if the plan leaves it out.
+// findOrAddMember returns the child of m with the given key, and creates it if necessary. It returns nil if the
+// decoding plan excludes that key.
 func (o *Objects) member(m *member, name []byte) (*member, error) {
 	if m.next < len(m.members) && m.members[m.next].name == string(name) {
 		m.next++
@@ -219,7 +223,8 @@ const maxNames = 10_000
 
 var errNames = tooManyNames(fmt.Sprintf("more than %d different keys, which exceeds the column limit", maxNames))
 
-// value reads the value of a member.
+// decodeValue consumes the next JSON value, and stores it in m's column, or in nested columns if it is an object that
+// gets flattened.
 func (o *Objects) value(m *member, depth int) (err error) {
 	c := o.peek()
 	if (c == '{' || c == 'n') && o.nested != nil {
@@ -254,7 +259,8 @@ func (o *Objects) value(m *member, depth int) (err error) {
 	return err
 }
 
-// flatten reads an object whose members become columns. It warns the first time that the object is empty.
+// flatten decodes the next JSON object into one column per key. It warns the first time that m's value is an empty
+// object.
 func (o *Objects) flatten(m *member, depth int) error {
 	wasEmpty := m.empty
 	if err := o.object(m, depth); err != nil {
@@ -266,7 +272,8 @@ func (o *Objects) flatten(m *member, depth int) error {
 	return nil
 }
 
-// plain reads a value that is no object. It begins with c.
+// decodeLeaf consumes a JSON string, boolean, array or number, and stores it in m's column. c is the first byte of
+// the value.
 func (o *Objects) plain(m *member, c byte, depth int) error {
 	o.numbers, o.unsigned = 0, m.unsigned
 	switch c {
@@ -308,13 +315,15 @@ func (o *Objects) plain(m *member, c byte, depth int) error {
 	return o.put(m, f)
 }
 
-// wouldRound adds the numbers that were just read to m, and reports whether they need a plan.
+// recordNumberKinds adds the kinds of the numbers just parsed to m. It reports whether schema inference must run
+// first, because the default column types might not represent those numbers exactly.
 func (o *Objects) wouldRound(m *member) bool {
 	m.numbers |= o.numbers
 	return o.mode.Plan == nil && (m.numbers&aboveInt64 != 0 || m.numbers.fitNoType())
 }
 
-// put sets the column of a member.
+// setColumn stores value in m's column of the current row. It marks a row error as format.ErrIrregular, since schema
+// inference may resolve it.
 func (o *Objects) put(m *member, value any) error {
 	err := o.rows.Set(m.column, value)
 	if err == nil {
@@ -326,7 +335,7 @@ func (o *Objects) put(m *member, value any) error {
 	return err
 }
 
-// asJSON sets the column of a member to the text of its value.
+// decodeAsJSON consumes the next value, and stores it in m's column as compact JSON text.
 func (o *Objects) asJSON(m *member, depth int) (err error) {
 	if o.scratch, err = o.compact(o.scratch[:0], depth); err != nil {
 		return err
@@ -334,7 +343,7 @@ func (o *Objects) asJSON(m *member, depth int) (err error) {
 	return o.setNested(m, format.JSON(o.scratch))
 }
 
-// setNested sets the column of a member to a list or to JSON.
+// setNested stores value, which is a numeric array or JSON text, in m's column of the current row.
 func (o *Objects) setNested(m *member, value any) error {
 	err := o.put(m, value)
 	if m.note != "" {
@@ -344,13 +353,13 @@ func (o *Objects) setNested(m *member, value any) error {
 		o.rows.Lookup(m.column).Exact = true
 	}
 	if err == nil && o.mode.Plan == nil && m.numbers&nonFinite != 0 && o.rows.Lookup(m.column).Kind == ipcfile.JSON {
-		return errPlan // lists that became JSON have lost these numbers
+		return errPlan // NaN and infinity were lost when the numeric arrays were converted to JSON
 	}
 	return err
 }
 
-// has reports whether a row has a value for a member or those in it. Rows that were skipped
-// don't count.
+// hasColumn reports whether o.rows contains a column for m or for any of its descendants. Values in skipped rows do
+// not count.
 func (o *Objects) has(m *member) bool {
 	return o.rows.Lookup(m.column) != nil || slices.ContainsFunc(m.members, o.has)
 }

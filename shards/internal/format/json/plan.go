@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// addNote adds a note, unless it is "".
+// addNote records a warning in p.Notes for the JSON member at path. It does nothing if note is empty.
 func addNote(p *format.Plan, path, note string) {
 	if note == "" {
 		return
@@ -21,11 +21,11 @@ func addNote(p *format.Plan, path, note string) {
 	p.Notes[path] = note
 }
 
-// manyColumns is the number of columns above which some may be the keys of a map.
+// manyColumns is the column count above which JSON keys may be data, as in a map, rather than field names.
 const manyColumns = 100
 
-// Regularity returns a function to call with the columns of one block of rows after the other.
-// It fails with ErrIrregular if they need a plan.
+// NewRegularityChecker returns a function to call with the columns of each successive block of rows. The function
+// returns format.ErrIrregular if the blocks require schema inference (see NewPlan).
 func Regularity() func([]format.Column) error {
 	all := names{columns: map[string]format.Column{}, objects: map[string]bool{}}
 	return func(columns []format.Column) error {
@@ -46,7 +46,7 @@ func Regularity() func([]format.Column) error {
 	}
 }
 
-// changesIn reports whether another type would change a number of c.
+// isLossyConversion reports whether converting c to the type of target would change any of its numbers.
 func changesIn(c, to format.Column) bool {
 	switch {
 	case c.Kind != ipcfile.Number || len(c.Data) == 0:
@@ -59,16 +59,19 @@ func changesIn(c, to format.Column) bool {
 	return false
 }
 
-// floatRounds reports whether float64 lacks an integer.
+// isInexactAsFloat reports whether float64 cannot represent i exactly.
 func floatRounds(i int64) bool { return float64(i) >= 1<<63 || int64(float64(i)) != i }
 
-// tooManyNames returns the error for rows whose own keys are data.
+// tooManyKeysError returns the error for rows that have too many distinct keys to read each as a column. count is a
+// phrase for the message that describes the number of keys.
 func tooManyNames(count string) error {
 	return format.Mark(fault.Optionf("too many JSON keys to read each as a column: the rows have %s; "+
 		"select the keys that you need with Options.Columns", count), format.ErrInColumn)
 }
 
-// onlyColumns returns Plan.Only for some columns.
+// columnFilter builds format.Plan.Only from the requested column names. Each name maps to true, and its enclosing
+// objects ("a" for "a.b") map to false unless they are also requested. It returns nil, meaning all columns, if the
+// list is empty.
 func onlyColumns(columns []string) map[string]bool {
 	if len(columns) == 0 {
 		return nil
@@ -85,5 +88,6 @@ func onlyColumns(columns []string) map[string]bool {
 	return only
 }
 
-// errPlan is format.ErrIrregular for a good row, which must not be skipped.
+// errIrregularRow is the format.ErrIrregular error for a valid row that requires schema inference, and so must not be
+// skipped as bad.
 var errPlan = format.Mark(format.ErrIrregular, format.ErrType)

@@ -13,30 +13,31 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// scanner reads the tokens of a JSON text.
+// scanner reads tokens from JSON text in memory.
 type scanner struct {
 	text     []byte
 	at       int
-	lenient  bool        // whether it replaces values that no column can hold, instead of failing
-	changed  string      // what it has replaced
-	unsigned bool        // whether number returns the bits of a uint64
-	numbers  numberKinds // that it has read
-	decoded  []byte      // the memory of the last string that had escapes
+	lenient  bool        // whether to replace unrepresentable values, such as 1e999, instead of failing
+	changed  string      // a warning that describes the most recent replacement, or ""
+	unsigned bool        // whether readNumber returns integers above MaxInt64 as uint64 bits
+	numbers  numberKinds // the kinds of numbers read so far
+	decoded  []byte      // a reusable buffer for unescaped strings
 }
 
-// numberKinds is a set of the kinds of numbers that decide the type of a column.
+// numberKinds is a bit set of the properties of JSON numbers that determine a column's type.
 type numberKinds uint8
 
 const (
 	fractional numberKinds = 1 << iota // written with a point or an exponent, or not finite
 	nonFinite
-	belowZero  // an integer, like those that follow
-	noFloat    // float64 would round it
-	aboveInt64 // only uint64 has it
+	belowZero  // a negative integer
+	noFloat    // an integer that float64 would round
+	aboveInt64 // an integer that fits only in uint64
 	beyond64
 )
 
-// fitNoType reports whether each of int64, uint64 and float64 would change a number.
+// hasNoExactType reports whether none of int64, uint64 and float64 can exactly represent all the numbers that k
+// describes.
 func (k numberKinds) fitNoType() bool {
 	return k&noFloat != 0 && (k&(fractional|beyond64) != 0 || k&aboveInt64 != 0 && k&belowZero != 0)
 }
@@ -56,7 +57,7 @@ func (s *scanner) peek() byte {
 	return 0
 }
 
-// end returns an error unless only white space follows.
+// expectEnd returns an error if anything other than white space remains.
 func (s *scanner) end() error {
 	s.peek()
 	if s.at < len(s.text) {
@@ -76,10 +77,11 @@ func (s *scanner) unexpected(want string) error {
 	return err
 }
 
-// unfinishedWord matches the rest of a text that ends within a number, or within a word such as true.
+// truncatedToken matches the remaining input if it ends in the middle of a number, or of a literal such as true.
 var unfinishedWord = lazy.Regexp(`^[-+.0-9A-Za-z]+$`)
 
-// each calls item for each item of an object or a list, which begins at s.at.
+// forEachEntry consumes the JSON object or array at the current position, whose closing bracket is end. It calls
+// readEntry for each entry, which that function must consume.
 func (s *scanner) each(end byte, item func() error) error {
 	s.at++
 	if s.peek() == end {
@@ -110,7 +112,8 @@ func (s *scanner) word(word string) error {
 	return nil
 }
 
-// name reads the name of a member and the colon, and returns the name as it is written.
+// readRawKey consumes an object key and the following colon. It returns the key without its quotes, but with escape
+// sequences intact.
 func (s *scanner) name() ([]byte, error) {
 	s.peek()
 	begin := s.at + 1
@@ -120,7 +123,7 @@ func (s *scanner) name() ([]byte, error) {
 	return s.text[begin:bytes.LastIndexByte(s.text[:s.at], '"')], nil
 }
 
-// key is name without escapes.
+// readKey consumes an object key and the following colon, and returns the unescaped key.
 func (s *scanner) key() ([]byte, error) {
 	if s.peek() != '"' {
 		return nil, s.unexpected("an object key")
@@ -136,7 +139,7 @@ func (s *scanner) key() ([]byte, error) {
 	return name, nil
 }
 
-// skipValue skips a value without checking it.
+// skipValue skips the next JSON value without validating it.
 func (s *scanner) skipValue() error {
 	s.peek()
 	if s.at == len(s.text) {
@@ -152,7 +155,8 @@ func (s *scanner) skipValue() error {
 	return nil
 }
 
-// anyString reads a string byte by byte, and reports its errors.
+// readStringSlow consumes a JSON string byte by byte, and returns its unescaped value. Unlike readStringFast, it
+// returns a descriptive error for an invalid string.
 func (s *scanner) anyString() ([]byte, error) {
 	begin := s.at + 1
 	or := byte(0)
@@ -176,7 +180,8 @@ func (s *scanner) anyString() ([]byte, error) {
 	return nil, errEnd
 }
 
-// escaped reads a string that begins at begin, and has its first backslash at i.
+// readEscapedString consumes a JSON string that contains escape sequences, and returns its unescaped value. The
+// contents start at offset begin, and the first backslash is at begin+i.
 func (s *scanner) escaped(begin, i int) ([]byte, error) {
 	for end := begin + i; end < len(s.text); end++ {
 		switch s.text[end] {
@@ -190,7 +195,7 @@ func (s *scanner) escaped(begin, i int) ([]byte, error) {
 	return nil, errEnd
 }
 
-// unescape returns the text of a string.
+// unescape decodes the escape sequences in raw, the text between the quotes of a JSON string.
 func (s *scanner) unescape(raw []byte) ([]byte, error) {
 	if !utf8.Valid(raw) {
 		return nil, format.Mark(text.ErrEncoding, format.ErrInColumn)
@@ -219,7 +224,7 @@ func (s *scanner) unescape(raw []byte) ([]byte, error) {
 			return nil, fmt.Errorf("invalid JSON: bad escape sequence %q in a string", raw[:min(len(raw), 6)])
 		}
 		raw = raw[6:]
-		if r >= 0xd800 && r < 0xe000 { // a half of a character above 0xffff
+		if r >= 0xd800 && r < 0xe000 { // a UTF-16 surrogate
 			low, ok := codeUnit(raw)
 			switch {
 			case ok && r < 0xdc00 && low >= 0xdc00 && low < 0xe000:
@@ -235,7 +240,8 @@ func (s *scanner) unescape(raw []byte) ([]byte, error) {
 	return text, nil
 }
 
-// codeUnit reads a character such as \u00e4.
+// parseUnicodeEscape parses a \uXXXX escape at the start of raw. It returns the UTF-16 code unit, and whether the
+// escape is valid.
 func codeUnit(raw []byte) (rune, bool) {
 	if len(raw) < 6 || raw[0] != '\\' || raw[1] != 'u' {
 		return 0, false
@@ -254,7 +260,8 @@ func codeUnit(raw []byte) (rune, bool) {
 	return r, true
 }
 
-// number reads a number. If it is whole and fits into an int64, it is i, otherwise f.
+// readNumber consumes a JSON number. If it is an integer that fits in int64 (or in uint64, if s.unsigned is set),
+// isInt is true and the value is in i. Otherwise the value is in f.
 func (s *scanner) number() (i int64, f float64, whole bool, err error) {
 	begin := s.at
 	s.skip('-', '-')
@@ -295,7 +302,8 @@ func (s *scanner) number() (i int64, f float64, whole bool, err error) {
 	return 0, f, false, nil
 }
 
-// large is number for an integer that may be above 2⁵³.
+// parseLargeInteger parses an integer that may exceed 2⁵³, and records its range in s.numbers. The value is in i if
+// isInt is true, and in f otherwise.
 func (s *scanner) large(text string) (i int64, f float64, whole bool) {
 	if text[0] == '-' {
 		s.numbers |= belowZero
@@ -318,7 +326,7 @@ func (s *scanner) large(text string) (i int64, f float64, whole bool) {
 	return int64(u), f, s.unsigned
 }
 
-// skip skips the next byte if it is a or b.
+// skipEither consumes the next byte if it is a or b, and reports whether it did.
 func (s *scanner) skip(a, b byte) bool {
 	if s.at < len(s.text) && (s.text[s.at] == a || s.text[s.at] == b) {
 		s.at++
@@ -327,7 +335,7 @@ func (s *scanner) skip(a, b byte) bool {
 	return false
 }
 
-// digits reads an integer, and returns it, unless it is too large, and its length.
+// readDigits consumes a run of decimal digits, and returns their value and count. The value wraps around on overflow.
 func (s *scanner) digits() (n uint64, length int) {
 	for i, c := range s.text[s.at:] {
 		c -= '0'
@@ -342,7 +350,8 @@ func (s *scanner) digits() (n uint64, length int) {
 	return n, length
 }
 
-// notFinite reads what Python writes for numbers that JSON doesn't have.
+// readNonFinite parses NaN, Infinity or -Infinity at offset begin. Python writes these literals, although they are
+// not valid JSON. The results are as for readNumber.
 func (s *scanner) notFinite(begin int) (int64, float64, bool, error) {
 	for word, f := range map[string]float64{"NaN": math.NaN(), "Infinity": math.Inf(1), "-Infinity": math.Inf(-1)} {
 		if bytes.HasPrefix(s.text[begin:], []byte(word)) {
@@ -355,8 +364,8 @@ func (s *scanner) notFinite(begin int) (int64, float64, bool, error) {
 	return 0, 0, false, s.unexpected("a value")
 }
 
-// quote appends a string, given the text between its quotes. It escapes only
-// what must be, so that equal strings stay equal.
+// appendCanonicalString appends a quoted JSON string to dst, given raw, the text between its original quotes. It
+// removes unnecessary escapes, so that equal strings have equal encodings.
 func (s *scanner) quote(to, raw []byte) ([]byte, error) {
 	if bytes.IndexByte(raw, '\\') < 0 {
 		return append(append(append(to, '"'), raw...), '"'), nil

@@ -8,21 +8,22 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// strays finds a few words among the numbers of a member, which make it stay JSON.
+// strayDetector detects a few stray strings in an otherwise numeric column. They deserve a warning, because they
+// force the whole column to be read as JSON text.
 type strays struct {
-	numbers, words int  // values; a list counts as one
-	various        bool // whether the words differ
-	others         bool // whether it has objects, booleans or lists of texts, too
+	numbers, words int  // how many values were numeric, and how many were strings; an array counts once
+	various        bool // whether the strings are not all equal
+	others         bool // whether the column also contains objects, booleans or non-numeric arrays
 	first          strayWord
 }
 
-// strayWord is a JSON string, including its quotes, and its location.
+// strayString is a JSON string found in a numeric column, including its quotes, and its location.
 type strayWord struct {
 	text, file string
-	row, line  int // line is 0 if the JSON is only a part of its file
+	row, line  int // line is 0 if the JSON is embedded in another file format
 }
 
-// add adds the value that o has read from begin on.
+// add counts the JSON value that o has just consumed, which starts at offset begin in o.text.
 func (s *strays) add(o *Objects, begin int) {
 	text := bytes.TrimSpace(o.text[begin:o.at])
 	switch {
@@ -36,7 +37,8 @@ func (s *strays) add(o *Objects, begin int) {
 	}
 }
 
-// addWord adds a text, with its quotes.
+// addString counts the quoted string text, found at offset begin in o.text. It keeps the earliest string in the
+// dataset as an example for the warning.
 func (s *strays) addWord(o *Objects, begin int, text []byte) {
 	text = text[:min(len(text), 40)]
 	s.words++
@@ -51,7 +53,8 @@ func (s *strays) addWord(o *Objects, begin int, text []byte) {
 	}
 }
 
-// note returns the warning for a column, or "". The shares are those of CSV.
+// warning returns a warning if the column is numeric except for a few strings, and "" otherwise. It uses the same
+// thresholds as the CSV reader.
 func (s *strays) note(column string) string {
 	few := s.numbers >= 10*s.words || s.numbers > s.words && !s.various
 	if s.others || s.words == 0 || !few {
@@ -67,8 +70,8 @@ func (s *strays) note(column string) string {
 		column, word, where, s.first.file)
 }
 
-// otherList reads a list that doesn't have only numbers. It warns if the earlier lists had, and this
-// one has a single word.
+// decodeNonNumericArray stores an array that is not a rectangular array of numbers in m's column as JSON text. It
+// warns if the column's earlier arrays were numeric and this one contains exactly one string.
 func (o *Objects) otherList(m *member, depth int) error {
 	before := o.rows.Lookup(m.column)
 	wereNumbers := before != nil && before.Kind == ipcfile.Number && before.Ragged()

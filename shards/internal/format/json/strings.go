@@ -7,10 +7,11 @@ import (
 	"unicode/utf8"
 )
 
-// escapes has the byte that a letter after a backslash stands for, or 0.
+// escapes maps the character after a backslash to the byte that it represents, or to 0 if it is not a
+// single-character escape.
 var escapes = [256]byte{'"': '"', '\\': '\\', '/': '/', 'b': '\b', 'f': '\f', 'n': '\n', 'r': '\r', 't': '\t'}
 
-// string reads a string. It is valid until the next one is read.
+// readString consumes a JSON string, and returns its unescaped value. The result is valid only until the next call.
 func (s *scanner) string() ([]byte, error) {
 	if value, ok := s.validString(); ok {
 		return value, nil
@@ -18,7 +19,8 @@ func (s *scanner) string() ([]byte, error) {
 	return s.anyString()
 }
 
-// validString reads a string in one pass. If that has any defect, it reads nothing and returns false.
+// readStringFast consumes and unescapes a JSON string in a single pass. If the string is invalid, it consumes nothing
+// and returns false.
 func (s *scanner) validString() (value []byte, ok bool) {
 	rest := s.text[s.at+1:]
 	n, ascii := plainPrefix(rest)
@@ -46,7 +48,8 @@ func (s *scanner) validString() (value []byte, ok bool) {
 	return value, true
 }
 
-// escapedRune reads a character such as \u00e4, or a surrogate pair. size is 0 if there is none.
+// decodeEscapedRune decodes a \uXXXX escape, or a surrogate pair of them, at the start of text. It returns the rune
+// and the number of bytes used, which is 0 if there is no valid escape.
 func escapedRune(text []byte) (r rune, size int) {
 	r, ok := codeUnit(text)
 	if !ok {
@@ -62,8 +65,8 @@ func escapedRune(text []byte) (r rune, size int) {
 	return r, 12
 }
 
-// plainPrefix returns the number of bytes before the first quote, backslash or control character. If
-// ascii is true, they are all ASCII.
+// plainPrefixLen returns the number of bytes before the first quote, backslash or control character in text. If ascii
+// is true, those bytes are all ASCII.
 func plainPrefix(text []byte) (n int, ascii bool) {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
 	var all uint64
@@ -71,7 +74,7 @@ func plainPrefix(text []byte) (n int, ascii bool) {
 	for ; len(rest) >= 8; rest = rest[8:] {
 		word := binary.LittleEndian.Uint64(rest)
 		all |= word
-		// Subtracting sets the high bit of a byte that is too small. A borrow may also set those after it.
+		// Each subtraction sets the high bit of any byte that underflows. A borrow may also set it in later bytes.
 		quotes, backslashes := word^('"'*ones), word^('\\'*ones)
 		found := ((quotes - ones) | (backslashes - ones) | (word - ' '*ones)) &^ word & highs
 		if found != 0 {

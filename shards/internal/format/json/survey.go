@@ -13,42 +13,43 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// survey collects the types and keys of all JSON in a data set.
+// schemaInferrer collects the keys and value types of all JSON in a dataset, in order to build a format.Plan.
 type survey struct {
 	mu    sync.Mutex
 	root  usage
-	nodes int             // below root
-	only  map[string]bool // see Plan.Only
+	nodes int             // the number of nodes in the tree, excluding root
+	only  map[string]bool // the requested columns (true) and their enclosing objects (false); nil selects all
 }
 
-// maxNodes limits the memory of a survey.
+// maxNodes limits the size of the schema tree, and so the memory used by schema inference.
 const maxNodes = 500_000
 
-// usage says what a member has held.
+// schemaNode summarizes the values that one JSON key has had across all rows.
 type usage struct {
 	name, column string
-	position     int  // its lowest index in an object
-	kind         byte // the first byte of its values: { [ " t, or 0 as a digit; zero for nulls
+	position     int  // the earliest position of the key within its object
+	kind         byte // the value type: '{', '[', '"', 't' (boolean) or '0' (number); 0 if only nulls were seen
 	numbers      numberKinds
-	shape        []int // of lists of numbers
-	json         bool  // whether it stays JSON
-	values       int   // how often it was there; empty objects don't count
+	shape        []int // the shape of the values, if they are numeric arrays
+	json         bool  // whether the values are kept as JSON text
+	values       int   // the number of values seen, excluding empty objects
 	members      map[string]*usage
 	strays       strays
 }
 
-// NewPlan reads a data set and returns its plan. If columns are given, the plan leaves out all
-// other JSON. If a part is damaged, NewPlan returns its error and the plan for all else.
+// NewPlan reads a whole dataset to infer its schema, and returns the plan for decoding it. If columns is not empty,
+// the plan excludes all other JSON members. If a part is corrupt, NewPlan returns its error together with the plan
+// for the remaining data.
 func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []string) (*format.Plan, error) {
 	s := &survey{only: onlyColumns(columns)}
 	if s.only != nil && f.Name != formatName {
-		s.only["file_name"] = true // of metadata files
+		s.only["file_name"] = true // a folder's metadata files always need this column
 	}
 	ctx, _ = format.Collect(ctx)
 	set.Mode.Plan, set.Mode.Survey = &format.Plan{}, s
 	parts, err := f.Open(ctx, &set)
 	if f.Folder && s.nodes > 0 && !errors.Is(err, format.ErrInColumn) {
-		parts, err = nil, context.Cause(ctx) // Open has read metadata files, and got no columns from them
+		parts, err = nil, context.Cause(ctx) // Open has already scanned the metadata files, which yield no columns during inference
 	}
 	if err != nil {
 		return nil, err
@@ -74,10 +75,11 @@ func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []st
 	return p, cmp.Or(errs...)
 }
 
-// add adds the text of o: a row, or the value of a column if that isn't "".
+// add records the keys and types of the JSON value in o.text. The value is a whole row if column is "", and otherwise
+// belongs to the named column.
 func (s *survey) add(o *Objects, column string) (err error) {
-	o.rows.Column("rows") // Rows needs a column
-	if s.only == nil {    // a row that may be skipped must leave no trace
+	o.rows.Column("rows") // Rows needs at least one column
+	if s.only == nil {    // validate first, so that a skipped row does not affect the schema
 		begin := o.at
 		if o.scratch, err = o.compact(o.scratch[:0], 0); err != nil {
 			return err
@@ -112,7 +114,8 @@ func (s *survey) object(o *Objects, u *usage, depth int) error {
 	})
 }
 
-// member adds the value of a member of parent.
+// addMember consumes the value of the key name, and records it in the corresponding child of parent, which it creates
+// if necessary. position is the key's position within its object.
 func (s *survey) member(o *Objects, parent *usage, name []byte, position, depth int) error {
 	u, top := parent.members[string(name)], parent == &s.root
 	if u == nil {
@@ -172,7 +175,8 @@ func (s *survey) value(o *Objects, u *usage, top bool, depth int) (err error) {
 	return err
 }
 
-// add adds a value that doesn't become several columns. kind is as in usage.
+// addLeaf consumes a JSON value that is stored in a single column, and records its numeric range and array shape in
+// u. kind is the value's type, encoded as in schemaNode.kind.
 func (u *usage) add(o *Objects, kind byte) (err error) {
 	o.numbers = 0
 	switch begin := o.at; {
@@ -193,7 +197,7 @@ func (u *usage) add(o *Objects, kind byte) (err error) {
 	return err
 }
 
-// keep makes a member stay JSON, and forgets the members in it.
+// collapse marks u to be stored as JSON text instead of being flattened, and discards its descendants.
 func (s *survey) keep(u *usage) {
 	for _, m := range u.members {
 		s.keep(m)
@@ -202,13 +206,15 @@ func (s *survey) keep(u *usage) {
 	u.json, u.members = true, nil
 }
 
-// sorted returns the members in an order that doesn't depend on the order of the rows.
+// sortedMembers returns the children of u sorted by position and then by name, so that the result does not depend on
+// the order of the rows.
 func (u *usage) sorted() []*usage {
 	return slices.SortedFunc(maps.Values(u.members), func(a, b *usage) int { return cmp.Or(a.position-b.position, cmp.Compare(a.name, b.name)) })
 }
 
-// findMaps keeps the objects in u that are used as maps. It returns the number of columns
-// that are left, and of their values.
+// collapseMaps finds the objects below u that have so many or such sparse keys that they are probably maps, and marks
+// them to be stored as JSON text. It returns the number of remaining columns below u, and the total number of values
+// in them.
 func (s *survey) findMaps(u *usage) (columns, values int) {
 	for _, m := range u.members {
 		c, v := s.findMaps(m)
@@ -224,7 +230,8 @@ func (s *survey) findMaps(u *usage) (columns, values int) {
 	return columns, values
 }
 
-// walk calls visit for the members that become columns, and passes their parents.
+// walkColumns calls visit for each descendant of u that becomes a column, passing its parent, the node itself and its
+// key path. path is the key path of u.
 func (u *usage) walk(path string, visit func(parent, m *usage, path string)) {
 	for _, m := range u.sorted() {
 		if m.kind == '{' && !m.json {
@@ -235,8 +242,8 @@ func (u *usage) walk(path string, visit func(parent, m *usage, path string)) {
 	}
 }
 
-// separate keeps the objects whose columns would have the names of others, as in
-// {"a.b": 1, "a": {"b": 2}}.
+// resolveNameCollisions marks objects to be stored as JSON text if flattening them would produce duplicate column
+// names, as in {"a.b": 1, "a": {"b": 2}}.
 func (s *survey) separate() {
 	for again := true; again; {
 		again = false

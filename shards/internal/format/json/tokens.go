@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// tokenReader walks through a JSON text that may be larger than memory. After an error, which it
-// keeps, it is at the end.
+// tokenReader incrementally reads a JSON file that may be larger than memory. It stores the first error in err, and
+// then behaves as if the input had ended.
 type tokenReader struct {
 	*text.Lines
 	ctx context.Context
@@ -38,7 +38,8 @@ func (s *tokenReader) peek() byte {
 	return 0
 }
 
-// fail ends the text with an error, unless it has one.
+// fail records err with the current file name and line number, which stops further reading. It does nothing if an
+// error is already recorded.
 func (s *tokenReader) fail(err error) {
 	if s.err == nil {
 		s.err = s.File.Err(fmt.Errorf("line %d: %w", s.NextLine, err))
@@ -61,7 +62,8 @@ func (s *tokenReader) expect(c byte) {
 	}
 }
 
-// value returns the text of the next value, unchecked. It is valid until the next read.
+// readValue consumes the next JSON value, and returns its text without validating it. The result is valid only until
+// the next read.
 func (s *tokenReader) value() (text []byte) {
 	if s.peek() == 0 || bytes.ContainsAny(s.Text[:1], ",]}") {
 		s.unexpected("a value")
@@ -71,8 +73,8 @@ func (s *tokenReader) value() (text []byte) {
 	return text
 }
 
-// entries yields the keys of the object that comes next, or "" for each item of a list. The
-// caller reads each value.
+// entries iterates over the next JSON object or array. It yields each key, or "" for each array element. The caller
+// must consume the corresponding value.
 func (s *tokenReader) entries(yield func(key string) bool) {
 	open := s.peek()
 	if open != '{' && open != '[' {
@@ -107,7 +109,8 @@ func (s *tokenReader) entries(yield func(key string) bool) {
 	s.expect(open + 2)
 }
 
-// skipValue skips a value. Only each of its entries must fit into memory.
+// skipValue skips the next JSON value. It skips arrays and objects one entry at a time, so they need not fit in
+// memory as a whole.
 func (s *tokenReader) skipValue() {
 	if c := s.peek(); c != '{' && c != '[' {
 		s.value()
@@ -118,7 +121,8 @@ func (s *tokenReader) skipValue() {
 	}
 }
 
-// within calls read at the member that a path such as "result.rows" names, and skips all else.
+// readAtPath advances to the value at a dotted path such as "result.rows", and calls read to consume it. It skips all
+// other members of the enclosing objects.
 func (s *tokenReader) within(path string, read func()) {
 	if path == "" {
 		read()
@@ -148,7 +152,8 @@ func (s *tokenReader) within(path string, read func()) {
 	}
 }
 
-// valueLength returns the length of the value at the start of text, or -1 if it may continue.
+// valueLength returns the length of the JSON value at the start of text, or -1 if the value may extend beyond the end
+// of text.
 func valueLength(text []byte) int {
 	switch text[0] {
 	case '{', '[':

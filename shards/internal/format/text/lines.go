@@ -21,21 +21,23 @@ type Lines struct {
 	File     *format.File
 	in       io.Reader
 	close    func() error
-	Text     []byte // that was read, and not returned yet
+	Text     []byte // the buffered text that has not been consumed yet
 	buf      []byte
 	EOF      bool
-	Line     int // of the start of the last record, counted from 1
-	NextLine int // of the start of the next one
+	Line     int // the 1-based line number on which the most recent record starts
+	NextLine int // the line number on which the next record starts
 
-	More func(p *Passage, size int) // adds any number of records, while p is smaller than size; may be nil
+	// AppendRecords is an optional fast path for Segments. It appends zero or more records to p, and stops once p
+	// holds size bytes.
+	More func(p *Passage, size int)
 }
 
-// Open returns lines for a file.
+// Open opens a text file for reading record by record.
 func Open(ctx context.Context, file *format.File) (*Lines, error) {
 	return OpenEncoded(ctx, file, nil)
 }
 
-// OpenEncoded is Open for a file that has an encoding, unless that is nil.
+// OpenEncoded is like Open, but decodes the file from encoding e. If e is nil, it is the same as Open.
 func OpenEncoded(ctx context.Context, file *format.File, e encoding.Encoding) (*Lines, error) {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
@@ -45,7 +47,7 @@ func OpenEncoded(ctx context.Context, file *format.File, e encoding.Encoding) (*
 	if e != nil {
 		text = transform.NewReader(in, unicode.BOMOverride(e.NewDecoder()))
 	}
-	size := int(min(1<<18, 16*file.Size+1<<10)) // a million small files shouldn't take much memory each
+	size := int(min(1<<18, 16*file.Size+1<<10)) // small files get small buffers, since there may be millions
 	l := &Lines{File: file, in: format.UTF8Reader(text, size/4), close: in.Close, buf: make([]byte, size), NextLine: 1}
 	if err := l.Fill(); err != nil {
 		return nil, errors.Join(err, in.Close())
@@ -57,13 +59,13 @@ func OpenEncoded(ctx context.Context, file *format.File, e encoding.Encoding) (*
 // Close closes the file.
 func (l *Lines) Close() error { return l.close() }
 
-// MaxLine limits the memory that a file without lines takes.
+// MaxLine is the maximum size of a record in bytes. It bounds the memory used for a file without line breaks.
 const MaxLine = 128 << 20
 
 // ErrEncoding is the error for text that isn't UTF-8.
 var ErrEncoding = errors.New("the text is not valid UTF-8; convert the file, for example with iconv -f windows-1252 -t utf-8")
 
-// EndsWithinCharacter reports whether text is UTF-8, except that its last character is incomplete.
+// EndsWithPartialRune reports whether text is valid UTF-8 except for an incomplete last character.
 func EndsWithinCharacter(text []byte) bool {
 	for len(text) > 0 {
 		r, size := utf8.DecodeRune(text)
@@ -75,8 +77,8 @@ func EndsWithinCharacter(text []byte) bool {
 	return false
 }
 
-// Fill reads more text. If there is some already, it reads as much again, so that long
-// records aren't searched too often.
+// Fill reads more of the file into l.Text. It at least doubles the buffered text, unless the file ends, so that long
+// records are not rescanned too often.
 func (l *Lines) Fill() error {
 	if len(l.Text) > MaxLine {
 		return fmt.Errorf("%s: line %d: the row exceeds the size limit of %d bytes; check for a missing closing quote",
@@ -98,9 +100,9 @@ func (l *Lines) Fill() error {
 	return nil
 }
 
-// Record returns the next record, which is valid until the next call. end returns its
-// length, or -1 if the text doesn't have all of it. The last one may lack its end.
-// After that, record returns io.EOF.
+// Record returns the next record, which is valid until the next call, or io.EOF after the last one. The function end
+// must return the length of the first record in its argument, or -1 if that record is incomplete. The last record of
+// a file is returned even if it is incomplete.
 func (l *Lines) Record(ctx context.Context, end func(text []byte) int) ([]byte, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
@@ -137,7 +139,7 @@ func (l *Lines) NotBlank(ctx context.Context) ([]byte, error) {
 
 var newline = []byte("\n")
 
-// EndOfLine returns the length of the first line, or -1.
+// EndOfLine returns the length of the first line of text, including its newline, or -1 if there is no newline.
 func EndOfLine(text []byte) int {
 	if i := bytes.IndexByte(text, '\n'); i >= 0 {
 		return i + 1

@@ -14,52 +14,54 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Workers returns how many passages a Parallel reads at a time, at most.
+// Workers returns the maximum number of decoding tasks that a ParallelDecoder runs at a time.
 func Workers(ctx context.Context) int { return 2 * cores.Of(ctx) }
 
-// inMemory limits the text in memory, for all files of a pipeline. A block counts as its passages, but
-// as at most half the limit, so that two can always be decoded at a time.
+// memoryLimiter limits the text held in memory across all files of a pipeline. A block's weight is its number of
+// segments, capped at half the limit so that two blocks can always be decoded at once.
 var inMemory = inflight.NewLocal(func(ctx context.Context) *semaphore.Weighted { return semaphore.NewWeighted(int64(Workers(ctx))) })
 
-// oldRows has rows whose memory can be used again.
+// rowsPool recycles format.Rows and their buffers.
 var oldRows = sync.Pool{New: func() any { return format.NewRows("", nil) }}
 
-// A block takes time for each of its columns, and a passage of a wide table has only a few rows. So
-// passages are joined into a block until it has columnBytes of text for each column.
+// Each block has a per-column overhead, and a segment of a wide table contains only a few rows. Segments are
+// therefore joined until a block has minBytesPerColumn of text for each column.
 const (
 	columnBytes = 512
-	maxJoined   = 64 // passages
+	maxJoined   = 64
 )
 
-// Parallel decodes the passages of a file on all cores.
+// ParallelDecoder decodes the segments of a text file on all cores.
 type Parallel struct {
 	File string
-	// Next returns the next passage, or io.EOF.
+	// Next returns the next segment, or io.EOF.
 	Next func(context.Context) (*Passage, error)
-	// Columns estimates the number of columns in a passage.
+	// Columns estimates the number of columns in a segment.
 	Columns func(*Passage) int
-	// Decode adds a row for each record. It is called concurrently, and may get a record again.
+	// Decode adds one row for each record of a segment. It is called concurrently, and may receive the same record
+	// more than once.
 	Decode func(context.Context, *Passage, *format.Rows) error
-	// Serial decodes a block only when the one before it is written: see format.Mode.Streamed. The
-	// blocks are the same.
+	// Serial delays decoding a block until the previous block has been written, as format.Mode.Streamed requires. It
+	// does not change the blocks.
 	Serial bool
 }
 
-// task is the decoding of the passages for one block.
+// decodeTask tracks the background decoding of a group of consecutive text segments.
 type task struct {
-	weight int64 // in inMemory
+	weight int64 // the weight acquired from memoryLimiter
 	done   chan struct{}
 	blocks []block
-	err    error // follows the blocks
+	err    error // the error to return after blocks have been written
 }
 
-// block is decoded rows, and their memory.
+// block holds decoded columns, and the format.Rows that owns their memory.
 type block struct {
 	columns []format.Column
 	rows    *format.Rows
 }
 
-// Read writes all rows in order. If there are several errors, it returns the first one in the file.
+// Read decodes the file, and passes its blocks of rows to write, in order. If there are several errors, it returns
+// the earliest one in the file.
 func (r Parallel) Read(ctx context.Context, write func([]format.Column) error) error {
 	if r.Serial {
 		return r.readSerially(ctx, write)
@@ -115,13 +117,14 @@ func (t *task) wait(memory *semaphore.Weighted) {
 	memory.Release(t.weight)
 }
 
-// start starts the tasks in order. The last one has the error of Next.
+// startTasks reads the file, starts a decoding goroutine for each block, and sends the tasks to the channel in file
+// order. The last task carries the error from r.Next, which is normally io.EOF.
 func (r Parallel) start(ctx context.Context, memory *semaphore.Weighted, tasks chan<- *task) {
 	defer close(tasks)
 	for weight := 1; ; {
 		t := &task{weight: int64(weight), done: make(chan struct{})}
 		if memory.Acquire(ctx, t.weight) != nil {
-			t.weight = 0 // Next returns the error of ctx
+			t.weight = 0 // ctx is done, so Next will return its error
 		}
 		tasks <- t
 		passages, readErr := r.nextBlock(ctx)
@@ -138,7 +141,8 @@ func (r Parallel) start(ctx context.Context, memory *semaphore.Weighted, tasks c
 	}
 }
 
-// nextBlock returns the passages of a block. They come before the error.
+// readBlockSegments reads enough text segments for one block of rows. On an error, it also returns the segments read
+// before the error.
 func (r Parallel) nextBlock(ctx context.Context) (passages []*Passage, err error) {
 	for missing := 1; missing > 0 && len(passages) < maxJoined; {
 		p, err := r.Next(ctx)
@@ -154,7 +158,8 @@ func (r Parallel) nextBlock(ctx context.Context) (passages []*Passage, err error
 	return passages, nil
 }
 
-// decodeAll decodes passages into one block if it can, or else into one each.
+// decodeAll decodes the text segments into a single block if possible, and otherwise into one block per segment. It
+// returns the segments to their pool.
 func (r Parallel) decodeAll(ctx context.Context, passages []*Passage) (blocks []block, err error) {
 	defer func() {
 		for _, p := range passages {
@@ -176,8 +181,9 @@ func (r Parallel) decodeAll(ctx context.Context, passages []*Passage) (blocks []
 	return blocks, nil
 }
 
-// decodeJoined decodes several passages as one. It gives up if a row has any defect: what becomes of
-// such a row can depend on its passage, and must not depend on how passages are joined.
+// decodeJoined concatenates several text segments, and decodes them into one block. It returns false if they must be
+// decoded separately, for example because a row is invalid. The handling of an invalid row can depend on the other
+// rows in its segment, and joining must not change it.
 func (r Parallel) decodeJoined(ctx context.Context, passages []*Passage) (b block, ok bool) {
 	if len(passages) < 2 {
 		return block{}, false
@@ -193,7 +199,7 @@ func (r Parallel) decodeJoined(ctx context.Context, passages []*Passage) (b bloc
 		ends[i] = p.Row + len(p.Ends) - all.Row
 	}
 	for i := range b.columns {
-		// A column may have become JSON by way of float64, which would change its integers.
+		// A JSON column may have been float64 in between, which would have altered its integers.
 		if c := &b.columns[i]; c.Fault != "" || c.Kind == ipcfile.JSON {
 			return block{}, false
 		}

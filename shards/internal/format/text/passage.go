@@ -8,15 +8,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Passage is some records of a text, which can be read without the others.
+// Segment holds consecutive records of a text file. It can be decoded independently of the rest of the file.
 type Passage struct {
 	Text  []byte
-	Ends  []int // of the records in text
-	Lines []int // of the file on which they begin, counted from 1
-	Row   int   // the number of the first record
+	Ends  []int // the end offset of each record in Text
+	Lines []int // the 1-based line number on which each record starts
+	Row   int   // the index of the first record in the file
 }
 
-// Record returns the text of a record.
+// Record returns the text of the i-th record.
 func (p *Passage) Record(i int) []byte {
 	begin := 0
 	if i > 0 {
@@ -25,12 +25,12 @@ func (p *Passage) Record(i int) []byte {
 	return p.Text[begin:p.Ends[i]:p.Ends[i]]
 }
 
-// passageBytes is the size at which a passage is full. Shards end at passage boundaries, so this size
-// must not change.
+// segmentBytes is the size at which a segment is full. Shards end at segment boundaries, so this size must not
+// change.
 const passageBytes = format.BlockBytes / 2
 
-// Passages returns a function that returns the next passage of about half a MiB. next
-// returns the next record.
+// Segments returns a function that yields successive segments of about 512 KiB, and then io.EOF. It calls next to
+// read each record.
 func (l *Lines) Passages(next func(context.Context) ([]byte, error)) func(context.Context) (*Passage, error) {
 	row := 0
 	return func(ctx context.Context) (*Passage, error) {
@@ -53,10 +53,10 @@ func (l *Lines) Passages(next func(context.Context) ([]byte, error)) func(contex
 	}
 }
 
-// oldPassages has passages whose memory can be used again.
+// segmentPool recycles segments and their buffers.
 var oldPassages = sync.Pool{New: func() any { return new(Passage) }}
 
-// join returns one passage with the records of several.
+// joinSegments returns a new Segment that contains the records of all the given segments, in order.
 func join(passages []*Passage) *Passage {
 	all := newPassage(passages[0].Row)
 	for _, p := range passages {

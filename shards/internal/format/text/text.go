@@ -1,5 +1,7 @@
-// Package text reads plain text, and has what the formats made of text share: [Lines] splits a file
-// into records, and [Parallel] decodes them on all cores.
+// Package text reads plain text files, and provides the code that text-based formats such as CSV and JSON share.
+//
+// A "record" is the text of one row, usually a line. [Lines] splits a file into records, and groups them into
+// "segments" of about 512 KiB. [ParallelDecoder] decodes the segments on all cores.
 package text
 
 import (
@@ -13,11 +15,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Version is Format.Version.
+// Version is the format.Format.Version of this package's format.
 const Version = 0
 
-// Format is plain text. Each line is a row of the column text, as in Python's datasets:
-// empty lines count, and lines end with \n, \r\n or \r.
+// Format reads plain text. Each line becomes a row with the single column "text". As in Hugging Face Datasets, empty
+// lines are kept, and a line may end with \n, \r\n or \r.
 var Format = &format.Format{
 	Name:          "text",
 	Version:       Version,
@@ -66,7 +68,8 @@ func readLines(ctx context.Context, in *format.File, mode format.Mode, write fun
 	}
 }
 
-// encodingError returns the error for a record that isn't UTF-8. Only the last record of a file lacks a line break.
+// encodingError returns the error for a record that is not valid UTF-8. If the record ends in the middle of a
+// character, it has no line break and must be the file's last, so the error suggests truncation.
 func encodingError(record []byte) error {
 	if EndsWithinCharacter(record) {
 		return fmt.Errorf("the file ends in the middle of a character, so it may be truncated and need to be copied again: %w", ErrEncoding)

@@ -18,23 +18,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// tarColumns is what the first samples of a data set tell about its columns. It holds for all
-// archives, so that these agree.
+// tarColumns holds the column properties inferred from the first samples of a dataset. They apply to all of its
+// archives, so that the archives have the same schema.
 type tarColumns struct {
-	// usual has the column for files with a role. It is "" if a sample has several such files.
+	// primaryColumn maps each group of interchangeable extensions, such as jpg and png, to the column that stores
+	// them all. The column is "" if one sample has several files from the group.
 	usual  map[role]string
-	images map[string]bool // columns that are images by their content
-	// These columns have the extensions of integers, and text or other bytes.
+	images map[string]bool // the columns that were recognized as images by their content
+	// The columns whose extension implies integers (such as .cls), but whose files contain something else. They are
+	// read as text, or as bytes if they are also in isBinary.
 	texts, raw map[string]bool
 }
 
-// role is what the columns left.jpg and left.png have in common.
+// mediaGroup identifies columns that have the same name stem and media type, and differ only in file format, such as
+// left.jpg and left.png.
 type role struct {
 	stem string
 	*format.Medium
 }
 
-// roleOf returns the role of a column of images, audio or video, or else the zero role.
+// mediaGroupOf returns the name stem and media type of an image, audio or video column. It returns the zero value for
+// other columns.
 func roleOf(column string) role {
 	kind := path.Ext("." + column)
 	m := format.MediumOf(kind)
@@ -46,11 +50,12 @@ func roleOf(column string) role {
 
 var integerFile = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count)$`)
 
-// firstColumns looks at the first 256 files of the samples, or 8 MiB.
+// inferColumns infers the column properties from the first non-empty archive. It examines up to 256 files, or about 8
+// MiB.
 func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error) {
 	c := &tarColumns{map[role]string{}, map[string]bool{}, map[string]bool{}, map[string]bool{}}
-	words := map[string]int{} // how many more values of a column are text than integers
-	keys := map[role]string{} // of the last sample with a role
+	words := map[string]int{} // for each column, the number of text values minus the number of integers
+	keys := map[role]string{} // the key of the last sample that had a file in each group
 	count := 0
 	size := int64(0)
 	enough := errors.New("enough")
@@ -87,7 +92,8 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 		return nil
 	}
 	for i := 0; i < len(files) && count == 0; i++ {
-		// Reading the rows reports damage. A failed download must not change the columns.
+		// Corruption is reported later, when the rows are read. But a failed download must not change the inferred
+		// columns.
 		if err := eachMember(source.Peeking(ctx), &format.File{File: files[i]}, look); err != nil && err != enough && source.IsRemote(files[i].Name) {
 			return nil, (&format.File{File: files[i]}).Err(err)
 		}
@@ -103,7 +109,8 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 	return c, context.Cause(ctx)
 }
 
-// sharedColumns is firstColumns for the whole data set, of which s may be one group.
+// datasetColumns returns the column properties of the whole dataset. If s covers only a subset of the files, it uses
+// the earlier result in s.Shared. Otherwise it calls inferColumns, and saves the result in s.Learned if that is set.
 func sharedColumns(ctx context.Context, s *format.Set) (*tarColumns, error) {
 	if s.Shared != nil {
 		t, usual := s.Shared.Tar, map[role]string{}

@@ -1,7 +1,8 @@
-// Package webdataset reads the tar archives of WebDataset. The files 7.jpg and 7.cls are one row with the
-// columns __key__, jpg and cls. The last extension of a file tells its type:
+// Package webdataset reads WebDataset tar archives. A file in an archive is called a "member", and its name up
+// to the first dot is the "key" of its sample. The files 7.jpg and 7.cls form one row with the columns __key__, jpg
+// and cls. The last extension of a file determines its type:
 //
-//	those of images, .img, .image         an image
+//	image extensions, .img, .image        an image
 //	.cls, .cls2, .class, .index, .inx,
 //	.id, .count                           int64; text if the first samples have other values
 //	.txt, .text, .transcript              text
@@ -12,9 +13,9 @@
 //
 // A file that can't be parsed is an error only if its column is read. If some samples have a .jpg and
 // others a .png, all images go into the first sample's column, and likewise for audio and video. The folder
-// __meta__ is left out. So are links and files without an extension, with a warning.
+// __meta__ is skipped. So are links and files without an extension, with a warning.
 //
-// The rows end at the archive's end marker. Data after it, or more zeros than a writer's padding, gives a
+// The rows end at the archive's end marker. Data after it, or more zeros than a writer's padding, causes a
 // warning that makes shards.Verify fail. Up to 21 KiB of padding is always accepted. Longer padding is accepted
 // if it matches a tar --blocking-factor of 112, 126, or a power of two up to 65536. If the rows weren't
 // counted in advance, the warning comes only when reading reaches the end of the file.

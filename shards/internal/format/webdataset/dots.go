@@ -10,30 +10,32 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// dottedKeys finds files such as "no.3 east.png", whose dot was meant as a part of the key. Files such as
-// 7.left.png have a second dot on purpose.
+// dottedKeyDetector detects file names such as "no.3 east.png", in which the first dot was meant to be part of the
+// sample key, but WebDataset treats it as the start of the extension. It ignores deliberate double extensions, as in
+// "7.left.png".
 type dottedKeys struct {
 	samples int
-	counts  map[string]int // the samples that have each column
-	firsts  []dottedFile   // the first file of each column with a dot
+	counts  map[string]int // the number of samples that have each column
+	firsts  []dottedFile   // the first file of each column whose name contains a dot
 }
 
 type dottedFile struct {
 	name, key, column string
-	sample            []string // its columns
+	sample            []string // all columns of the file's sample
 }
 
-// hasDot reports whether a column is more than an extension, with or without compression.
+// hasDot reports whether a column name contains a dot, as "left.png" does, ignoring any compression suffix.
 func hasDot(column string) bool { return strings.Contains(format.Uncompressed(column), ".") }
 
-// addFile is called with the first file of each column.
+// addFile records m if its column name contains a dot. It must be called with the first file of each column.
 func (d *dottedKeys) addFile(m tarMember) {
 	if hasDot(m.column) {
 		d.firsts = append(d.firsts, dottedFile{name: m.name, key: m.key, column: m.column})
 	}
 }
 
-// endSample is called with the columns of each sample, after its files.
+// endSample records which columns the current sample has. It must be called after all of the sample's files have been
+// read.
 func (d *dottedKeys) endSample(columns map[string]bool) {
 	d.samples++
 	for column := range columns {
@@ -48,7 +50,8 @@ func (d *dottedKeys) endSample(columns map[string]bool) {
 	}
 }
 
-// warning returns the warning about the first file whose key ends too early, or "". usual is tarColumns.usual.
+// warning returns a warning about the first file whose sample key seems to have been cut short by a dot, or "" if
+// there is none. primaryColumn maps each group of interchangeable media extensions to the dataset's column for them.
 func (d *dottedKeys) warning(usual map[role]string) string {
 	for _, f := range d.firsts {
 		ending := path.Ext(format.Uncompressed(f.column))[1:]

@@ -16,18 +16,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// tarMember is a file of a sample.
+// tarMember is a file in a tar archive. It provides one column of one sample.
 type tarMember struct {
 	name, key, column string
-	begin             int64 // in the archive; -1 if that is compressed or remote, or the file is sparse
-	size              int64
-	content           io.Reader
+	// The offset of the contents in the archive; -1 if the archive is compressed or remote, or the file is sparse.
+	begin   int64
+	size    int64
+	content io.Reader
 }
 
-// damagedTar is an error in the structure of an archive.
+// corruptTarError wraps an error in the structure of a tar archive, as opposed to the contents of one file.
 type damagedTar struct{ error }
 
-// truncated is format.Truncated, with the causes that another copy of an archive doesn't fix.
+// explainTruncation converts an EOF error to a truncation error, with tar-specific advice for the cases in which
+// copying the archive again would not help. It returns other errors unchanged.
 func truncated(err error) error {
 	if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return err
@@ -37,13 +39,13 @@ func truncated(err error) error {
 }
 
 var (
-	// memberName matches the key and the column of a file. Others aren't part of a sample.
+	// memberName splits a file name into the sample key and the column. Files that do not match belong to no sample.
 	memberName = lazy.Regexp(`^((?:.*/|)[^./]+)\.([^/]*)$`)
-	// metaMember matches what Python's webdataset takes for notes on the archive.
+	// metaMember matches the names that Python's webdataset package treats as archive metadata.
 	metaMember = lazy.Regexp(`^__[^/]*__(/|$)`)
 )
 
-// eachMember calls use with the files of samples, in the order of the archive.
+// forEachMember calls visit for each sample file in the tar archive, in archive order.
 func eachMember(ctx context.Context, file *format.File, use func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
@@ -53,7 +55,8 @@ func eachMember(ctx context.Context, file *format.File, use func(tarMember) erro
 	return walkTar(ctx, file, in.(io.ReadSeeker), use)
 }
 
-// eachMemberByKey is eachMember with all files of a sample at the place of its first one.
+// forEachMemberByKey calls visit for each sample file in the tar archive, grouped by sample key. The samples are
+// ordered by the position of their first file.
 func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
@@ -95,8 +98,8 @@ func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember)
 	return err
 }
 
-// walkTar calls use with the files of samples, and warns of other files. It reads to the end of
-// the archive, which may have a checksum.
+// walkTar calls visit for each sample file in archive, and warns about links and files without an extension. It reads
+// to the end of the input, so that any trailing checksum is verified.
 func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, use func(tarMember) error) error {
 	in := &positionReader{ReadSeeker: archive}
 	_, err := in.Seek(0, io.SeekCurrent)
@@ -104,7 +107,7 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, use 
 	other, others := "", 0
 	for ctx.Err() == nil {
 		h, err := files.Next()
-		if err == io.EOF && !in.eof { // there was a mark after the last file
+		if err == io.EOF && !in.eof { // the archive has a proper end marker
 			break
 		} else if err != nil {
 			return damagedTar{truncated(err)}
@@ -145,7 +148,7 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, use 
 	return nil
 }
 
-// positionReader notes the position of a reader, and whether it was read beyond its end.
+// positionReader wraps an io.ReadSeeker, and tracks the current offset and whether a read has hit EOF.
 type positionReader struct {
 	io.ReadSeeker
 	at  int64

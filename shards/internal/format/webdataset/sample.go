@@ -19,25 +19,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// sample sets the columns of a row from files.
+// sampleBuilder builds one row from the files of a WebDataset sample.
 type sample struct {
 	rows    *format.Rows
 	objects *json.Objects
 	content bytes.Buffer
 	*tarColumns
-	has  map[string]bool // the columns of the sample so far
-	held []tarMember     // files that may stand in for one with another extension
-	refs map[string]bool // whether a column has references; nil if none may
+	has  map[string]bool // the columns seen so far in the current sample
+	held []tarMember     // files that may substitute for a missing one with another extension, such as .png for .jpg
+	refs map[string]bool // for each column, whether it stores references into the archive; nil if references are disabled
 }
 
-// If the first file of a column has at least this size, a page, all its files stay in the
-// archive. Small ones are read faster if they are stored together. Tests change it.
+// minRefSize is one page. If the first file of a column is at least this large, all files of the column are
+// referenced in the archive instead of copied. Smaller files are faster to read when they are stored together. Tests
+// override this value.
 var largeFile = int64(4 << 10)
 
-// parsed matches the types of files whose bytes set changes.
+// decodedExt matches the extensions of the files that setColumn decodes instead of storing their raw bytes.
 var parsed = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count|txt|text|transcript|json|jsn|npy|gz)$`)
 
-// stays reports whether a file of the column stays in the archive.
+// shouldReference reports whether a file with the given extension and size should be stored as a reference into the
+// archive instead of being copied. The size of a column's first file decides for the whole column.
 func (s *sample) stays(column, kind string, size int64) bool {
 	if s.refs == nil || size > format.MaxBlockBytes || parsed().MatchString(kind) {
 		return false
@@ -48,7 +50,8 @@ func (s *sample) stays(column, kind string, size int64) bool {
 	return s.refs[column]
 }
 
-// add adds a file to the sample.
+// addFile adds m to the current sample. If m might substitute for a file with another extension, such as .png for
+// .jpg, it is buffered until the sample is complete.
 func (s *sample) add(m tarMember) error {
 	s.has[m.column] = true
 	if usual := s.usual[roleOf(m.column)]; usual == "" || s.has[usual] {
@@ -60,7 +63,8 @@ func (s *sample) add(m tarMember) error {
 	return truncated(err)
 }
 
-// end sets the columns of the files that were held back.
+// finish stores the files that addFile has buffered, and completes the row. A buffered file goes into the dataset's
+// primary column for its media type if the sample has no file for that column.
 func (s *sample) end(ctx context.Context) error {
 	for _, m := range s.held {
 		if usual := s.usual[roleOf(m.column)]; !s.has[usual] {
@@ -75,7 +79,7 @@ func (s *sample) end(ctx context.Context) error {
 	return s.rows.End()
 }
 
-// set sets a column to the content of a file, whose type is the last part of the name.
+// setColumn decodes the file m according to its last extension, and stores the value in the current row.
 func (s *sample) set(m tarMember) error {
 	column, file := m.column, m.content
 	kind := path.Ext("." + column)
@@ -95,7 +99,7 @@ func (s *sample) set(m tarMember) error {
 	}
 	s.content.Reset()
 	s.content.Grow(int(min(m.size, format.BlockBytes)) + bytes.MinRead)
-	if _, err := s.content.ReadFrom(io.LimitReader(file, format.MaxBlockBytes+1)); err != nil { // Set refuses more
+	if _, err := s.content.ReadFrom(io.LimitReader(file, format.MaxBlockBytes+1)); err != nil { // Rows.Set rejects larger values
 		return truncated(err)
 	}
 	content := s.content.Bytes()

@@ -16,16 +16,16 @@ const (
 	maxPadding = 2*defaultRecordBytes + 2*blockBytes
 )
 
-// blockingFactors has the record sizes, in blocks, that people choose with tar --blocking-factor. An archive
-// doesn't store its own. Each entry lets some incomplete downloads pass as padded, so round decimal numbers are left out:
-// they divide the sizes of too many ordinary archives.
+// blockingFactors lists the common values of tar --blocking-factor, the record size in blocks. An archive does not
+// record the factor that was used. Each entry makes a few incomplete downloads look like padded archives, so round
+// decimal numbers are omitted: they divide the sizes of too many ordinary archives.
 var blockingFactors = []int64{32, 64, 112, 126, 128, 256, 512, 1024, 2048, 4096, 8192, 16384, 32768, 65536}
 
-// trailer is an io.Writer that examines the bytes after the end marker of an archive.
+// trailer is an io.Writer that examines the bytes after the end marker of a tar archive.
 type trailer struct {
 	begin   int64 // the offset after the marker, in the uncompressed archive
 	size    int64
-	hasData bool // whether any byte isn't zero
+	hasData bool // whether any byte is nonzero
 }
 
 // Write implements io.Writer.
@@ -35,7 +35,8 @@ func (t *trailer) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// hasSizeOfPadding reports whether the trailer is short, or just fills the last record of the archive.
+// hasPaddingSize reports whether the trailer's size is consistent with tar padding: it is either small, or exactly
+// fills the last record for a common blocking factor.
 func (t *trailer) hasSizeOfPadding() bool {
 	fillsRecord := func(blocks int64) bool {
 		record := blocks * blockBytes
@@ -44,7 +45,8 @@ func (t *trailer) hasSizeOfPadding() bool {
 	return t.size <= maxPadding || slices.ContainsFunc(blockingFactors, fillsRecord)
 }
 
-// warning returns the warning for an archive with this trailer, or "" if that is only padding.
+// warning returns a warning that the named archive may be missing rows, or "" if the bytes after its end marker are
+// ordinary padding.
 func (t *trailer) warning(name string) string {
 	ends := fmt.Sprintf("the tar archive ends at byte %d of %d", t.begin, t.begin+t.size)
 	switch {

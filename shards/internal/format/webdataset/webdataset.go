@@ -18,14 +18,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Version is Format.Version.
+// Version is the format.Format.Version of this package's format.
 const Version = 0 + array.Version + json.Version
 
-// Format is tar archives with the files of a sample next to each other. They have
-// the same name up to its first dot, which is the column __key__. The rest of the name
-// is the column, and its last part tells the type.
+// Format reads WebDataset tar archives. The files of a sample share their name up to the first dot, and that prefix
+// is stored in the column __key__. The rest of a file's name is its column, and the last extension determines the
+// type.
 //
-// If a sample lacks a file, that is null. If its files are apart, they are joined.
+// A missing file is read as null. The files of a sample are combined even if they are not adjacent in the archive.
 var Format = &format.Format{
 	Name:          "webdataset",
 	Version:       Version,
@@ -67,29 +67,29 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	})(ctx, set)
 }
 
-// tarFile is an archive, with what earlier reads have found out.
+// tarFile is one tar archive of a dataset, together with the state that is kept between reads.
 type tarFile struct {
 	*format.File
 	columns  *tarColumns
 	mode     format.Mode
-	unsplit  *splitname.Mixture // shared by the archives whose own names have no split, and nil for others
-	refs     atomic.Bool        // whether large files may stay in it
-	unsorted atomic.Bool        // whether the files of some sample are apart
+	unsplit  *splitname.Mixture // detects mixed training and test samples across archives; nil if this archive's path names a split
+	refs     atomic.Bool        // whether large files may be referenced in place instead of copied
+	unsorted atomic.Bool        // whether an earlier read found a sample whose files are not adjacent
 }
 
-// tarReader makes rows of the files of an archive.
+// tarReader groups the files of a tar archive into rows, during one pass over the archive.
 type tarReader struct {
 	*tarFile
 	faults  format.Faults
 	sample  sample
-	joins   bool              // whether the files come grouped by sample
-	key     string            // of the current sample
-	bad     bool              // whether it is left out
-	numbers map[string]int    // of the columns
-	before  map[string]uint64 // a bit for each column of earlier samples, by key
-	widest  int               // the most files in a sample
+	joins   bool              // whether the files are regrouped by sample key, because the archive is unsorted
+	key     string            // the key of the current sample
+	bad     bool              // whether the current sample is skipped because of an error
+	numbers map[string]int    // the index of each column, in order of first appearance
+	before  map[string]uint64 // for each earlier sample key, a bitmask of that sample's columns
+	widest  int               // the largest number of files in one sample so far
 	dots    dottedKeys
-	splits  splitname.Mixture // of this archive
+	splits  splitname.Mixture // detects mixed training and test samples within this archive
 
 	hasMixedSplits bool // whether checkSplit has warned
 }
@@ -121,7 +121,7 @@ func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) e
 	return rows.Flush()
 }
 
-// add adds a file to its sample.
+// addFile adds m to the current sample. If m has a different key, it first finishes that sample and starts a new one.
 func (r *tarReader) add(ctx context.Context, m tarMember) error {
 	s := &r.sample
 	if m.begin < 0 && s.refs != nil {
@@ -160,7 +160,7 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 	}
 	err := s.add(m)
 	if err != nil && r.mode.Streamed {
-		if _, err := io.Copy(io.Discard, m.content); err != nil { // the archive has failed, and not just this row
+		if _, err := io.Copy(io.Discard, m.content); err != nil { // the archive itself is unreadable, not just this row
 			return s.rows.Err(truncated(err))
 		}
 	}
@@ -173,7 +173,8 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 	return nil
 }
 
-// checkSplit warns at the first sample whose key shows that the archives have both training and held-out data.
+// checkSplit warns once if the sample keys seen so far suggest that training and held-out data are being read
+// together.
 func (r *tarReader) checkSplit(ctx context.Context) {
 	training, heldOut, found := r.splits.Add(r.key)
 	if !found && r.unsplit != nil {
@@ -189,12 +190,13 @@ func (r *tarReader) checkSplit(ctx context.Context) {
 
 const (
 	maxExts = 10_000
-	// firstDot ends the messages about files whose key was cut off by a dot in their name. ExplainsNulls
-	// looks for it in warnings that caches and indexes have stored, so it must not change.
+	// firstDotAdvice ends the messages about files whose key was cut off by a dot in their name. ExplainsNulls looks
+	// for it in warnings that caches and indexes have stored, so it must not change.
 	firstDot = "the name of a sample ends at its first dot, so rename files that have a dot in it"
 )
 
-// end ends the current sample. It fails with ErrAgain if that completes an earlier one.
+// finishSample completes the current row. If its files turn out to belong to an earlier sample, it marks the archive
+// as unsorted, and returns format.ErrAgain so that the archive is read again.
 func (r *tarReader) end(ctx context.Context) error {
 	if r.key == "" || r.bad {
 		return nil
@@ -204,7 +206,7 @@ func (r *tarReader) end(ctx context.Context) error {
 		columns |= 1 << (r.numbers[name] % 64)
 	}
 	if before, ok := r.before[r.key]; ok && before&columns == 0 && !r.joins {
-		if rows := r.sample.rows; r.mode.Streamed && rows.Row() > rows.Len() { // incomplete samples were written
+		if rows := r.sample.rows; r.mode.Streamed && rows.Row() > rows.Len() { // incomplete samples have already been delivered
 			return format.Mark(fmt.Errorf("%s: cannot stream the archive because the files of sample %q are not adjacent; "+
 				"recreate it with tar --sort=name", r.Name, r.key), format.ErrUnstreamable)
 		}
@@ -216,7 +218,8 @@ func (r *tarReader) end(ctx context.Context) error {
 	return r.sample.end(ctx)
 }
 
-// explain warns if the names of the files have probably made other samples than were meant.
+// warnAboutGrouping warns if the file names suggest that files were not grouped into samples as the user intended, or
+// if the archive is unsorted.
 func (r *tarReader) explain(ctx context.Context) {
 	dotted := r.dots.warning(r.columns.usual)
 	switch columns := len(r.numbers); {
