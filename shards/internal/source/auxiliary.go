@@ -12,8 +12,8 @@ var (
 	auxiliaryStems = strings.Fields("readme license licence copying notice citation changelog authors makefile dockerfile md5sums sha256sums checksums")
 )
 
-// IsAuxiliary reports whether a base name belongs to a document, a program, settings, a checksum or an
-// index. Any other file may be data.
+// IsAuxiliary reports whether the base name of a file identifies it as documentation, source code, configuration, a
+// checksum or an index. Any other file may contain data.
 func IsAuxiliary(name string) bool {
 	name = strings.ToLower(name)
 	ending := path.Ext(name)

@@ -14,10 +14,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// BesideAll is Beside for the names that the file list has. Like List, it stores remote results,
-// and returns them if the server can't be reached.
+// Siblings calls Sibling for each of the file names listed in a manifest file. Like List, it caches the results for
+// remote files, and returns the cached results if the server is unreachable.
 //
-// If only some of the files don't exist, it returns the others, with the error of the first.
+// If any files are missing, it returns the files that exist, along with the error for the first missing one.
 func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
 	stored := ""
 	if IsRemote(list.Name) {

@@ -7,11 +7,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-// buffers has memory for requests, by the power of two of its size. New memory costs as much as
-// the download.
+// bufferPools holds reusable read buffers; pool i has buffers with a capacity of 2^i bytes. Without reuse, allocating
+// a buffer would take as long as downloading its contents.
 var buffers [64]sync.Pool
 
-// newBuffer returns n > 0 bytes of any content.
+// newBuffer returns a pooled buffer of n bytes, which may not be zeroed. n must be positive.
 func newBuffer(n int64) *[]byte {
 	power := bits.Len64(uint64(n - 1))
 	b, ok := buffers[power].Get().(*[]byte)

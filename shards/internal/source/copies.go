@@ -15,31 +15,32 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// These limit the copies that no reader has open, in all data sets of the process. Each may keep one
-// more. They also leave most of their disk free.
+// maxIdleCopyBytes and maxIdleCopies limit the total size and number of temporary file copies that the process keeps
+// while no reader has them open. Each dataset may keep one copy beyond these limits. copyCache.release lowers the
+// size limit as needed to leave most of the available disk space free.
 const maxCopyBytes = 16 << 30
 
 func maxCopies() int64 { return int64(min(2048, storage.MaxOpen()/8)) }
 
-// The number and the size of those copies.
+// The number and total size of the temporary file copies in this process that no reader has open.
 var idleCopies, idleCopyBytes atomic.Int64
 
-// copies has the files of servers that ignore Range, in temporary files.
+// copyCache holds temporary local copies of files whose servers do not support range requests.
 type copies struct {
 	mu    sync.Mutex
 	files map[fileKey]*fileCopy
-	idle  []*fileCopy // the oldest first
+	idle  []*fileCopy // copies that no reader has open, oldest first
 }
 
-// fileCopy is the temporary copy of a file, which may not be downloaded yet.
+// fileCopy is a reference-counted temporary copy of a remote file. It is downloaded on demand.
 type fileCopy struct {
 	key          fileKey
 	users        int
-	remote.Mutex          // for file
-	file         *os.File // nil before the download
+	remote.Mutex          // guards file
+	file         *os.File // nil until the download has finished
 }
 
-// acquire returns the copy of a file. Call release with it.
+// acquire returns the copy for key, creating an empty entry if needed. The caller must pass it to release.
 func (s *copies) acquire(key fileKey) *fileCopy {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +57,8 @@ func (s *copies) acquire(key fileKey) *fileCopy {
 	return c
 }
 
-// release keeps the copy for later readers, and removes older ones if there are too many.
+// release drops a reference to c. A downloaded copy stays cached for later readers, and the oldest idle copies are
+// evicted if the cache is over its limits.
 func (s *copies) release(c *fileCopy) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,7 +85,8 @@ func (s *copies) wake(c *fileCopy) {
 	}
 }
 
-// remove closes a copy, or leaves that to its last user.
+// remove deletes c from the cache and closes its file. If c is still in use, the last call to release closes the file
+// instead. The caller must hold s.mu.
 func (s *copies) remove(c *fileCopy) {
 	if s.wake(c); s.files[c.key] == c {
 		delete(s.files, c.key)
@@ -109,15 +112,16 @@ func (s *copies) clear() {
 	}
 }
 
-// download makes the copy from a response with the whole file.
+// download saves the body of resp, which must be the whole file, to a temporary file. It verifies the size and any
+// checksum.
 func (c *fileCopy) download(ctx context.Context, resp *http.Response) error {
 	file, err := os.CreateTemp("", "shardfeed-")
 	if err != nil {
 		return err
 	}
-	os.Remove(file.Name()) // it stays until it is closed
+	os.Remove(file.Name()) // the unlinked file remains usable until it is closed
 	to, sum := io.Writer(file), remote.ChecksumOf(resp.Header)
-	if unsized(resp) { // a checksum may cover the stored bytes
+	if unsized(resp) { // the checksum may be for the compressed object
 		sum = nil
 	}
 	if sum != nil {

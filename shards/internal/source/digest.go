@@ -8,11 +8,11 @@ import (
 	"strings"
 )
 
-// sampledFiles is how many names Digest returns at most.
+// maxSampledFiles is the maximum number of local paths that Digest returns.
 const sampledFiles = 1000
 
-// Digest returns a hash of the names, classes and versions of files, and the absolute names of
-// a sample of the local ones.
+// Digest returns a fingerprint of the names, sizes and versions of files, and of their directories relative to Root,
+// which may be class labels. It also returns the absolute paths of a sample of the local files.
 func Digest(files []File) (sum string, local []string, err error) {
 	hash, step := sha256.New(), (len(files)+sampledFiles-1)/sampledFiles
 	var text []byte
@@ -35,7 +35,7 @@ func Digest(files []File) (sum string, local []string, err error) {
 		}
 		text = binary.AppendVarint(text, f.Size)
 		for k, field := range [...]string{dir, name, strings.TrimSuffix(f.Below(), name), f.Version()} {
-			if field == last[k] { // directories can be long
+			if field == last[k] { // abbreviate repeated values, since directory paths can be long
 				text = append(text, 0)
 			} else {
 				text, last[k] = append(binary.AppendUvarint(text, uint64(len(field))+1), field...), field

@@ -7,24 +7,24 @@ import (
 )
 
 const (
-	longRead     = 64 << 10  // from here on, a reader does more than look at the file
-	aheadRequest = 512 << 10 // the bytes of one request
+	longRead     = 64 << 10  // read-ahead starts after this many sequential bytes
+	aheadRequest = 512 << 10 // bytes per read-ahead request
 	maxAhead     = 4 * aheadRequest
 )
 
-// diskAhead reads a span of a local file from first to last. The system reads only a little ahead, so at 5 ms for each
-// request, one file would give 50 MB a second. If the storage is slow, diskAhead reads several pieces side by side. It
-// begins with one piece, so that little is wasted if the reader stops or skips.
+// readAheadReader reads a byte range of a local file sequentially. On slow storage, it prefetches with parallel
+// requests, because the kernel's small read-ahead would limit a file to 50 MB/s at a latency of 5 ms. It starts with
+// a single request, so that little is wasted if the caller stops or seeks.
 type diskAhead struct {
-	*io.SectionReader // its position is after rest
+	*io.SectionReader // positioned just after the prefetched bytes
 	file              *diskFile
-	most              int64   // the most bytes to read ahead
-	inARow            int64   // the bytes since the last Seek
-	buffer            *[]byte // of newBuffer
-	rest              []byte  // of the buffer
+	most              int64   // maximum number of bytes to prefetch
+	inARow            int64   // bytes read since the last Seek
+	buffer            *[]byte // prefetch buffer, allocated by newBuffer
+	rest              []byte  // the portion of buffer not yet returned by Read
 }
 
-// localSection returns a reader of a span of a file. It reads ahead only if the file is local.
+// newSpanReader returns a reader for the byte range s of r. It reads ahead only if r is a local file.
 func localSection(r io.ReaderAt, s Span) io.ReadSeeker {
 	section := io.NewSectionReader(r, s.Begin, max(0, s.size()))
 	if file, ok := r.(*diskFile); ok && s.End <= file.was.Size {
@@ -33,9 +33,9 @@ func localSection(r io.ReaderAt, s Span) io.ReadSeeker {
 	return section
 }
 
-// fetchAll reads the starts of some sections side by side if the storage is slow, as is done for a remote file. The
-// sections share a budget by their sizes, so that a wide table takes no more memory than a narrow one. fetchAll reports
-// whether all their bytes are in memory now, and will be decoded at once.
+// prefetchSections reads the beginning of each section in parallel if the storage is slow. The sections share a
+// memory budget in proportion to their sizes, so that a wide table needs no more memory than a narrow one. It returns
+// true if all sections are now fully in memory and the caller is expected to decode them without pausing.
 func (f *diskFile) fetchAll(sections []io.Reader) bool {
 	if !f.requests.Slow() {
 		return false
@@ -56,11 +56,12 @@ func (f *diskFile) fetchAll(sections []io.Reader) bool {
 		all[i].most = max(2*longRead, all[i].Size()/(1+total/budget))
 		return all[i].fill(all[i].most)
 	})
-	return err == nil && total < budget && !mayPause // after an error, reading the section tries again
+	return err == nil && total < budget && !mayPause // a failed prefetch is retried when the section is read
 }
 
 func (a *diskAhead) Read(b []byte) (n int, err error) {
-	if a.inARow == 0 && a.file.remembered() == headBytes { // a buffered reader asks for more than it needs
+	// stay within the cached header: buffered readers request more than they need
+	if a.inARow == 0 && a.file.remembered() == headBytes {
 		b = b[:min(len(b), headBytes)]
 	}
 	if len(a.rest) == 0 && a.inARow+int64(len(b)) >= longRead && a.file.requests.Slow() && !a.file.mount.Bucket {
@@ -80,9 +81,9 @@ func (a *diskAhead) Read(b []byte) (n int, err error) {
 	return n, err
 }
 
-// fill reads up to most bytes ahead.
+// fill prefetches up to maxBytes bytes into a new buffer.
 func (a *diskAhead) fill(most int64) error {
-	at, _ := a.SectionReader.Seek(0, io.SeekCurrent) // only a negative position fails
+	at, _ := a.SectionReader.Seek(0, io.SeekCurrent) // fails only for a negative position
 	size := int(min(most, max(0, a.Size()-at)))
 	if size == 0 {
 		return nil
@@ -91,15 +92,15 @@ func (a *diskAhead) fill(most int64) error {
 	pieces := [][]byte{*a.buffer}
 	if !a.file.mount.Bucket {
 		pieces = slices.Collect(slices.Chunk(*a.buffer, aheadRequest))
-		if h, err := a.file.handleAt(at, nil); err == nil { // or else reading reports it
-			h.noReadAhead.Do(func() { stopReadAhead(h.File) }) // the system's requests would escape the bound
+		if h, err := a.file.handleAt(at, nil); err == nil { // the reads below report any error
+			h.noReadAhead.Do(func() { stopReadAhead(h.File) }) // kernel read-ahead would bypass the request limiter
 		}
 	}
 	err := a.file.requests.For(a.file.ctx, len(pieces), 1, func(_ context.Context, i int) error {
 		_, err := a.ReadAt(pieces[i], at+int64(i*aheadRequest))
 		return err
 	})
-	if err == io.EOF { // the file has become shorter, and a mount doesn't show that yet
+	if err == io.EOF { // the file was truncated, but the mount still reports its old size
 		return failure(a.file.ctx, changed(a.file.was.Name))
 	}
 	if err == nil {

@@ -10,33 +10,35 @@ import (
 	"time"
 )
 
-// On a bucket mount, an open file is a download that runs many megabytes ahead of its reader. A jump to another
-// offset throws those bytes away, and so does closing the file. So a diskFile reads in ascending order there, one
-// piece at a time, and reads short gaps too. If it stops early, as after a footer or a row group, the handle stays
-// open for a moment, and the file's next reader continues the download.
+// On a bucket mount (an object store mounted as a file system), each open file is backed by a download that runs many
+// megabytes ahead of the reader. Seeking or closing the file discards the prefetched bytes. On these mounts, diskFile
+// therefore reads in ascending order, one request at a time, and reads through short gaps. If it stops early, for
+// example after a footer or a row group, the handle stays open briefly so that the next reader can continue the
+// download.
 const (
-	// BucketAhead is about how far such a download runs ahead. It is the size of rclone's buffer.
+	// BucketReadAhead is roughly how many bytes a bucket mount prefetches. It is the size of rclone's buffer.
 	BucketAhead = 16 << 20
 
-	bucketGap = 2 << 20   // the longest gap that is cheaper than a new download
-	fusePiece = 128 << 10 // the bytes of a request
-	maxIdle   = 64        // handles of a data set
+	bucketGap = 2 << 20   // the longest gap that is cheaper to read than to seek over
+	fusePiece = 128 << 10 // bytes per FUSE read request
+	maxIdle   = 64        // per dataset
 	idleTime  = 10 * time.Second
 )
 
-// download is the state of a handle on a bucket mount.
+// downloadState tracks the position of the sequential download behind an open file on a mounted object store.
 type download struct {
 	turn  sync.Mutex
-	next  atomic.Int64 // the end of the last read
-	begun atomic.Int64 // the offset of the last jump
+	next  atomic.Int64 // file offset at which the last read ended
+	begun atomic.Int64 // file offset at which the current sequential run started
 }
 
-// readInTurn is ReadAt for a bucket mount.
+// readFromBucket implements ReadAt for a mounted object store. It serializes reads, and reads through short gaps,
+// because seeking would restart the mount's download.
 func (h *handle) readInTurn(b []byte, off int64) (int, error) {
 	h.turn.Lock()
 	defer h.turn.Unlock()
 	next := h.next.Swap(off + int64(len(b)))
-	if off <= bucketGap && next > 2*bucketGap { // a second pass will begin at the start
+	if off <= bucketGap && next > 2*bucketGap { // this looks like a second pass, so read from the start of the file
 		next = 0
 		h.begun.Store(0)
 	}
@@ -45,12 +47,13 @@ func (h *handle) readInTurn(b []byte, off int64) (int, error) {
 	} else if gap > 0 {
 		skipped := newBuffer(gap)
 		defer freeBuffer(skipped)
-		_, _ = h.readPieces(*skipped, next) // nobody needs these bytes
+		_, _ = h.readPieces(*skipped, next) // the bytes are discarded, so errors don't matter
 	}
 	return h.readPieces(b, off)
 }
 
-// readPieces is ReadAt with one request to the mount at a time. Several could overtake each other, which is a jump too.
+// readSerially is like ReadAt, but issues only one FUSE request at a time. Concurrent requests could arrive out of
+// order, which the mount would treat as a seek.
 func (h *handle) readPieces(b []byte, off int64) (n int, err error) {
 	for n < len(b) && err == nil {
 		at := off + int64(n)
@@ -61,7 +64,7 @@ func (h *handle) readPieces(b []byte, off int64) (n int, err error) {
 	return n, err
 }
 
-// idleHandles has the handles that wait for another reader, the oldest first.
+// idleHandles is a pool of open file handles that are kept for reuse by later readers, ordered oldest first.
 type idleHandles struct {
 	mu  sync.Mutex
 	all []idleHandle
@@ -70,10 +73,11 @@ type idleHandles struct {
 type idleHandle struct {
 	*handle
 	file    fileKey
-	closing *time.Timer // whoever stops it owns the handle
+	closing *time.Timer // closes the handle when it fires; stopping it takes ownership of the handle
 }
 
-// reuse returns the file's copy, or the idle handle that is nearest to an offset, or nil.
+// reuseHandle returns a handle for the locally cached copy of f, if there is one. Otherwise it takes the idle handle
+// of f whose position is closest to off. It returns nil if neither is available.
 func (f *diskFile) reuse(off int64) *handle {
 	if copies := CopiesOf(f.ctx); copies != nil {
 		if file := copies(f.ctx, f.was); file != nil {
@@ -95,11 +99,11 @@ func (f *diskFile) reuse(off int64) *handle {
 	return idle.remove(nearest)
 }
 
-// keep makes a handle idle if another reader is likely to continue it, and reports whether it did.
+// keepOpen adds h to the pool of idle handles if another reader is likely to reuse it, and reports whether it did.
 func (f *diskFile) keep(h *handle) bool {
 	isShort := h.next.Load()-h.begun.Load() < BucketAhead
 	continues := isShort || isStreaming(f.ctx)
-	if h.next.Load() >= f.was.Size { // while it is open, a second pass needs no download
+	if h.next.Load() >= f.was.Size { // while the handle is open, a second pass needs no new download
 		continues = f.was.Size > bucketGap
 	}
 	if h.isCopy || !continues && purposeOf(f.ctx) != peeking {
@@ -113,7 +117,8 @@ func (f *diskFile) keep(h *handle) bool {
 	return true
 }
 
-// remove returns handle i, or nil if its time is over. The caller holds s.mu.
+// remove takes the i'th handle out of the pool and returns it, or returns nil if it has expired. The caller must hold
+// s.mu.
 func (s *idleHandles) remove(i int) *handle {
 	h := s.all[i]
 	s.all = slices.Delete(s.all, i, i+1)
@@ -134,8 +139,9 @@ func (s *idleHandles) trim(n int) {
 	}
 }
 
-// sectionsInOrder implements Sections on a bucket mount, where readers that take turns on one handle would jump at each
-// turn. It reads the spans into memory in ascending order. The last needs no memory, and a long one gets its own handle.
+// bucketSections implements Sections for a mounted object store, where interleaved reads on one handle would cause
+// expensive seeks. It reads the spans into memory in file order, with two exceptions: the last span is read on
+// demand, and each long span gets a separate handle.
 func (f *diskFile) sectionsInOrder(spans []Span) (readers []io.Reader, release func()) {
 	var order []int
 	for i, s := range spans {
@@ -150,7 +156,7 @@ func (f *diskFile) sectionsInOrder(spans []Span) (readers []io.Reader, release f
 			others = append(others, own)
 			readers[i] = localSection(own, spans[i])
 		} else if a, ok := readers[i].(*diskAhead); ok {
-			_ = a.fill(BucketAhead) // after an error, reading the section tries again
+			_ = a.fill(BucketAhead) // a failed prefetch is retried when the section is read
 		}
 	}
 	return readers, func() {

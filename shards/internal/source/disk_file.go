@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	headBytes  = 4096 // the start of a mounted file, which is remembered
-	magicBytes = 4    // what formats read to tell whether a file is compressed
+	headBytes  = 4096 // number of leading bytes cached for a file on a network mount
+	magicBytes = 4    // length of the magic number that identifies a compressed file
 )
 
-// diskFile reads a file of this machine. On a mount, it opens the file only when a read needs that: the remembered head
-// may be enough, and on a bucket the best handle depends on the offset.
+// diskFile reads a file from the local file system. On a network mount, it opens the file lazily: the cached header
+// may satisfy all reads, and on a mounted object store, the best handle to reuse depends on the read offset.
 type diskFile struct {
 	ctx      context.Context
 	requests *inflight.Limiter
-	was      File
+	was      File // the file's metadata at the time it was listed
 	version  storage.Version
 	mount    storage.Mount
 
@@ -35,15 +35,15 @@ type diskFile struct {
 // handle is an open file.
 type handle struct {
 	*os.File
-	isCopy      bool // whether it is in the cache: see WithCopies
+	isCopy      bool // whether File is a locally cached copy; see WithMountCopies
 	noReadAhead sync.Once
-	download    // only on a bucket mount
+	download    // used only on a mounted object store
 }
 
 func (disk) open(ctx context.Context, f File) (Reader, error) {
 	r := &diskFile{ctx: ctx, requests: inflight.Of(ctx), was: f}
 	err := r.requests.Do(ctx, f.Name, 0, func() error {
-		info, err := os.Stat(f.Name) // opening a pipe could block forever
+		info, err := os.Stat(f.Name) // stat first, because opening a pipe could block forever
 		if err != nil {
 			return err
 		}
@@ -68,14 +68,15 @@ func (f *diskFile) open() error {
 	if err := checkOpened(file, f.was); err != nil {
 		return errors.Join(err, file.Close())
 	}
-	if f.mount.Copy { // the mount reads ahead itself, and the requests of the kernel would overtake each other
+	if f.mount.Copy { // the mount already prefetches, and kernel read-ahead requests would arrive out of order
 		stopReadAhead(file)
 	}
 	f.handle = &handle{File: file}
 	return nil
 }
 
-// handleAt returns the handle for a read at an offset. failed is nil, or a handle that must be replaced.
+// handleAt returns a handle for reading at offset off, opening the file if necessary. To retry a read, pass the
+// handle that failed, so that it is closed and replaced; otherwise pass nil.
 func (f *diskFile) handleAt(off int64, failed *handle) (*handle, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -108,7 +109,8 @@ func (f *diskFile) Close() error {
 	return h.Close()
 }
 
-// remembered returns how many bytes at the start of the file come from its remembered head. Rows never do.
+// cachedHeadLen returns how many leading bytes of the file ReadAt may serve from the header cache. While rows are
+// being decoded, only the magic number may come from that cache.
 func (f *diskFile) remembered() int64 {
 	switch {
 	case !f.mount.Remote:
@@ -137,7 +139,8 @@ func (f *diskFile) ReadAt(b []byte, off int64) (int, error) {
 	return bytes.NewReader(head).ReadAt(b, off)
 }
 
-// fetch reads from the file system. A handle dies if its mount reconnects, so there it tries a second one.
+// readUncached reads from the file system, bypassing the header cache. On a network mount, it retries once with a new
+// handle, because a reconnect invalidates open handles.
 func (f *diskFile) fetch(b []byte, off int64) (n int, err error) {
 	var h *handle
 	for range 2 {
@@ -164,7 +167,7 @@ func (f *diskFile) read(h *handle, b []byte, off int64) (int, error) {
 	if err != nil && err != io.EOF || h.isCopy {
 		return n, err
 	}
-	// What was read is right if the file hasn't changed by now.
+	// The data is valid only if the file is still unchanged after the read.
 	info, statErr := h.Stat()
 	if statErr == nil {
 		statErr = f.was.changed(info)

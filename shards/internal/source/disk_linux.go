@@ -6,5 +6,5 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopReadAhead makes the system read only the requested bytes.
+// stopReadAhead disables kernel read-ahead for f.
 func stopReadAhead(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_RANDOM) }

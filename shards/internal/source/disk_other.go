@@ -7,10 +7,10 @@ import (
 	"os"
 )
 
-// statRegular leaves all files to os.Stat.
+// statRegular always returns an empty tag on this platform, so the caller falls back to os.Stat.
 func statRegular(*os.File, string) (size int64, tag string) { return 0, "" }
 
-// readStart implements Folder.Read.
+// readStart fills content with the first bytes of f. It fails if f has changed since it was listed.
 func readStart(f File, content []byte) error {
 	r, err := disk{}.open(context.Background(), f)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// statRegular returns the size and the tag of a regular file in a directory, and no tag for
-// anything else. Unlike os.Stat, it doesn't look up the directories of the path again.
+// statRegular returns the size and version tag (modification time) of the named entry in dir. The tag is empty if the
+// entry is not a regular file or is inaccessible. Unlike os.Stat, it avoids resolving the directory path again.
 func statRegular(dir *os.File, name string) (size int64, tag string) {
 	var stat unix.Stat_t
 	if unix.Fstatat(int(dir.Fd()), name, &stat, 0) != nil || stat.Mode&unix.S_IFMT != unix.S_IFREG {
@@ -20,10 +20,11 @@ func statRegular(dir *os.File, name string) (size int64, tag string) {
 	return stat.Size, strconv.FormatInt(stat.Mtim.Nano(), 10)
 }
 
-// readStart implements Folder.Read in four system calls. An os.File takes twice as many.
+// readStart fills content with the first bytes of f. It fails if f has changed since it was listed. It needs only
+// four system calls, half as many as with an os.File.
 func readStart(f File, content []byte) error {
 	fd, err := uninterrupted(func() (int, error) {
-		return unix.Open(f.Name, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0) // it may have become a pipe
+		return unix.Open(f.Name, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0) // don't block if a pipe has replaced the file
 	})
 	if err != nil {
 		return &fs.PathError{Op: "open", Path: f.Name, Err: err}
@@ -38,7 +39,7 @@ func readStart(f File, content []byte) error {
 		}
 		content = content[n:]
 	}
-	// What was read is right if the file hasn't changed by now.
+	// The data is valid only if the file is still unchanged after the read.
 	var stat unix.Stat_t
 	if _, err := uninterrupted(func() (int, error) { return 0, unix.Fstat(fd, &stat) }); err != nil {
 		return &fs.PathError{Op: "stat", Path: f.Name, Err: err}
@@ -49,7 +50,7 @@ func readStart(f File, content []byte) error {
 	return nil
 }
 
-// uninterrupted repeats a system call that a signal has interrupted.
+// retryOnEINTR repeats a system call until it is not interrupted by a signal.
 func uninterrupted(call func() (int, error)) (int, error) {
 	for {
 		if n, err := call(); err != unix.EINTR {

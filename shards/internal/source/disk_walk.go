@@ -15,27 +15,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
 )
 
-// walker lists the files that a pattern selects on this machine. It follows symbolic links.
+// walker lists the local files that match a glob pattern. It follows symbolic links.
 type walker struct {
 	glob.Pattern
-	busy     chan struct{} // has an item for each additional goroutine
+	busy     chan struct{} // semaphore that limits the number of extra goroutines
 	requests *inflight.Limiter
-	broken   func(name string, err error) // see OnLost.Link
+	broken   func(name string, err error) // if nil, a broken symbolic link is an error
 }
 
 const (
-	walkers    = 16  // goroutines, to which slow storage adds more
-	walkedOnce = 512 // names that a goroutine takes at a time
+	walkers    = 16  // goroutines per walk; more are added on slow storage
+	walkedOnce = 512 // directory entries that a goroutine processes at a time
 )
 
-// walk lists the files that p selects, sorted by name.
+// walk returns the local files that match p, sorted by name.
 func walk(ctx context.Context, p glob.Pattern) ([]File, error) {
 	runs, err := walker{p, make(chan struct{}, walkers), inflight.Of(ctx), onLost(ctx).Link}.dir(ctx, "", nil)
 	return slices.Concat(runs...), err
 }
 
-// each calls list for the numbers from 0 to n-1, on idle goroutines or on this one. It returns
-// their runs of files in order, and the first error.
+// listParallel calls list for each i in [0, n), on a new goroutine if the concurrency limit allows and inline
+// otherwise. It returns the results concatenated in index order, and the first error.
 func (w walker) each(n int, list func(i int) ([][]File, error)) ([][]File, error) {
 	runs, errs := make([][][]File, n), make([]error, n)
 	var group sync.WaitGroup
@@ -65,14 +65,15 @@ func (w walker) each(n int, list func(i int) ([][]File, error)) ([][]File, error
 	return slices.Concat(runs...), cmp.Or(errs...)
 }
 
-// dir lists the directory that lies at rel below w.base. above are the directories on the way there.
+// listDir recursively lists the directory at the path rel, which is relative to w.Base. The returned slices form a
+// sorted list when concatenated. ancestors holds the enclosing directories, to detect symbolic link cycles.
 func (w walker) dir(ctx context.Context, rel string, above []fs.FileInfo) ([][]File, error) {
 	info, err := w.requests.Stat(ctx, cmp.Or(w.Base+rel, "."))
 	if err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(above, func(a fs.FileInfo) bool { return os.SameFile(a, info) }) {
-		return nil, nil // a link to a directory above it
+		return nil, nil // a symbolic link cycle
 	}
 	above = append(slices.Clip(above), info)
 	files, others, err := w.regular(ctx, rel)
@@ -83,7 +84,8 @@ func (w walker) dir(ctx context.Context, rel string, above []fs.FileInfo) ([][]F
 	return mergeRuns(files, below), err
 }
 
-// mergeRuns sorts the runs of a directory's files and those of its other entries by name.
+// mergeRuns merges two lists of sorted runs into one list ordered by file name. files holds the regular files of a
+// directory, and nested holds the files found through its other entries, such as subdirectories.
 func mergeRuns(files, below [][]File) (runs [][]File) {
 	below = slices.DeleteFunc(below, func(run []File) bool { return len(run) == 0 })
 	slices.SortFunc(below, func(a, b []File) int { return strings.Compare(a[0].Name, b[0].Name) })
@@ -97,8 +99,8 @@ func mergeRuns(files, below [][]File) (runs [][]File) {
 	return append(runs, below...)
 }
 
-// regular returns the selected files in a directory that statRegular knows, and the paths of the
-// other entries that may matter.
+// listRegularFiles returns the matching regular files directly in the directory rel, as sorted runs. It also returns
+// the relative paths of the entries that still need to be visited, such as subdirectories.
 func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others []string, err error) {
 	var dir *os.File
 	var names []string
@@ -115,13 +117,13 @@ func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others 
 	}
 	slices.Sort(names)
 	prefix, root := strings.TrimSuffix(filepath.Join(w.Base, rel, "x"), "x"), filepath.Clean(w.Root(rel+"x"))
-	whole := w.Elems == nil || w.Selects(strings.TrimSuffix(rel, "/")) // then all files have that root
+	whole := w.Elems == nil || w.Selects(strings.TrimSuffix(rel, "/")) // if so, all files share root
 	isSelected := func(name string) bool { return whole && name[0] != '.' && name[0] != '_' || w.Selects(rel+name) }
 	chunks := slices.Collect(slices.Chunk(names, walkedOnce))
 	left := make([][]string, len(chunks))
 	runs, err = w.each(len(chunks), func(i int) ([][]File, error) {
 		names := chunks[i]
-		files := make([]File, len(names)) // only the regular ones get a Tag
+		files := make([]File, len(names)) // Tag stays empty except for regular files
 		err := w.requests.For(ctx, len(names), 1, func(ctx context.Context, k int) error {
 			if !isSelected(names[k]) {
 				return nil
@@ -146,12 +148,13 @@ func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others 
 	return runs, slices.Concat(left...), err
 }
 
-// entry lists an entry of any kind.
+// listEntry lists the matching files at or under the relative path rel, which may be a file, a directory or a
+// symbolic link.
 func (w walker) entry(ctx context.Context, rel string, above []fs.FileInfo) ([][]File, error) {
 	file, below := w.Selects(rel), w.Reaches(rel)
-	if !below { // it is hidden
+	if !below { // a hidden directory
 		runs, err := walker{glob.Pattern{Base: w.Base + rel + "/"}, w.busy, w.requests, nil}.dir(ctx, "", above)
-		if err != nil { // they aren't data, and may be unreadable
+		if err != nil { // hidden files aren't data, so they don't have to be readable
 			return nil, nil
 		}
 		return [][]File{hiddenIf(true, slices.Concat(runs...)...)}, nil
@@ -159,7 +162,7 @@ func (w walker) entry(ctx context.Context, rel string, above []fs.FileInfo) ([][
 	name := filepath.Join(w.Base, rel)
 	switch info, err := w.requests.Stat(ctx, name); {
 	case err != nil:
-		if _, gone := os.Lstat(name); errors.Is(gone, fs.ErrNotExist) { // it was removed a moment ago
+		if _, gone := os.Lstat(name); errors.Is(gone, fs.ErrNotExist) { // the entry was removed during the walk
 			return nil, nil
 		}
 		if w.broken == nil || !errors.Is(err, fs.ErrNotExist) {
@@ -169,7 +172,7 @@ func (w walker) entry(ctx context.Context, rel string, above []fs.FileInfo) ([][
 	case info.IsDir():
 		runs, err := w.dir(ctx, rel+"/", above)
 		if info.Name() == "lost+found" && errors.Is(err, fs.ErrPermission) {
-			return nil, nil // each ext4 volume has this folder, which only root may read
+			return nil, nil // every ext4 volume has this directory, which only root can read
 		}
 		return runs, err
 	case info.Mode().IsRegular() && file:

@@ -1,64 +1,72 @@
-// Package source lists and reads files on a disk, in an object store, on the Hugging Face Hub or on a
-// web server. It also writes objects. It knows nothing of formats, and the packages above it needn't
-// know a file's kind of storage.
+// Package source lists and reads files on a local disk, in an object store, on the Hugging Face Hub or on a web
+// server. It also writes objects. It is independent of file formats, and hides the kind of storage from its callers.
+//
+// # Terms
+//
+//   - A listing is the set of files that match a path, a pattern or a URL.
+//   - A version tag, or tag, is a string that changes whenever a file's content does, such as an ETag.
+//   - A span is a byte range of a file.
+//   - A sibling of a file is another file in the same directory.
+//   - A bucket mount is an object store that is mounted as a file system, for example by rclone.
+//   - A file is lost if it is missing although its storage is working.
 //
 // # Files
 //
-// [List] turns a path, a pattern or a URL into [File] values. A File has a size and a tag, such as an
-// ETag, and so stands for one version of the content. [Open] reads it at any offset, and
-// [OpenSequential] from start to end. Reads fail if the file has changed since the listing, so no table
-// mixes two versions.
+// [List] resolves a path, a pattern or a URL to [File] values. A File records a size and a tag, so it identifies one
+// version of the content. [Open] provides random access, and [OpenSequential] reads from start to end. Reads fail if
+// the file has changed since it was listed, so a table never mixes two versions.
 //
-// Each kind of storage is a backend, chosen by the URL's scheme (schemes.go): disk.go, web.go, hub.go
-// and store.go. The last serves all object stores. The files of an index need no listing: see
-// [Inventory] and [Located].
+// Each kind of storage has a backend, which the URL scheme selects (schemes.go): disk.go, web.go, hub.go and, for all
+// object stores, store.go. Files that are recorded in an index don't need to be listed: see [Inventory] and
+// [Locator].
 //
-// The protocols are in the packages s3, gcs, azure, hub and web. They don't import this package, but
-// internal/remote, which retries requests and waits out outages. A new object store implements
-// remote.Store, gets a line in linked.go and in scheme.All, and passes the suite in sourcetest.
+// Packages s3, gcs, azure, hub and web implement the protocols. They don't import this package, but build on
+// internal/remote, which retries requests and waits out outages. To add an object store, implement remote.Store,
+// register it in linked.go and in scheme.All, and run the conformance suite in sourcetest.
 //
-// [Create], [Get], [Objects] and [Remove] work on objects by their exact names (objects.go). Create
-// succeeds only if the name is free, which package upload builds on.
+// [Create], [Get], [Objects] and [Remove] access objects by their exact names (objects.go). Create succeeds only if
+// the object does not exist yet; package upload relies on this.
 //
 // # Listings
 //
-// A listing is whole, or it is an error. remote.Paging refuses pages that go in a circle, an answer that is no
-// listing or is truncated, and 2,000 pages in a row without a new entry. Remote listings are stored in the
-// cache, outside its budget. If the server is down, List soon returns the stored one, so data that is
-// already decoded opens offline (offline.go).
+// A listing is either complete or fails. Repeating pages, a malformed or truncated response, and 2,000 consecutive
+// pages without a new entry are all errors (see remote.PageTracker). Remote listings are cached on disk, and don't
+// count toward the cache size limit. If the server is down, List quickly falls back to the cached listing, so data
+// that is already decoded can be opened offline (offline.go).
 //
-// A store keeps a key such as data//b.jsonl as it is, and that may be a copy of data/b.jsonl. So keys with
-// //, /./ or /../ below the path are left out with a warning, unless the path spells out their folder, as
-// data/{,/} does. Only keys that begin as the path does are seen: data/part-* neither reads data//part-1
-// nor warns of it.
+// Object stores don't normalize keys, so data//b.jsonl may be a duplicate of data/b.jsonl. Keys that contain //, /./
+// or /../ after the listed path are therefore skipped with a warning, unless the path names their directory
+// explicitly, as data/{,/} does. Only keys with the path's literal prefix are examined: data/part-* neither reads
+// data//part-1 nor warns about it.
 //
 // # Downloads
 //
-// All remote backends read through remoteFile (remote_file.go), with HTTP range requests. Small reads
-// share a buffer (read_buffer.go), and large ones are split into parallel requests of 8 MiB. A
-// sequential reader keeps a few requests ahead (sequential.go). A request that stalls is sent a second
-// time, and the first answer counts.
+// All remote backends read through remoteFile (remote_file.go), using HTTP range requests. Small reads share a buffer
+// (read_buffer.go), and large reads are split into parallel requests of 8 MiB. A sequential reader prefetches a few
+// requests ahead (sequential.go). A stalled request is hedged: it is sent again, and the first response to finish
+// wins.
 //
-// All data sets of a process share their connections, and send at most 1,024 requests at once, or an eighth
-// of the limit on open files. A response is used only if its size and tag are those of the listing. If the
-// server has a checksum of a file that is read whole, the download is compared with it.
+// All datasets in a process share their connections. The limit on concurrent requests is 1,024 or one eighth of the
+// open file limit, whichever is lower. A response is accepted only if its size and tag match the listing. When a
+// whole file is read, it is verified against the server's checksum, if there is one.
 //
-// The process keeps up to 128 MiB of what it has downloaded to open data sets, so that decoding needn't
-// fetch it again (range_cache.go). If a server ignores Range, whole files stay in the temp directory while
-// the data set is open (copies.go). Objects with Content-Encoding: gzip are decompressed (encoding.go).
+// The process caches up to 128 MiB of the data that it downloads while opening datasets, so that decoding doesn't
+// fetch it again (range_cache.go). If a server ignores the Range header, whole files are kept in the temporary
+// directory while the dataset is open (copies.go). Objects with Content-Encoding: gzip are decompressed
+// (encoding.go).
 //
 // # Mounts
 //
-// A file on a network mount is read by diskFile (disk_file.go), as one on a disk is. If the storage is slow, long reads are
-// split into parallel requests (disk_ahead.go). On a bucket mount that would fetch the file many times, so there reads
-// ascend instead (disk_bucket.go). The first bytes of a mounted file are stored beside the listings, and a later start
-// doesn't read them again (remember.go).
+// diskFile reads files on both local disks and network mounts (disk_file.go). On slow storage, long reads are split
+// into parallel requests (disk_ahead.go). On a bucket mount, that would download the file many times, so reads are
+// issued in ascending order instead (disk_bucket.go). The first bytes of a mounted file are cached on disk, so later
+// runs don't read them again (remember.go).
 //
-// # The context
+// # Context values
 //
-// Formats stand between the user's options and this package, so settings travel in the context. [With]
-// starts what the files of one data set share: the cache's directory, the hook for warnings, the hosts
-// that have answered, and bytes that will be read again. [WithTimeout] sets the time for outages.
-// [Peeking], [Scanning] and [Streaming] say why a file is read, which decides how much is fetched ahead
-// and kept (range_cache.go).
+// Calls reach this package through the format readers, so settings are passed in the context. [With] creates the
+// state that the files of one dataset share: the cache directory, the warning callback, the hosts known to be
+// reachable, and cached byte ranges. [WithTimeout] sets how long to retry during an outage. [WithPeeking],
+// [WithScanning] and [WithStreaming] declare the access pattern, which determines how much is prefetched and cached
+// (range_cache.go).
 package source

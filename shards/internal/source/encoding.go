@@ -11,21 +11,22 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// Some stores decompress an object with Content-Encoding: gzip unless the client accepts gzip.
-// They then send no length, and ignore Range. Other servers compress any file if the client accepts
-// gzip, with the same effect. So a request accepts gzip only if the plain answer doesn't fit.
+// Some object stores decompress an object with Content-Encoding: gzip unless the client accepts gzip. They then omit
+// the length, and ignore the Range header. Other servers compress every file if the client accepts gzip, with the
+// same effect. So a request accepts gzip only if the response to a plain request lacks the expected size.
 
-// ErrDecoded marks the error for a file that has its listed tag, but arrives with another size.
-// Read the result of Measure instead.
+// ErrDecompressed indicates that a download has the expected version tag but a different size, probably because the
+// server decompressed it. To recover, read the File returned by Measure instead.
 var ErrDecoded = errors.New("the downloaded file does not have the expected size; the server may have decompressed it")
 
-// acceptingGzip returns the file, for requests that ask for the stored bytes of a gzipped object.
+// withAcceptGzip returns a copy of f whose requests accept gzip, so that the server sends a gzipped object without
+// decompressing it.
 func (f File) acceptingGzip() File {
 	f.acceptsGzip = true
 	return f
 }
 
-// sizeOf returns the size of the whole file in a response, or -1 if it is unknown.
+// totalSize returns the size of the whole file according to the headers of resp, or -1 if it is unknown.
 func sizeOf(resp *http.Response) int64 {
 	if isRange(resp) {
 		var first, last, size int64
@@ -35,13 +36,14 @@ func sizeOf(resp *http.Response) int64 {
 		}
 		return size
 	}
-	if resp.ContentLength == 0 && remote.IsGzipped(resp) { // no gzip file is empty
+	if resp.ContentLength == 0 && remote.IsGzipped(resp) { // a gzip stream is never empty
 		return -1
 	}
 	return resp.ContentLength
 }
 
-// stat returns f with its size and tag. ask sends a request whose answer has them.
+// stat returns f with its size and version tag filled in from the headers of the response to send. If the server does
+// not report a size, stat downloads the file to measure it.
 func stat(ctx context.Context, s remote.Server, f File, ask func(context.Context, File) (*http.Response, error)) (File, error) {
 	err := remote.Try(ctx, f.Name, remote.FewTries, func(ctx context.Context) error {
 		resp, err := ask(ctx, f)
@@ -68,7 +70,8 @@ func stat(ctx context.Context, s remote.Server, f File, ask func(context.Context
 	return f, nil
 }
 
-// measure downloads f to find its size and tag.
+// measure returns f with its size and version tag filled in from a GET request. If the response has no
+// Content-Length, it downloads the body and counts the bytes.
 func measure(ctx context.Context, s remote.Server, f File) (File, error) {
 	err := remote.Try(ctx, f.Name, remote.FewTries, func(ctx context.Context) error {
 		resp, err := s.Request(ctx, http.MethodGet, f.forRequest(), 0, 0)
@@ -93,7 +96,8 @@ func measure(ctx context.Context, s remote.Server, f File) (File, error) {
 	return f, nil
 }
 
-// Measure returns a file with the size that it has when it arrives. Call it after ErrDecoded.
+// Measure returns f with Size set to the number of bytes that the server actually sends. Call it after a read fails
+// with ErrDecompressed.
 func Measure(ctx context.Context, f File) (File, error) {
 	p, err := backendOf(f.Name)
 	if err != nil {
@@ -107,11 +111,12 @@ func Measure(ctx context.Context, f File) (File, error) {
 		return f, failure(ctx, err)
 	}
 	f.Size = sent.Size
-	f.indexed = nil // its index has the stored size
+	f.indexed = nil // the index records the compressed size, which no longer matches
 	return f, nil
 }
 
-// request is remote.Server.Request, and asks for the stored bytes if the server has decompressed them.
+// request requests the bytes [off, end) of the file, or the whole file if end is 0. If the response reports an
+// unexpected file size, the server may have decompressed the object, so request tries again with gzip accepted.
 func (r *remoteFile) request(ctx context.Context, method string, off, end int64) (*http.Response, error) {
 	if r.gzipped.Load() {
 		return r.server.Request(ctx, method, r.file.acceptingGzip().forRequest(), off, end)
@@ -134,15 +139,16 @@ func (r *remoteFile) request(ctx context.Context, method string, off, end int64)
 	return stored, nil
 }
 
-// unsized reports whether a response has a whole file, and doesn't say how long that is.
+// hasUnknownLength reports whether resp is a whole-file response without a Content-Length.
 func unsized(resp *http.Response) bool {
 	return !isRange(resp) && resp.ContentLength < 0
 }
 
-// fillUnsized downloads an unsized response to whole. Only its end shows whether it is the file.
+// downloadUnknownLength saves a whole-file response without a Content-Length to dst, because its size can only be
+// verified at the end of the body. If dst is nil, it returns remote.ErrNoRanges.
 func (f File) fillUnsized(ctx context.Context, resp *http.Response, whole *fileCopy) error {
 	tag := remote.TagOf(resp.Header)
-	if strings.TrimPrefix(tag, `W/"`) == f.Tag { // decompressing makes a tag weak
+	if strings.TrimPrefix(tag, `W/"`) == f.Tag { // servers mark the ETag as weak when they decompress
 		tag = f.Tag
 	}
 	err := f.compare(f.Size, tag)

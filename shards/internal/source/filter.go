@@ -4,8 +4,8 @@ import (
 	"slices"
 )
 
-// Filter returns the files that keep accepts, or nil. It calls keep for each file, in order. The
-// result may share the memory of files: copying a long listing takes longer than testing it.
+// Filter returns the files for which keep returns true, or nil if there are none. It calls keep once per file, in
+// order. The result may alias files, because copying a long listing takes longer than filtering it.
 func Filter(files []File, keep func(*File) bool) []File {
 	kept, n := make([]bool, len(files)), 0
 	for i := range files {
@@ -28,7 +28,7 @@ func Filter(files []File, keep func(*File) bool) []File {
 	return some
 }
 
-// Ascending reports whether the files are sorted by name, and no name comes twice.
+// IsStrictlySorted reports whether files is sorted by name and has no duplicate names.
 func Ascending(files []File) bool {
 	for i := 1; i < len(files); i++ {
 		if files[i-1].Name >= files[i].Name {

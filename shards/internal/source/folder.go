@@ -10,23 +10,24 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// Folder reads listed files of this machine by their numbers. It keeps none of them open.
+// Folder reads local files by their position in a list. It does not keep any of them open.
 type Folder struct {
 	files []File
-	dir   string // the base of relative names, with a separator at the end
+	dir   string // base directory for relative paths; ends in a separator
 }
 
-// NewFolder returns a Folder, which keeps the slice. The process may change its working
-// directory afterwards.
+// NewFolder returns a Folder for files, without copying the slice. Relative paths remain valid if the process later
+// changes its working directory.
 func NewFolder(files []File) *Folder {
 	dir, err := os.Getwd()
-	if err != nil { // it was removed, so all names are absolute
+	if err != nil { // the working directory was removed, so all paths must be absolute
 		return &Folder{files: files}
 	}
 	return &Folder{files, dir + string(filepath.Separator)}
 }
 
-// Read fills content from the start of a file. It fails if the file isn't what List saw.
+// Read fills content with the first bytes of the file with the given number. It fails if the file has changed since
+// it was listed.
 func (d *Folder) Read(number int, content []byte) error {
 	if uint(number) >= uint(len(d.files)) || int64(len(content)) > d.files[number].Size {
 		return fmt.Errorf("the cache is corrupt: its entry for file number %d (%d bytes) does not match any file in the dataset; "+
@@ -37,7 +38,7 @@ func (d *Folder) Read(number int, content []byte) error {
 		f.Name = d.dir + f.Name
 	}
 	err := acrossReconnect(func() error { return readStart(f, content) })
-	if f.indexed != nil && errors.Is(err, remote.ErrChanged) { // the checksum in its index decides
+	if f.indexed != nil && errors.Is(err, remote.ErrChanged) { // accept the file if it still matches the checksum in the index
 		if f, err = Current(context.Background(), f); err == nil {
 			err = readStart(f, content)
 		}

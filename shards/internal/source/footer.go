@@ -7,14 +7,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// footers knows the size of the footers in a data set, so that one request can fetch the next.
+// footerEstimate tracks the typical footer size of a dataset's files, so that most footers can be fetched in one
+// request.
 type footers struct {
-	first remote.Mutex // is held while no size is known
+	first remote.Mutex // held while the first footer is read, so that other readers wait for its size
 	usual atomic.Int64
 }
 
-// Footer returns the end of a remote or mounted file, with all of its footer. length returns the size of the
-// footer from the file's last bytes, which are at least 1 KiB or all.
+// Footer returns a suffix of a remote or mounted file that includes its entire footer. length computes the footer
+// size from tail, which holds at least the last 1 KiB of the file, or all of a smaller file.
 func Footer(ctx context.Context, f File, length func(tail []byte) int64) ([]byte, error) {
 	r, err := Open(ctx, f)
 	if err != nil {
@@ -42,7 +43,7 @@ func Footer(ctx context.Context, f File, length func(tail []byte) int64) ([]byte
 	}
 	tail := make([]byte, min(size, max(guess, 1<<10)))
 	if err := read(tail, size-int64(len(tail))); err != nil {
-		known.usual.CompareAndSwap(0, 1) // so that the others don't fail one at a time
+		known.usual.CompareAndSwap(0, 1) // let the waiting readers proceed in parallel instead of failing one by one
 		return nil, err
 	}
 	need := min(length(tail), size)

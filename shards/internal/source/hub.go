@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// hubBackend is the backend of the Hugging Face Hub.
+// hubBackend is the backend for the Hugging Face Hub.
 type hubBackend struct {
 	hub.Hub
 	latency latency
@@ -37,7 +37,8 @@ func (h *hubBackend) open(ctx context.Context, f File) (Reader, error) {
 
 var partialSplit = lazy.Regexp(`^hf://.*@.*parquet/(.*/)?partial(-[^/]+)?/`)
 
-// warnPartial warns of the splits that the Hub has converted only in part. The files are sorted.
+// warnPartialSplits warns about each dataset split that the Hugging Face Hub has only partially converted to Parquet.
+// files must be sorted by name.
 func warnPartial(ctx context.Context, files []File) {
 	last := ""
 	for _, f := range files {

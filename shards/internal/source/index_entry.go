@@ -12,13 +12,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// A file that was copied or uploaded has another tag than its index knows. Its checksums then tell
-// whether it is the same.
+// Copying or uploading a file changes its version tag, so the tag no longer matches the index. In that case, the
+// checksums in the index determine whether the content is the same.
 
-// tailBytes is how much of the end of a file has a checksum of its own. Indexes depend on it.
+// tailBytes is the number of trailing bytes of each file for which an index stores a separate checksum. It is part of
+// the index format.
 const tailBytes = 4096
 
-// indexEntry ties a file to its entry in an index, and computes the checksum of the bytes that were downloaded.
+// indexEntry links a file to its entry in a dataset index. It also accumulates the checksum of the downloaded bytes,
+// to verify them against the index.
 type indexEntry struct {
 	*Located
 	number int
@@ -26,13 +28,13 @@ type indexEntry struct {
 
 	mu     sync.Mutex
 	begun  bool
-	unseen [][2]int64 // the start and the end of each gap
-	sum    uint32     // of the bytes outside the gaps
-	tail   bool       // whether the end has matched
+	unseen [][2]int64 // [start, end) byte ranges that have not been downloaded yet
+	sum    uint32     // contribution of the downloaded bytes to the file's CRC-32C
+	tail   bool       // whether the last tailBytes bytes have been compared with the index
 	wrong  bool
 }
 
-// uploaded reports whether f is remote, and was local when it was indexed.
+// wasUploaded reports whether f is a remote file that was local when it was indexed.
 func (f File) uploaded() bool {
 	return f.indexed != nil && IsRemote(f.Name) && !IsRemote(f.indexed.Base)
 }
@@ -42,7 +44,8 @@ func (p *indexEntry) differs(why string) error {
 		"index again", remote.ErrChanged, p.index.Name, why)
 }
 
-// checkIndexed compares what a server says about a file with the index.
+// checkAgainstIndex returns an error if size or tag differs from the index entry for f. The tag is ignored if the
+// index has none, or if the file was uploaded after it was indexed.
 func (f File) checkIndexed(size int64, tag string) error {
 	if size != f.Size {
 		return f.indexed.differs(fmt.Sprintf("expected %d bytes, but the file has %d", f.Size, size))
@@ -55,7 +58,7 @@ func (f File) checkIndexed(size int64, tag string) error {
 // Sum returns the CRC-32C of a file.
 func Sum(ctx context.Context, f File) (uint32, error) { return sumFrom(ctx, open, f, 0) }
 
-// TailSum returns the CRC-32C of the end of a file.
+// TailSum returns the CRC-32C of the last 4,096 bytes of f, or of the whole file if it is shorter.
 func TailSum(ctx context.Context, f File) (uint32, error) {
 	return sumFrom(ctx, open, f, max(0, f.Size-tailBytes))
 }
@@ -71,8 +74,8 @@ func sumFrom(ctx context.Context, open func(context.Context, File) (Reader, erro
 	return sum.Sum32(), err
 }
 
-// Current compares a local file with its index, and returns it with the tag that it has now. It
-// returns other files as they are.
+// Revalidate verifies a local file against its index entry, and returns it with its current version tag. Files that
+// are remote or not indexed are returned unchanged.
 func Current(ctx context.Context, f File) (File, error) {
 	p := f.indexed
 	if p == nil || IsRemote(f.Name) {
@@ -90,7 +93,7 @@ func Current(ctx context.Context, f File) (File, error) {
 	if same, _ := p.same.Load(p.number); now.Tag == f.Tag || same == now.Tag {
 		return now, nil
 	}
-	// Sum would link the object stores into programs that open no files.
+	// Calling Sum here would link the object store clients into programs that open no files.
 	if sum, err := sumFrom(ctx, disk{}.open, now, 0); err != nil {
 		return f, err
 	} else if sum != p.Sums[p.number] {
@@ -100,7 +103,9 @@ func Current(ctx context.Context, f File) (File, error) {
 	return now, nil
 }
 
-// saw takes downloaded bytes, in any order. It fails once they prove that an uploaded file differs.
+// recordDownload adds b, which was downloaded from offset off, to the file's running checksum. Ranges may arrive in
+// any order. It returns an error as soon as the content is known to differ from the index. It only applies to files
+// that were uploaded after they were indexed.
 func (f File) saw(b []byte, off int64) error {
 	if !f.uploaded() {
 		return nil
@@ -131,8 +136,8 @@ func (f File) saw(b []byte, off int64) error {
 	return nil
 }
 
-// shifted returns what a range with this CRC adds to the CRC of its file, if n bytes follow it:
-// the product with x^(8n) modulo the polynomial. The highest bit stands for x^0.
+// shiftCRC returns the contribution of a byte range with checksum crc to the CRC-32C of the whole file, given that n
+// bytes follow the range. This is crc times x^(8n) modulo the CRC polynomial, where the highest bit represents x^0.
 func shifted(crc uint32, n int64) uint32 {
 	times := func(a, b uint32) (product uint32) {
 		for ; a != 0; a, b = a<<1, b>>1^(b&1)*crc32.Castagnoli {
@@ -148,8 +153,9 @@ func shifted(crc uint32, n int64) uint32 {
 	return crc
 }
 
-// Confirm compares an uploaded file with its index after some of it was read. If that was nearly
-// all, it reads the rest and compares all. Otherwise it compares the end.
+// VerifyUploaded checks a file that was uploaded after indexing against the checksums in the index. Call it after
+// reading from f. If nearly all of f was read, it downloads the rest and verifies the whole file. Otherwise it
+// verifies only the last 4,096 bytes.
 func Confirm(ctx context.Context, f File) error {
 	if !f.uploaded() {
 		return nil

@@ -15,25 +15,26 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// Inventory lists the files of an index. It is a stored format. Each list has an element for each file.
+// Inventory is the list of data files that is stored in an index. Its slices are parallel, with one element per file.
 type Inventory struct {
-	Base     string   `json:"base"`               // the directory of the data
+	Base     string   `json:"base"`               // the directory that contains the data
 	Relative string   `json:"relative,omitempty"` // the path from the index to Base, if both were local
-	Commit   string   `json:"commit,omitempty"`   // the commit on the Hub
-	Names    []string `json:"names"`              // paths below Base, without ".."
+	Commit   string   `json:"commit,omitempty"`   // the commit, for data on the Hugging Face Hub
+	Names    []string `json:"names"`              // paths relative to Base, without ".."
 	Sizes    []int64  `json:"sizes"`              // in bytes
 	Versions []string `json:"versions"`           // ETag, Last-Modified, or modification time in nanoseconds
-	// Depths says how many elements of a name are below the directory that the user named. It is 0 if
-	// the user named the file.
+	// Depths holds the number of path elements in each name that follow the directory specified by the user. It is 0
+	// for a file that the user specified directly.
 	Depths []int `json:"depths"`
-	// For local files, Sums has the CRC-32C of all bytes, and Tails the CRC-32C of the last 4,096.
+	// For local files, Sums holds the CRC-32C of the whole file, and Tails that of its last 4,096 bytes.
 	Sums  []uint32 `json:"crc32c,omitempty"`
 	Tails []uint32 `json:"tail_crc32c,omitempty"`
-	// Beside says how many of the last files were found beside others, such as Megatron's .idx files.
+	// NumSiblings is the number of companion files, such as Megatron's .idx files, at the end of the lists.
 	Beside int `json:"beside,omitempty"`
 }
 
-// NewInventory lists files for an index in the local directory dir. The caller adds the checksums.
+// NewInventory returns the inventory of files for an index that will be stored in the local directory dir. The caller
+// must fill in the checksums.
 func NewInventory(files []File, dir string) (v Inventory, err error) {
 	cwd, err := filepath.Abs(".")
 	if err != nil {
@@ -82,10 +83,10 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 	return v, v.checkNames()
 }
 
-// HasSecret reports whether the URL of the file has more than its name.
+// HasSecret reports whether the file's URL has components that Name omits, such as a password or a signature.
 func (f File) HasSecret() bool { return f.address != "" && f.address != f.Name }
 
-// above returns a name without its last n elements.
+// ancestorPath returns the slash-separated path name without its last n elements.
 func above(name string, n int) string {
 	for range n {
 		name = name[:max(0, strings.LastIndexByte(name, '/'))]
@@ -93,7 +94,8 @@ func above(name string, n int) string {
 	return name
 }
 
-// storeOf returns the start of a URL that names its host, bucket or repository, or "" for a path.
+// storageRoot returns the prefix of a URL that identifies its host, bucket or repository. It returns "" for a local
+// path.
 func storeOf(name string) string {
 	if !IsRemote(name) {
 		return ""
@@ -105,7 +107,7 @@ func storeOf(name string) string {
 	return scheme + "://" + host + "/"
 }
 
-// Check fails if the inventory is malformed.
+// Check returns an error if the inventory is malformed.
 func (v *Inventory) Check() error {
 	n, sums := len(v.Names), len(v.Names)
 	if IsRemote(v.Base) {

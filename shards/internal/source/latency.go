@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// latency records how long requests take, to notice one that hangs.
+// latencyTracker records typical request durations, in order to detect stalled requests.
 type latency struct {
-	hedging atomic.Bool // whether a request is sent a second time now
+	hedging atomic.Bool // whether a duplicate of a stalled request is in flight
 
 	mu    sync.Mutex
-	usual [64]struct { // by the number of bits of the length
+	usual [64]struct { // indexed by bits.Len of the request size
 		count int
-		mean  time.Duration // recent requests weigh more
+		mean  time.Duration // moving average of the request duration
 	}
 }
 
@@ -26,8 +26,8 @@ func (p *latency) add(n int, took time.Duration) {
 	u.mean += (took - u.mean) / time.Duration(min(u.count, 16))
 }
 
-// late returns a channel that is ready when a request for n bytes that begins now
-// has taken much longer than others. It is nil if few have ended yet.
+// hedgeTimer returns a channel that fires when a request for n bytes, started now, has taken much longer than usual.
+// It returns nil if too few requests of a similar size have finished to estimate that time.
 func (p *latency) late(n int) <-chan time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

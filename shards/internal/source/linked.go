@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/s3"
 )
 
-// linkStores fills linked.
+// linkStores registers the constructors of the Azure, Google Cloud Storage and S3 clients.
 func linkStores() {
 	linked["az"] = azure.New
 	linked["gs"] = gcs.New

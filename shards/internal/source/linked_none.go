@@ -2,5 +2,5 @@
 
 package source
 
-// linkStores leaves linked empty.
+// linkStores does nothing, because the nocloud build tag excludes all object stores.
 func linkStores() {}

@@ -17,24 +17,25 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// Located finds the files of an index, which may have been moved or uploaded with them. Those of a
-// remote index are always on its own host, or in its own bucket or repository.
+// Locator finds the data files listed in an index, even if the index and the files were moved or uploaded together.
+// For a remote index, it only searches the host, bucket or repository that holds the index.
 type Located struct {
 	*Inventory
 	index      File
-	candidates []dataDir // the directories that may have the files, the most likely first
+	candidates []dataDir // directories that may contain the files, most likely first
 	chosen     remote.Memo[dataDir]
 	byName     func() map[string]int
-	same       sync.Map // by number, the new tags of local files whose content is unchanged
+	same       sync.Map // maps a file number to the new tag of a local file whose content is unchanged
 }
 
-// dataDir is a directory, with a slash at the end.
+// dataDir is a directory that may contain the data files of an index. The path dir ends in a slash.
 type dataDir struct {
 	dir   string
-	query string // that signs the URLs, with its question mark
+	query string // query string for signed URLs, including the "?"; empty if unsigned
 }
 
-// Locate returns the files of a checked inventory, which was read from index. It touches none.
+// NewLocator returns a Locator for the inventory v, which was read from the file index and has passed Check. It does
+// not access any data files.
 func Locate(v *Inventory, index File) (_ *Located, err error) {
 	if !IsRemote(index.Name) {
 		if index.Name, err = filepath.Abs(index.Name); err != nil {
@@ -51,14 +52,14 @@ func Locate(v *Inventory, index File) (_ *Located, err error) {
 	})
 	for _, dir := range l.directories() {
 		if _, query, signed := strings.Cut(index.address, "?"); signed {
-			l.candidates = append(l.candidates, dataDir{dir, "?" + query}) // some signatures hold for a directory
+			l.candidates = append(l.candidates, dataDir{dir, "?" + query}) // some signatures cover a whole directory
 		}
 		l.candidates = append(l.candidates, dataDir{dir: dir})
 	}
 	return l, nil
 }
 
-// directories returns the directories that may have the files.
+// candidateDirs returns the directories that may contain the data files, most likely first.
 func (l *Located) directories() (dirs []string) {
 	store, here := storeOf(l.index.Name), above(filepath.ToSlash(l.index.Name), 1)+"/"
 	if IsRemote(l.Base) && (store == "" || store == storeOf(l.Base)) {
@@ -90,11 +91,11 @@ func (l *Located) directories() (dirs []string) {
 
 func escaped(name string) string { return (&url.URL{Path: name}).EscapedPath() }
 
-// Dir returns the directory that most likely has the files.
+// Dir returns the directory that most likely contains the data files.
 func (l *Located) Dir() string { return l.candidates[0].dir }
 
-// Files returns some files by their numbers. Reading one fails if it differs from the index: see
-// also Confirm.
+// Files returns the files at the given positions in the inventory. Reading a returned file fails if it differs from
+// its index entry; see also VerifyUploaded.
 func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
 	h, err := l.chosen.Get(ctx, "", nil, func() (*dataDir, error) { return l.probe(ctx, numbers[0]) })
 	if err != nil {
@@ -107,7 +108,8 @@ func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
 	return files, nil
 }
 
-// probe returns the directory of file i, or of another file if that one is lost.
+// findDataDir returns the candidate directory that contains file i. If that file is missing, it searches for a sample
+// of the other files instead. A sole candidate is returned without any check.
 func (l *Located) probe(ctx context.Context, i int) (*dataDir, error) {
 	if len(l.candidates) == 1 {
 		return &l.candidates[0], nil
@@ -126,10 +128,12 @@ func (l *Located) probe(ctx context.Context, i int) (*dataDir, error) {
 	return nil, l.unlocated(i, first.error)
 }
 
-// notInAnyDir says that no dataDir has a file. It holds the error for the most likely one.
+// notInAnyDirError indicates that none of the candidate directories contains a file. It holds the error from the most
+// likely directory.
 type notInAnyDir struct{ error }
 
-// unlocated returns the error for an index none of whose files was found. cause is the error for file i.
+// noDataDirError returns the error to report when none of the index's data files could be found. cause is the error
+// from looking up file i.
 func (l *Located) unlocated(i int, cause error) error {
 	if remote.Rejected(cause) && !errors.Is(cause, fs.ErrNotExist) {
 		return fmt.Errorf("cannot access the files listed in the index %s: %v", l.index.Name, cause)
@@ -143,7 +147,8 @@ func (l *Located) unlocated(i int, cause error) error {
 		l.Base, l.Names[i], l.index.Name, cause, errNoneFound, advice)
 }
 
-// dirOfFile returns the first candidate that has file i, and prefers one whose copy has the right size.
+// findDirContaining returns the first candidate directory in which file i exists with the expected size. Failing
+// that, it returns the first one in which the file exists at all.
 func (l *Located) dirOfFile(ctx context.Context, i int) (other *dataDir, err error) {
 	var first error
 	for k := range l.candidates {
@@ -188,7 +193,8 @@ func (l *Located) file(h *dataDir, i int) File {
 	return f
 }
 
-// beside implements Beside for a file of an index, which also lists the files beside it.
+// sibling returns the named file in the same directory as this entry's file. It looks the file up in the index,
+// without accessing the storage.
 func (p *indexEntry) beside(name string) (File, error) {
 	name = path.Join(path.Dir(p.Names[p.number]), name)
 	i, ok := p.byName()[name]
@@ -198,7 +204,7 @@ func (p *indexEntry) beside(name string) (File, error) {
 	return p.file(p.at, i), nil
 }
 
-// FirstName returns the name that the file had when it was listed or indexed.
+// OriginalName returns the name that the file had when it was listed or indexed.
 func (f File) FirstName() string {
 	if f.indexed == nil {
 		return f.Name
@@ -208,7 +214,7 @@ func (f File) FirstName() string {
 
 type besideKey struct{}
 
-// WatchBeside returns a context in which Beside passes each file that it finds to found.
+// WatchSiblings returns a context in which Sibling calls found with each file that it finds in the storage.
 func WatchBeside(ctx context.Context, found func(File)) context.Context {
 	return context.WithValue(ctx, besideKey{}, found)
 }

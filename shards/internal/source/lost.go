@@ -17,10 +17,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// A file is lost if its store says that it doesn't exist, and still has another file of the data
-// set. So a missing bucket, an unmounted folder and a proxy that answers 404 to all are no loss.
+// A file is "lost" if the storage reports that it doesn't exist, while another file of the dataset still does. A
+// missing bucket, an unmounted directory or a proxy that returns 404 for everything therefore doesn't count as a
+// loss.
 
-// notFound is the error of a server that doesn't have a listed file.
+// notFoundError indicates that an expected file does not exist, and records which file it is.
 type notFound struct {
 	error
 	file File
@@ -28,7 +29,8 @@ type notFound struct {
 
 func (e notFound) Unwrap() error { return e.error }
 
-// named returns an error of a request with the name of the file.
+// wrapError prefixes a request error with the name of f. If the server reported that the file does not exist, the
+// result is a notFoundError.
 func (f File) named(err error) error {
 	err = fmt.Errorf("%s: %w", f.Name, err)
 	if r, ok := errors.AsType[*remote.Refusal](err); ok && errors.Is(r, fs.ErrNotExist) {
@@ -37,8 +39,8 @@ func (f File) named(err error) error {
 	return err
 }
 
-// Missing returns the file that an error of reading says doesn't exist. Of a local file, it
-// returns only the name.
+// MissingFile reports whether the read error err means that a file does not exist, and returns that file. For a local
+// file, only Name is set.
 func Missing(err error) (f File, ok bool) {
 	if e, ok := errors.AsType[notFound](err); ok {
 		return e.file, true
@@ -49,8 +51,8 @@ func Missing(err error) (f File, ok bool) {
 	return File{}, false
 }
 
-// Witnesses returns the numbers of a few of n files that may show that their store works: the
-// neighbours of file i, and some that are spread over all.
+// FilesToProbe chooses which of a dataset's n files to check when file i is missing, to find out whether the storage
+// still works. It returns the numbers of the neighbors of file i, followed by an evenly spaced sample.
 func Witnesses(i, n int) (numbers []int) {
 	const spread = 32
 	candidates := []int{i + 1, i - 1}
@@ -65,8 +67,8 @@ func Witnesses(i, n int) (numbers []int) {
 	return numbers
 }
 
-// ConfirmLost returns nil if a missing file is lost, and otherwise says why it isn't. witnesses
-// are other files of its data set.
+// ConfirmLost returns nil if f is really gone, and an error if its absence may be due to a storage problem. It
+// distinguishes the two cases by looking for probes, which are other files of the same dataset.
 func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 	folder := filepath.Dir(f.Name)
 	beside := func(other File) bool { return other.Name != f.Name && filepath.Dir(other.Name) == folder }
@@ -81,7 +83,7 @@ func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 		if err != nil {
 			return fmt.Errorf("the storage may be unavailable: a second dataset file, %s, also cannot be accessed: %v", other.Name, err)
 		}
-		if err := exists(ctx, f); !errors.Is(err, fs.ErrNotExist) { // the store may just have come back
+		if err := exists(ctx, f); !errors.Is(err, fs.ErrNotExist) { // the storage may have just recovered
 			return errors.New("the storage may have been temporarily unavailable; try again")
 		}
 		return nil
@@ -92,7 +94,7 @@ func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 var errNoneFound = errors.New("no other file of the dataset was found either; " +
 	"check that the bucket, server or mount is available")
 
-// isEmpty reports whether a folder has no entries, or can't be read.
+// isEmptyDir reports whether a directory is empty or unreadable.
 func isEmpty(folder string) bool {
 	dir, err := os.Open(folder)
 	if err != nil {
@@ -103,7 +105,7 @@ func isEmpty(folder string) bool {
 	return err != nil
 }
 
-// exists returns nil if the store has a file with the name of f.
+// checkExists returns nil if a file named f.Name exists in the storage, even if its content has changed.
 func exists(ctx context.Context, f File) error {
 	if f.Absent() {
 		return fs.ErrNotExist
@@ -118,7 +120,7 @@ func exists(ctx context.Context, f File) error {
 	}
 	err = remote.Try(ctx, f.Name, remote.Tries, func(ctx context.Context) error {
 		resp, err := p.(remote.Server).Request(ctx, http.MethodHead, f.forRequest(), 0, 0)
-		if remote.Rejected(err) && !errors.Is(err, fs.ErrNotExist) { // some servers allow no HEAD
+		if remote.Rejected(err) && !errors.Is(err, fs.ErrNotExist) { // some servers don't allow HEAD
 			resp, err = p.(remote.Server).Request(ctx, http.MethodGet, f.forRequest(), 0, 1)
 		}
 		if err == nil {
@@ -132,14 +134,14 @@ func exists(ctx context.Context, f File) error {
 	return err
 }
 
-// absentTag is the tag of a file that its listing lacks.
+// placeholderTag is the version tag of a File that represents a missing file.
 const absentTag = "absent"
 
-// Absent returns a stand-in for a file that should lie beside another, and isn't in the listing.
-// Opening it fails with an error that Missing knows.
+// NewPlaceholder returns a File that represents a missing file with the given name and size, in the same directory as
+// sibling. Opening it fails with an error that MissingFile recognizes.
 func Absent(beside File, name string, size int64) File {
 	dir := strings.TrimSuffix(beside.Name, path.Base(filepath.ToSlash(beside.Name)))
-	f := beside // its address and commit find the files beside it
+	f := beside // keep the address and commit, which Sibling needs
 	f.Name = dir + name
 	f.Size = size
 	f.Tag = absentTag
@@ -147,24 +149,24 @@ func Absent(beside File, name string, size int64) File {
 	return f
 }
 
-// Absent reports whether f is a result of the function Absent.
+// IsPlaceholder reports whether f was created by NewPlaceholder.
 func (f File) Absent() bool { return f.absent }
 
-// errAbsent returns the error for opening a stand-in.
+// placeholderError returns the "file does not exist" error for an attempt to open the placeholder f.
 func (f File) errAbsent() error {
 	return notFound{fmt.Errorf("%s: %w", f.Name, fs.ErrNotExist), f}
 }
 
 type lostKey struct{}
 
-// OnLost has the functions that List calls for the files that it leaves out because they don't exist.
-// If a function is nil, such a file is an error.
+// LostHandlers holds the callbacks that List calls when it skips a missing file. If a callback is nil, List fails
+// instead of skipping.
 type OnLost struct {
-	Named func(name string, err error) // for a file that braces name, unless none of them exists
-	Link  func(name string, err error) // for a broken symbolic link in a directory; called concurrently
+	Named func(name string, err error) // called for a missing file in a brace expansion, unless all are missing
+	Link  func(name string, err error) // called for a broken symbolic link, possibly concurrently
 }
 
-// WithLost returns a context in which List tolerates lost files.
+// WithLostHandlers returns a context in which List skips missing files and reports them to handlers.
 func WithLost(ctx context.Context, on OnLost) context.Context {
 	return context.WithValue(ctx, lostKey{}, on)
 }
@@ -174,12 +176,13 @@ func onLost(ctx context.Context) OnLost {
 	return on
 }
 
-// namesOneFile reports whether a name is neither a pattern nor, by its look, a directory.
+// looksLikeFile reports whether name appears to refer to a single file: it is either a web URL, or has an extension
+// and no wildcards.
 func namesOneFile(name string) bool {
 	return web.IsURL(name) || !glob.IsPattern(name) && path.Ext(name) != ""
 }
 
-// listedName returns File.Name for a path or URL.
+// listedName returns the File.Name that List would use for a path or URL. For a web URL, it omits any secrets.
 func listedName(name string) string {
 	if web.IsURL(name) {
 		return web.Name(name)

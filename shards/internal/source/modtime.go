@@ -9,11 +9,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
-// rcloneDefaultTime is what rclone shows for a time that it doesn't know.
+// rcloneDefaultTime is the modification time that rclone reports when the real one is unknown.
 var rcloneDefaultTime = time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// HasUnknownTime reports whether a file is on a mount that shows a placeholder for its modification time. Such a file
-// looks unchanged after an upload of the same size, so nothing that an earlier run has stored for it can be trusted.
+// HasUnknownTime reports whether the named file is on a mount that reports a placeholder instead of its modification
+// time. Replacing the file with one of the same size would go unnoticed, so data that earlier runs cached for it
+// cannot be trusted.
 func HasUnknownTime(ctx context.Context, name string) bool {
 	if IsRemote(name) {
 		return false
@@ -23,7 +24,8 @@ func HasUnknownTime(ctx context.Context, name string) bool {
 	return err == nil && isPlaceholderTime(ctx, name, requests.Mount(info), info.ModTime())
 }
 
-// isPlaceholderTime is HasUnknownTime for a file whose mount and time are known.
+// isPlaceholderTime reports whether modified, the modification time that mount reports for the named file, is a
+// placeholder rather than the real time.
 func isPlaceholderTime(ctx context.Context, name string, mount storage.Mount, modified time.Time) bool {
 	if !mount.Remote || !mount.FUSE {
 		return false
@@ -34,7 +36,7 @@ func isPlaceholderTime(ctx context.Context, name string, mount storage.Mount, mo
 	if !mount.MayHideTimes {
 		return false
 	}
-	if target, err := filepath.EvalSymlinks(name); err == nil { // a link from another file system may lead to the mount
+	if target, err := filepath.EvalSymlinks(name); err == nil { // name may be a link from another file system into the mount
 		name = target
 	}
 	folder, err := inflight.Of(ctx).Stat(ctx, filepath.Dir(name))

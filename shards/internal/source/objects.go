@@ -17,11 +17,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// The functions of this file work on the objects of a store by their exact names, without patterns
-// or stored listings. They wait out an outage once the bucket has answered a request with the same
-// context of With.
+// The functions in this file access objects by their exact names, without patterns or cached listings. They wait out
+// an outage only if the bucket has already responded to a request in the same session (see With).
 
-// storeAt returns the store of a URL, and its bucket and key.
+// parseStoreURL returns the object store, bucket and key that url refers to. The key may be empty.
 func storeAt(url string) (s *objectStore, bucket, key string, err error) {
 	if err := CheckURL(url); err != nil {
 		return nil, "", "", err
@@ -35,7 +34,7 @@ func storeAt(url string) (s *objectStore, bucket, key string, err error) {
 	return s, bucket, key, err
 }
 
-// objectAt is storeAt for the URL of an object.
+// parseObjectURL is like parseStoreURL, but fails if url names only a bucket and no object.
 func objectAt(url string) (s *objectStore, bucket, key string, err error) {
 	s, bucket, key, err = storeAt(url)
 	if err == nil && key == "" {
@@ -44,8 +43,8 @@ func objectAt(url string) (s *objectStore, bucket, key string, err error) {
 	return s, bucket, key, err
 }
 
-// Objects returns all objects whose names begin with prefix, hidden ones too, ordered by name. There
-// may be none. The error for a missing bucket doesn't wrap fs.ErrNotExist.
+// Objects returns all objects whose URLs begin with prefix, including hidden ones, sorted by name. An empty result is
+// not an error. The error for a missing bucket doesn't wrap fs.ErrNotExist.
 func Objects(ctx context.Context, prefix string) ([]File, error) {
 	s, bucket, key, err := storeAt(prefix)
 	if err != nil {
@@ -66,7 +65,8 @@ func Objects(ctx context.Context, prefix string) ([]File, error) {
 	return files, nil
 }
 
-// Get returns the content of a small object. If there is none, the error wraps fs.ErrNotExist.
+// Get returns the content and metadata of a small object. If the object does not exist, the error wraps
+// fs.ErrNotExist.
 func Get(ctx context.Context, url string) ([]byte, File, error) {
 	s, _, _, err := objectAt(url)
 	if err != nil {
@@ -103,7 +103,7 @@ func Get(ctx context.Context, url string) ([]byte, File, error) {
 	return content.Bytes(), f, nil
 }
 
-// Create stores a new object. If the name is taken, the error wraps fs.ErrExist.
+// Create writes a new object. If the object already exists, the error wraps fs.ErrExist.
 func Create(ctx context.Context, url string, content *io.SectionReader) error {
 	err := write(ctx, url, content, nil)
 	if errors.Is(err, remote.ErrTaken) {
@@ -112,7 +112,8 @@ func Create(ctx context.Context, url string, content *io.SectionReader) error {
 	return err
 }
 
-// Replace overwrites an object while it is still f. If it isn't, the error wraps fs.ErrExist.
+// Replace overwrites the object f, provided that it still exists with the version tag f.Tag. Otherwise the error
+// wraps fs.ErrExist.
 func Replace(ctx context.Context, f File, content *io.SectionReader) error {
 	over := f.forRequest()
 	err := write(ctx, f.Name, content, &over)
@@ -122,7 +123,8 @@ func Replace(ctx context.Context, f File, content *io.SectionReader) error {
 	return err
 }
 
-// replacedError is the error for the object with this URL, if it isn't the one to be replaced.
+// replaceConflictError indicates that Replace failed because the object was changed or removed. Its value is the
+// object's URL.
 type replacedError string
 
 func (e replacedError) Error() string {
@@ -136,14 +138,15 @@ func write(ctx context.Context, url string, content *io.SectionReader, over *rem
 	if err != nil {
 		return err
 	}
-	if ctx.Value(settingsKey{}) == nil { // so that later requests know that the bucket has answered
+	if ctx.Value(settingsKey{}) == nil { // start a session, so that later requests know that the bucket is reachable
 		ctx = With(ctx, "", nil)
 		defer Release(ctx)
 	}
 	var repeated atomic.Bool
 	err = s.Put(context.WithValue(ctx, remote.RepeatedKey{}, &repeated), bucket, key, content, over)
 	if repeated.Load() && (errors.Is(err, remote.ErrTaken) || remote.IsMissing(err)) {
-		// A try whose answer was lost may have stored the object, and ended its upload in parts.
+		// An earlier attempt may have written the object, and completed any multipart upload, even though its
+		// response was lost.
 		same, unknown := s.holds(ctx, url, content)
 		if same || unknown != nil {
 			return unknown
@@ -155,7 +158,7 @@ func write(ctx context.Context, url string, content *io.SectionReader, over *rem
 	return nil
 }
 
-// holds reports whether an object exists, and has this content.
+// hasContent reports whether the object at url exists and is identical to content.
 func (s *objectStore) holds(ctx context.Context, url string, content *io.SectionReader) (bool, error) {
 	f, err := s.stat(ctx, url)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && f.Size != content.Size() {
@@ -178,7 +181,7 @@ func (s *objectStore) holds(ctx context.Context, url string, content *io.Section
 	return err == nil && remote.EncodeSum(stored) == want, err
 }
 
-// Remove deletes an object. It is no error if there is none.
+// Remove deletes an object. It returns nil if the object does not exist.
 func Remove(ctx context.Context, url string) error {
 	s, bucket, key, err := objectAt(url)
 	if err != nil {

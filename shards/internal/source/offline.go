@@ -19,11 +19,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// listingsDir is the folder of the cache that has what opening decoded data needs from a
-// server: the listing, and the first bytes of the files that tell the format.
+// listingsDir is the cache subdirectory that holds the metadata needed to open a cached dataset offline: the file
+// listing, and the file headers that identify the format.
 const listingsDir = "remote-listings"
 
-// storedFile is a File in a stored listing. It has no secrets.
+// cachedFile is the JSON representation of a File in a cached listing. It contains no secrets.
 type storedFile struct {
 	File
 	Root    string
@@ -31,8 +31,8 @@ type storedFile struct {
 	Unclean bool   `json:",omitempty"`
 }
 
-// findOrRecall is findAll for remote names. It stores the result, and returns the stored one
-// if the server can't be reached.
+// findAllWithFallback lists the remote files that match each of names, and caches the result on disk. If the server
+// is unreachable, it returns the previously cached listing. path is used only in the warning.
 func (l *listing) findOrRecall(ctx context.Context, path string, names []string) ([][]File, error) {
 	var key []string
 	for _, name := range names {
@@ -44,7 +44,7 @@ func (l *listing) findOrRecall(ctx context.Context, path string, names []string)
 		ctx = remote.WithFallback(ctx)
 	}
 	found, err := l.findAll(ctx, names)
-	if err == nil && !slices.ContainsFunc(found, func(files []File) bool { return files == nil }) { // see WithLost
+	if err == nil && !slices.ContainsFunc(found, func(files []File) bool { return files == nil }) { // no file was skipped as lost
 		storeListing(file, found)
 	}
 	if missing != nil || !remote.Unreachable(err) {
@@ -74,7 +74,8 @@ func storeListing(file string, found [][]File) {
 	}
 }
 
-// loadListing returns the files of each name, or nil if the stored listing is damaged.
+// loadListing reads a cached listing from file, and returns one slice of files for each of names. It returns nil if
+// the listing is missing or corrupt.
 func loadListing(file string, names []string) [][]File {
 	var stored [][]storedFile
 	if text, ok := load(file); !ok || json.Unmarshal(text, &stored) != nil || len(stored) != len(names) {
@@ -93,7 +94,7 @@ func loadListing(file string, names []string) [][]File {
 	return found
 }
 
-// storedAt returns the path of a stored file, or "" if there is no cache.
+// listingsPath returns the path of the named file in the cache's listings directory, or "" if caching is disabled.
 func storedAt(ctx context.Context, name string) string {
 	if cache := settingsOf(ctx).cache; cache != "" {
 		return filepath.Join(cache, listingsDir, name)
@@ -101,13 +102,14 @@ func storedAt(ctx context.Context, name string) string {
 	return ""
 }
 
-// save replaces a file with a line that has a checksum, and the content, and reports whether it could. A failure is
-// no error: the server also has the content, and a full cache may be read-only.
+// writeCacheFile atomically writes a checksum line followed by content to file, and reports whether it succeeded.
+// Failure is not treated as an error, because the content can be fetched again and a populated cache may be
+// read-only.
 func save(file string, content []byte) bool {
 	if file == "" {
 		return false
 	}
-	if old, ok := load(file); ok && bytes.Equal(old, content) { // as on all ranks but the first
+	if old, ok := load(file); ok && bytes.Equal(old, content) { // the usual case on all ranks but the first
 		_ = os.Chtimes(file, time.Time{}, time.Now())
 		return true
 	}
@@ -119,7 +121,7 @@ func save(file string, content []byte) bool {
 	return atomicdir.WriteFile(file, text, atomicdir.FileOptions{Perm: 0o600, Volatile: true}) == nil
 }
 
-// load returns what save has written, unless it is missing or damaged.
+// readCacheFile returns the content written by writeCacheFile. ok is false if the file is missing or corrupt.
 func load(file string) (content []byte, ok bool) {
 	text, err := os.ReadFile(file)
 	sum, content, _ := bytes.Cut(text, []byte("\n"))

@@ -8,17 +8,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
 )
 
-// Special has all characters that don't stand for themselves in a path: wildcards, braces, and the
-// backslash of patterns.
+// Metacharacters lists the characters that have a special meaning in a path: the wildcards, the opening brace and the
+// backslash.
 const Special = glob.Wildcards + `{\`
 
-// Glob returns a function that reports whether a pattern matches the whole path of a file.
+// Glob returns a function that reports whether pattern matches an entire relative file path.
 func Glob(text string) func(rel string) bool { return glob.Matcher(text) }
 
 const maxNames = 1_000_000
 
-// Expand returns the names that braces stand for, as in a shell: x-{a,b} and
-// x-{08..11}. Numbers have the same width if one of the two begins with 0.
+// Expand performs shell-style brace expansion on name, as in x-{a,b} and x-{08..11}. The numbers in a range are
+// zero-padded to equal width if either bound has a leading zero.
 func Expand(name string) ([]string, error) {
 	open := strings.IndexByte(name, '{')
 	if open < 0 {
@@ -55,8 +55,8 @@ func Expand(name string) ([]string, error) {
 	return all, nil
 }
 
-// alternatives splits text, which begins with a brace, at its commas. It returns
-// the index after the closing brace, or 0 if there is none.
+// splitAlternatives splits the brace expression at the start of text at its top-level commas. end is the index after
+// the closing brace, or 0 if the brace is unmatched.
 func alternatives(text string) (parts []string, end int) {
 	depth, start := 0, 1
 	for i, c := range text {
@@ -75,7 +75,7 @@ func alternatives(text string) (parts []string, end int) {
 	return nil, 0
 }
 
-// numbers returns the numbers of a range such as 000..099.
+// expandRange returns every number in an inclusive range such as 000..099, preserving any zero padding.
 func numbers(text string) (all []string, err error) {
 	first, last, ok := strings.Cut(text, "..")
 	a, errA := strconv.ParseUint(first, 10, 32)

@@ -9,35 +9,35 @@ import (
 	"sync/atomic"
 )
 
-// maxCachedBytes limits the memory of the bytes that all data sets of the process keep. Each may keep
-// leastCachedBytes in any case.
+// maxCachedBytes limits the total memory of all range caches in the process. Even above that limit, each dataset may
+// keep up to guaranteedCacheBytes.
 const (
 	maxCachedBytes   = 128 << 20
 	leastCachedBytes = 1 << 20
 )
 
-// cachedBytes is the memory of all range caches.
+// cachedBytes is the total memory used by all range caches in the process.
 var cachedBytes atomic.Int64
 
-// purpose says why a file is read.
+// readMode describes how a file is being read, which determines how much is prefetched and cached.
 type purpose int
 
 const (
-	using    purpose = iota // for the last time
-	scanning                // to its end, and perhaps again
-	peeking                 // in part, and later again
+	using    purpose = iota // the data will not be read again
+	scanning                // the file is read to the end, and may be read again
+	peeking                 // a small portion is read now, and will be read again
 )
 
 type purposeKey struct{}
 
-// Peeking returns a context for reading headers and first rows. Remote files are fetched in small
-// pieces, which later reads use again.
+// WithPeeking returns a context for reading only the header or first rows of a file. Remote files are fetched in
+// small ranges, which are cached for later reads.
 func Peeking(ctx context.Context) context.Context {
 	return context.WithValue(ctx, purposeKey{}, peeking)
 }
 
-// Scanning returns a context for files that may soon be read again. The second reading reuses the
-// downloaded bytes, as far as they fit into maxCachedBytes.
+// WithScanning returns a context for reading files that may soon be read again. The downloaded bytes are cached for
+// the second pass, up to maxCachedBytes.
 func Scanning(ctx context.Context) context.Context {
 	if isStreaming(ctx) {
 		return ctx
@@ -50,7 +50,7 @@ func purposeOf(ctx context.Context) purpose {
 	return p
 }
 
-// fileKey identifies the content of a remote file.
+// fileKey identifies one version of a file.
 type fileKey struct {
 	name, address, tag string
 	size               int64
@@ -58,11 +58,11 @@ type fileKey struct {
 
 func (f File) key() fileKey { return fileKey{f.Name, f.address, f.Tag, f.Size} }
 
-// rangeCache has ranges of remote files that will be read again. The oldest ones are evicted first.
+// rangeCache is an in-memory cache of byte ranges of remote files. The oldest ranges are evicted first.
 type rangeCache struct {
 	mu     sync.Mutex
-	pieces map[fileKey][]*piece // in order, and without overlap
-	ages   lists.List           // of *piece
+	pieces map[fileKey][]*piece // sorted by offset, and non-overlapping
+	ages   lists.List           // all *cachedRange values, oldest first
 	bytes  int
 }
 
@@ -70,16 +70,17 @@ type piece struct {
 	file   fileKey
 	off    int64
 	data   []byte
-	peeked bool // whether many parts may need it, as the directory of an archive
+	peeked bool // whether it was read while peeking, so that many readers may need it (like an archive's directory)
 	age    *lists.Element
 }
 
 func (p *piece) end() int64 { return p.off + int64(len(p.data)) }
 
-// memory includes the bookkeeping.
+// memoryUsage returns the approximate number of bytes that p occupies, including bookkeeping overhead.
 func (p *piece) memory() int { return len(p.data) + 256 }
 
-// within returns the pieces that overlap a span, and the index of the first.
+// findOverlapping returns the cached ranges of file that overlap s, and the index of the first one in k.ranges[file].
+// The caller must hold k.mu.
 func (k *rangeCache) within(file fileKey, s Span) (pieces []*piece, first int) {
 	all := k.pieces[file]
 	first, _ = slices.BinarySearchFunc(all, s.Begin+1, func(p *piece, at int64) int { return cmp.Compare(p.end(), at) })
@@ -87,7 +88,7 @@ func (k *rangeCache) within(file fileKey, s Span) (pieces []*piece, first int) {
 	return slices.Clone(all[first:last]), first
 }
 
-// add keeps a copy of the bytes at off, in place of the pieces that overlap them.
+// add caches a copy of b, which was read from file at offset off. It replaces any cached ranges that overlap b.
 func (k *rangeCache) add(file fileKey, b []byte, off int64, peeked bool) {
 	p := &piece{file: file, off: off, data: slices.Clone(b), peeked: peeked}
 	k.mu.Lock()
@@ -117,8 +118,9 @@ func (k *rangeCache) remove(p *piece) {
 	cachedBytes.Add(-int64(p.memory()))
 }
 
-// read copies what it has of the bytes at off to b, and returns the spans to fetch. If last is
-// true, it drops the scanned pieces that b has in full.
+// read fills b with the cached data of file at offset off, and returns the byte ranges that must still be downloaded.
+// If isFinalRead is set, it evicts the ranges that lie entirely within b, except those cached by header reads
+// (modePeek).
 func (k *rangeCache) read(file fileKey, b []byte, off int64, last bool) (missing []Span) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -129,7 +131,7 @@ func (k *rangeCache) read(file fileKey, b []byte, off int64, last bool) (missing
 			k.remove(p)
 		}
 		if p.end() < end && int64(len(p.data))*128 < p.off-at {
-			missing = extend(missing, Span{at, p.end()}) // it isn't worth another request
+			missing = extend(missing, Span{at, p.end()}) // this small range isn't worth splitting the request
 		} else {
 			missing = extend(missing, Span{at, p.off})
 			copy(b[max(0, p.off-off):], p.data[max(0, off-p.off):])
@@ -139,7 +141,7 @@ func (k *rangeCache) read(file fileKey, b []byte, off int64, last bool) (missing
 	return extend(missing, Span{at, end})
 }
 
-// extend appends a span unless it is empty, and joins it to the last one if they touch.
+// appendSpan appends s to spans, merging it with the last span if they are adjacent. It ignores an empty span.
 func extend(spans []Span, s Span) []Span {
 	switch last := len(spans) - 1; {
 	case s.Begin >= s.End:

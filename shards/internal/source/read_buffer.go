@@ -6,23 +6,22 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// Reads of less than SmallRead bytes fetch more than they need.
+// Reads shorter than SmallRead bytes are buffered. The buffer size grows from minBuffer to maxBuffer.
 const (
 	minBuffer = 2 << 10
 	SmallRead = 256 << 10
 	maxBuffer = 1 << 20
 )
 
-// readBuffer has the range of a remote file that a small read has fetched last. Decoders read many
-// small pieces, and each request takes long. The range doubles while the reads follow each other
-// closely.
+// readBuffer buffers small reads of a remote file, which would otherwise each need a slow request. It holds the most
+// recently fetched byte range. The fetch size doubles as long as the reads are roughly sequential.
 type readBuffer struct {
 	remote.Mutex
 	off  int64
 	data []byte
 }
 
-// read fills b with the bytes at off. size is the size of the file.
+// read fills b with the file's data at offset off, and calls fetch to refill the buffer as needed.
 func (k *readBuffer) read(ctx context.Context, b []byte, off, size int64, fetch func(b []byte, off int64) error) error {
 	if err := k.Lock(ctx); err != nil {
 		return err

@@ -12,14 +12,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
-// Head returns the first bytes of a file, which read reads. It stores those of a remote or mounted file,
-// and doesn't call read again until the file changes.
+// Head returns the first bytes of f, as produced by read. For a remote or mounted file, it caches the result, and
+// does not call read again until the file changes.
 func Head(ctx context.Context, f File, read func() ([]byte, error)) ([]byte, error) {
-	if f.uploaded() { // whose tag is unknown
+	if f.uploaded() { // its current version tag is unknown
 		return read()
 	}
 	if IsRemote(f.Name) {
-		// It is stored with the listings, which aren't evicted, since decoded data needs both to open offline.
+		// Store the header with the listings, which are never evicted, because both are needed to open cached data
+		// offline.
 		name := headName(f.Name, fmt.Sprint(f.Size), f.Version())
 		return recall(ctx, name, storedAt(ctx, name), save, read)
 	}
@@ -31,11 +32,14 @@ func Head(ctx context.Context, f File, read func() ([]byte, error)) ([]byte, err
 	return Remember(ctx, "head", f.Name, requests.Mount(info), storage.VersionOf(info), read)
 }
 
-// Remember returns some bytes that opening a mounted file needs, and calls read only once for each version of the file.
-// what tells them from its other bytes. They must depend on nothing but this file, so that each start can apply its
-// options and look for companions anew. If the mount doesn't know the file's time, they are kept only until Release.
+// CachedMetadata returns bytes that are needed to open a mounted file, such as its header, and calls read only once
+// per version of the file. kind distinguishes multiple entries for the same file.
+//
+// The result of read must depend only on that file, so that each run can apply its options and look for companion
+// files again. If the mount does not report real modification times, the result is cached only until Release.
 func Remember(ctx context.Context, what, name string, mount storage.Mount, v storage.Version, read func() ([]byte, error)) ([]byte, error) {
-	key := headName(what, cachedir.Absolute(name), fmt.Sprint(v.Size, v.Modified, v.Changed)) // a remount changes the inode
+	// omit the inode, which a remount changes
+	key := headName(what, cachedir.Absolute(name), fmt.Sprint(v.Size, v.Modified, v.Changed))
 	s := settingsOf(ctx)
 	root := s.cache
 	if root == "" || isPlaceholderTime(ctx, name, mount, time.Unix(0, v.Modified)) {
@@ -43,7 +47,7 @@ func Remember(ctx context.Context, what, name string, mount storage.Mount, v sto
 	}
 	settled := func() ([]byte, error) {
 		select {
-		case <-time.After(v.Unsettled()): // or the next start couldn't tell a rewritten file from this one
+		case <-time.After(v.Unsettled()): // until then, a write might not change the timestamp
 			return read()
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
@@ -57,21 +61,22 @@ func Remember(ctx context.Context, what, name string, mount storage.Mount, v sto
 	return recall(ctx, key, filepath.Join(cachedir.HeadersDir(root), key), saveHeader, settled)
 }
 
-// TrimCache evicts unused entries until the cache is within a size limit, if Remember has added to it since the last
-// call. Headers are too small to reserve their space one by one. limit is shards.Options.CacheSize.
+// TrimCache evicts unused entries until the cache fits within limit, which is shards.Options.CacheSize. It does
+// nothing unless CachedMetadata has written to the cache since the last call. Headers are too small to reserve disk
+// space for individually.
 func TrimCache(ctx context.Context, limit int64) {
 	if s := settingsOf(ctx); s.storedHeaders.Swap(false) {
 		cachedir.Trim(s.cache, limit)
 	}
 }
 
-// headName returns the name of the file that stores some bytes under a key.
+// headFileName returns the name of the cache file that stores the header identified by key.
 func headName(key ...string) string {
-	return digest(append(key, fmt.Sprint(cachedir.Version))...) + ".head" // another version may decompress other files
+	return digest(append(key, fmt.Sprint(cachedir.Version))...) + ".head" // versions may differ in which files they decompress
 }
 
-// recall returns the bytes that are stored in a file of the cache, or else stores the result of read there. If file is
-// "" or the cache isn't writable, they stay in memory under their name while the data set is open.
+// loadOrRead returns the content of the cache file at the path file. On a miss, it calls read and saves the result
+// with store. If file is "" or saving fails, the result is kept in memory under key until the dataset is closed.
 func recall(ctx context.Context, name, file string, store func(string, []byte) bool, read func() ([]byte, error)) ([]byte, error) {
 	unsaved := &settingsOf(ctx).unsaved
 	if content, ok := unsaved.Load(name); ok {

@@ -8,20 +8,20 @@ import (
 )
 
 const (
-	RangeSize = 8 << 20 // bytes; larger reads are several requests
+	RangeSize = 8 << 20 // maximum bytes per request; larger reads are split
 
-	smallParallel = 16 // the same for small requests
+	smallParallel = 16 // concurrent requests per reader when the ranges are small
 )
 
-// isRange reports whether a response has a range of a file. Some servers, such as rclone's, send one with the status 200.
-// Its length must then confirm that it isn't the whole file.
+// isRangeResponse reports whether resp contains a byte range rather than the whole file. Some servers, such as
+// rclone, send ranges with status 200. In that case, Content-Length must confirm that the body is partial.
 func isRange(resp *http.Response) bool {
 	var first, last, size int64
 	_, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
 	return resp.StatusCode == http.StatusPartialContent || err == nil && resp.ContentLength == last-first+1 && resp.ContentLength < size
 }
 
-// check returns an error if a response isn't the bytes of f from off to end.
+// checkResponse returns an error unless the headers of resp describe the bytes [off, end) of the listed version of f.
 func (f File) check(resp *http.Response, off, end int64) error {
 	size := resp.ContentLength
 	if isRange(resp) {
@@ -36,7 +36,7 @@ func (f File) check(resp *http.Response, off, end int64) error {
 	return f.compare(size, remote.TagOf(resp.Header))
 }
 
-// compare returns an error if f has another size or tag than a server says.
+// checkVersion returns an error if the size or version tag reported by the server differs from that of f.
 func (f File) compare(size int64, tag string) error {
 	if f.indexed != nil {
 		return f.checkIndexed(size, tag)
@@ -47,7 +47,7 @@ func (f File) compare(size int64, tag string) error {
 	return nil
 }
 
-// forRequest returns the file as a server takes it.
+// toRemote converts f to the type that remote.Server accepts.
 func (f File) forRequest() remote.File {
 	return remote.File{Name: f.Name, Size: f.Size, Tag: f.Tag, Address: f.address, Commit: f.commit, AcceptsGzip: f.acceptsGzip}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// remoteFile reads a file from a server.
+// remoteFile implements Reader using HTTP range requests.
 type remoteFile struct {
 	ctx      context.Context
 	close    func()
@@ -28,7 +28,7 @@ type remoteFile struct {
 	host     *remote.Host
 	latency  *latency
 	buffer   readBuffer
-	stored   *os.File    // has all bytes, or is nil: see WithStored
+	stored   *os.File    // a complete local copy to read instead, or nil
 	gzipped  atomic.Bool // whether requests must accept gzip
 }
 
@@ -54,7 +54,7 @@ func openRemote(ctx context.Context, s remote.Server, f File, p *latency) *remot
 	return r
 }
 
-// reopen returns another reader of the file, which works until one of both is closed.
+// reopen returns a new reader for the same file. Closing r also cancels the new reader, but not vice versa.
 func (r *remoteFile) reopen() *remoteFile { return openRemote(r.ctx, r.server, r.file, r.latency) }
 
 func (r *remoteFile) Close() error {
@@ -88,7 +88,7 @@ func (r *remoteFile) ReadAt(b []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// hasKept reports whether some bytes of the file needn't be fetched.
+// hasCachedRanges reports whether the range cache holds any of the file's data.
 func (r *remoteFile) hasKept() bool {
 	k := &r.settings.ranges
 	k.mu.Lock()
@@ -96,7 +96,7 @@ func (r *remoteFile) hasKept() bool {
 	return len(k.pieces[r.file.key()]) > 0
 }
 
-// readFull fills b. It fetches the bytes that aren't kept, with parallel requests.
+// readFull fills b with the data at offset off. It downloads any uncached ranges in parallel.
 func (r *remoteFile) readFull(b []byte, off int64) error {
 	if len(b) == 0 {
 		return nil
@@ -137,8 +137,9 @@ func (r *remoteFile) readFull(b []byte, off int64) error {
 	return nil
 }
 
-// fetch fills b. Until the server has sent a range, a file gets one request at a time, since the
-// answer may be all of it.
+// fetch downloads len(b) bytes at offset off into b. If the server ignores range requests, it reads from a temporary
+// copy of the whole file. Requests for a file on a web server are serialized until the server is known to support
+// ranges, because each response could be the entire file.
 func (r *remoteFile) fetch(ctx context.Context, b []byte, off int64) error {
 	c := r.settings.copies.acquire(r.file.key())
 	defer r.settings.copies.release(c)
@@ -164,8 +165,8 @@ func (r *remoteFile) fetch(ctx context.Context, b []byte, off int64) error {
 	return err
 }
 
-// hedged fills b. If nothing arrives for much longer than a request usually takes, it asks a
-// second time and takes what arrives first.
+// downloadHedged downloads len(b) bytes at offset off into b. If the request stalls for much longer than a typical
+// request takes, it sends a duplicate and uses whichever finishes first.
 func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
 	start := time.Now()
 	defer func() { r.latency.add(len(b), time.Since(start)) }()
@@ -186,7 +187,7 @@ func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
 		case <-r.latency.late(len(b)):
 		}
 	}
-	if !r.latency.hedging.CompareAndSwap(false, true) { // all are slow
+	if !r.latency.hedging.CompareAndSwap(false, true) { // another request has stalled too, so the slowdown is general
 		return <-first
 	}
 	defer r.latency.hedging.Store(false)
@@ -206,14 +207,14 @@ func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
 			return <-first
 		}
 		cancel()
-		<-first // which has written to b
+		<-first // wait until the first request has stopped writing to b
 		copy(b, other)
 		return nil
 	}
 }
 
-// fill reads len(b) bytes at off. If a response breaks off, it asks for the rest. If the server
-// ignores the range, it downloads the file to whole instead, unless that is nil.
+// download reads len(b) bytes at offset off into b, resuming after interrupted responses. If the server ignores the
+// range, it saves the entire file to fullCopy instead, or returns remote.ErrNoRanges if fullCopy is nil.
 func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileCopy) error {
 	done, most := 0, 0
 	var sum *remote.Checksum
@@ -221,7 +222,7 @@ func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileC
 		from := off + int64(done)
 		end := off + int64(len(b))
 		if from == 0 && end == r.file.Size {
-			end = 0 // servers send checksums of whole files only
+			end = 0 // omit the range, because servers send checksums only for whole files
 		}
 		resp, err := r.request(ctx, http.MethodGet, from, end)
 		if err != nil {

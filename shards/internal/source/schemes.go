@@ -13,18 +13,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// Backends has the remote backends, with their credentials. Tests replace it.
+// Backends holds the remote backends and their credentials. Tests replace it.
 var Backends = NewBackends(remote.Network.Client)
 
 type backends struct {
-	stores func() map[string]*objectStore // by scheme
+	stores func() map[string]*objectStore // keyed by URL scheme
 	hub    *hubBackend
 	web    *webBackend
 }
 
 // NewBackends returns a value for Backends that sends its requests with client.
 func NewBackends(client *http.Client) backends {
-	stores := sync.OnceValue(func() map[string]*objectStore { // linked is filled after Backends is set
+	stores := sync.OnceValue(func() map[string]*objectStore { // lazy, because the stores are registered after Backends is set
 		all := map[string]*objectStore{}
 		for _, s := range scheme.All {
 			if newStore := linked[s.Name]; newStore != nil {
@@ -41,19 +41,19 @@ func NewBackends(client *http.Client) backends {
 }
 
 var (
-	// linked has the constructors of the object stores in this build, by scheme.
+	// storeConstructors maps a URL scheme to its constructor, for each object store in this build.
 	linked   = map[string]func(*http.Client) remote.Store{}
 	linkOnce sync.Once
 )
 
-// ObjectStores returns the object stores, by scheme. If init filled linked, programs that open no
-// files would include the clouds' libraries too.
+// ObjectStores returns the object stores, keyed by URL scheme. They are registered here rather than in an init
+// function, so that programs that open no files don't link the cloud SDKs.
 func ObjectStores() map[string]*objectStore {
 	linkOnce.Do(linkStores)
 	return Backends.stores()
 }
 
-// schemeOf returns the scheme of a URL.
+// schemeOf returns the scheme of url, or an error if the scheme is not supported.
 func schemeOf(url string) (scheme.Scheme, error) {
 	s, exact := scheme.Of(url)
 	if exact {
@@ -72,11 +72,11 @@ func schemeOf(url string) (scheme.Scheme, error) {
 		name, strings.Join(known[:last], ", "), known[last])
 }
 
-// IsRemote reports whether a path is a URL, and not a path of this machine.
+// IsRemote reports whether path is a URL rather than a local path.
 func IsRemote(path string) bool { return strings.Contains(path, "://") }
 
-// CheckURL returns an error, with advice, if this build can't use a path that a user has written.
-// The name of a listed object needn't pass: it may look like a URL with a query.
+// CheckURL returns an error, with advice, if this build does not support a user-supplied path or URL. Don't use it on
+// the names of listed objects, which may legitimately look like URLs with a query string.
 func CheckURL(url string) error {
 	if _, err := backendOf(url); err != nil {
 		return err
@@ -93,7 +93,7 @@ func CheckURL(url string) error {
 	}
 }
 
-// backendOf returns the backend that stores a file.
+// backendOf returns the backend that handles a path or URL.
 func backendOf(path string) (backend, error) {
 	if !IsRemote(path) {
 		return disk{}, nil
@@ -114,7 +114,8 @@ func backendOf(path string) (backend, error) {
 		"rebuild it without the nocloud build tag", redact.Path(path))
 }
 
-// identity returns a text that is the same for all URLs of the same files.
+// identity returns a cache key for the files at the URL name. The key ignores URL signatures, and includes the
+// configured endpoint.
 func identity(name string) string {
 	if web.IsURL(name) {
 		return fmt.Sprint(web.Name(name), web.Selectors(name))

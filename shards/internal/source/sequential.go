@@ -11,34 +11,36 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// firstPeek is the size of the first request of a reader that is peeking.
+// firstPeekSize is the size in bytes of the first request when only the beginning of a file is needed.
 const firstPeek = 4 << 10
 
-// sequentialReader reads some spans of a remote file one after the other, a few requests ahead.
+// sequentialReader reads a list of byte ranges of a remote file in order, prefetching a few requests ahead.
 type sequentialReader struct {
 	file    *remoteFile
-	spans   []Span      // that aren't requested yet
-	asked   int64       // bytes
-	pending []*transfer // in order
+	spans   []Span      // ranges that have not been requested yet
+	asked   int64       // total bytes requested so far
+	pending []*transfer // prefetches, in read order
 	current *transfer
-	rest    []byte // what is left of current
+	rest    []byte // data of current that Read has not returned yet
 	err     error
 
-	whole bool // whether it reads all of the file
-	// sum is the file's checksum. It is nil if there is none, or if it comes with the only request.
+	whole bool // whether the ranges cover the entire file
+	// sum verifies the whole file. It is nil if no checksum is available, or if the file is fetched and verified in a
+	// single request.
 	sum    *remote.Checksum
 	sumErr error
-	asking sync.WaitGroup // for sum
+	asking sync.WaitGroup // waits for the request that sets sum and sumErr
 }
 
-// transfer is a span that is being fetched.
+// transfer is a background download of one byte range.
 type transfer struct {
 	data *[]byte
 	done chan struct{} // closed when data and err are set
 	err  error
 }
 
-// start fetches a span. running limits the transfers at a time, unless it is nil.
+// startTransfer starts downloading the byte range s in the background. If sem is not nil, it is used as a semaphore
+// to limit concurrent transfers.
 func (r *remoteFile) start(s Span, running chan struct{}) *transfer {
 	t := &transfer{data: newBuffer(s.size()), done: make(chan struct{})}
 	go func() {
@@ -65,7 +67,8 @@ func (t *transfer) free() {
 	}
 }
 
-// newSequentialReader returns a reader of spans that aren't empty. Closing it closes the file.
+// newSequentialReader returns a reader for the given byte ranges of file, none of which may be empty. Closing the
+// reader closes file.
 func newSequentialReader(file *remoteFile, spans ...Span) *sequentialReader {
 	size := file.file.Size
 	s := &sequentialReader{file: file, spans: spans, whole: len(spans) == 1 && spans[0] == Span{0, size}}
@@ -76,7 +79,8 @@ func newSequentialReader(file *remoteFile, spans ...Span) *sequentialReader {
 	return s
 }
 
-// firstRangeSize returns the size of the first request of a reader that isn't peeking.
+// firstRangeSize returns the size in bytes of the first request of a sequential read. Header reads use firstPeekSize
+// instead.
 func (r *remoteFile) firstRangeSize() int64 {
 	if isStreaming(r.ctx) {
 		return streamedFirstRange
@@ -84,7 +88,7 @@ func (r *remoteFile) firstRangeSize() int64 {
 	return RangeSize
 }
 
-// ask sends requests until enough are under way.
+// prefetch starts transfers until the read-ahead limit is reached or all ranges have been requested.
 func (s *sequentialReader) ask() {
 	for len(s.spans) > 0 {
 		next, size, ahead := &s.spans[0], int64(RangeSize), remote.RangesAtOnce
@@ -125,7 +129,7 @@ func (s *sequentialReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// next waits for the next range.
+// advance waits for the next transfer and makes it the current one. It returns io.EOF after the last transfer.
 func (s *sequentialReader) next() error {
 	s.current.free()
 	s.current = nil
@@ -148,13 +152,13 @@ func (s *sequentialReader) next() error {
 		}
 	}
 	if err != nil {
-		s.file.settings.ranges.clear() // it may have the damage
+		s.file.settings.ranges.clear() // the cache may hold the corrupt data
 		return failure(s.file.ctx, s.file.file.named(err))
 	}
 	return nil
 }
 
-// Close stops what is under way.
+// Close cancels all pending transfers and closes the file.
 func (s *sequentialReader) Close() error {
 	s.file.Close()
 	for _, t := range append(s.pending, s.current) {
@@ -165,8 +169,7 @@ func (s *sequentialReader) Close() error {
 	return nil
 }
 
-// checksum asks the server for the checksum of the whole file. It returns nil if
-// there is none.
+// fetchChecksum requests the checksum of the whole file from the server. It returns nil if none is available.
 func (r *remoteFile) checksum() (sum *remote.Checksum, err error) {
 	err = remote.Try(r.ctx, r.file.Name, remote.Tries, func(ctx context.Context) error {
 		resp, err := r.request(ctx, http.MethodHead, 0, 0)
@@ -174,14 +177,14 @@ func (r *remoteFile) checksum() (sum *remote.Checksum, err error) {
 			return err
 		}
 		resp.Body.Close()
-		if sizeOf(resp) < 0 { // a checksum may cover the stored bytes
+		if sizeOf(resp) < 0 { // the checksum may be for the compressed object
 			return nil
 		}
 		sum = remote.ChecksumOf(resp.Header)
 		return r.file.check(resp, 0, r.file.Size)
 	})
 	if remote.Rejected(err) && !errors.Is(err, remote.ErrChanged) {
-		return nil, nil // some servers allow no HEAD
+		return nil, nil // some servers don't allow HEAD
 	}
 	return sum, err
 }

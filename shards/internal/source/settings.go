@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// settings are what the caller provides for remote files, and what the files of a data set share.
+// session holds the configuration and caches shared by all files of one dataset. It is carried in the context.
 type settings struct {
 	cache string
 
@@ -17,28 +17,28 @@ type settings struct {
 	copies   copies
 	footers  footers
 	idle     idleHandles
-	unsaved  sync.Map          // what Remember couldn't store, by its key
-	measured remote.Memo[File] // see Measure
+	unsaved  sync.Map          // file headers that could not be cached on disk, by cache key
+	measured remote.Memo[File] // memoized results of Measure
 
-	touchHeaders  sync.Once   // marks the cache's entry for headers as used
-	storedHeaders atomic.Bool // whether Remember has written to that entry since TrimCache
+	touchHeaders  sync.Once   // marks the on-disk header cache as recently used
+	storedHeaders atomic.Bool // whether headers were written to disk since the last TrimCache
 }
 
 type settingsKey struct{}
 
-// With returns a context for the functions of this package. They store listings and heads of remote and mounted
-// files below the directory cache, unless it is "". They call warn with messages for the
-// user, unless it is nil. Call Release after the last read.
+// With returns a context with a new session, which holds the state shared by the files of one dataset. Listings and
+// the headers of remote and mounted files are cached under cacheDir, unless it is "". Warnings for the user are
+// passed to warn, unless it is nil. Call Release after the last read.
 func With(ctx context.Context, cache string, warn func(string)) context.Context {
 	return context.WithValue(remote.With(ctx, warn), settingsKey{}, &settings{cache: cache})
 }
 
-// WithSettingsOf returns ctx with the settings of another context of With, and what that has learned.
+// WithSessionOf returns a copy of ctx that shares the session of other, including its caches and known hosts.
 func WithSettingsOf(ctx, other context.Context) context.Context {
 	return context.WithValue(remote.WithSettingsOf(ctx, other), settingsKey{}, settingsOf(other))
 }
 
-// Release frees the memory and the temporary files that reads with a context of With have left.
+// Release frees the memory, temporary files and idle handles held by the session in ctx.
 func Release(ctx context.Context) {
 	s := settingsOf(ctx)
 	s.ranges.clear()
@@ -54,23 +54,24 @@ func settingsOf(ctx context.Context) *settings {
 	return &settings{}
 }
 
-// WithTimeout returns a context in which requests wait out an outage for the given time. 0 means
-// 5 minutes.
+// WithTimeout returns a context in which requests are retried for up to timeout during an outage. Zero means 5
+// minutes.
 func WithTimeout(ctx context.Context, timeout time.Duration) context.Context {
 	return remote.WithTimeout(ctx, timeout)
 }
 
-// AssumeReachable lets requests with a context of With wait out an outage of the host of url, as if
-// that had answered before.
+// AssumeReachable marks the host of url as having responded before, so that requests in the session of ctx wait out
+// an outage instead of failing quickly.
 func AssumeReachable(ctx context.Context, url string) { remote.AssumeReachable(ctx, url) }
 
-// Counting returns a context whose downloads and reads of local files add their sizes to bytes.
+// WithByteCounter returns a context in which the size of each download and local read is added to bytes.
 func Counting(ctx context.Context, bytes *atomic.Int64) context.Context {
 	return remote.Counting(ctx, bytes)
 }
 
-// OnWait returns a context whose work tells f why it waits, and "" when it continues.
+// OnWait returns a context in which operations call f with a reason when they start waiting, and with "" when they
+// resume.
 func OnWait(ctx context.Context, f func(why string)) context.Context { return remote.OnWait(ctx, f) }
 
-// ReportWait calls the function of OnWait, if there is one.
+// ReportWait passes why to the callback registered with OnWait, if any.
 func ReportWait(ctx context.Context, why string) { remote.ReportWait(ctx, why) }

@@ -19,74 +19,72 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// File is a file that List has found.
+// File describes one version of a local or remote file, as found by List.
 type File struct {
 	Name string // a path, or a URL such as s3://bucket/train/0.parquet, without password or signature
 	Size int64
-	Tag  string // changes when the content changes: an ETag, or the time of modification in nanoseconds
-	// Root is what the path given to List stands for: a directory above the file, or the
-	// file itself.
+	Tag  string // version tag, which changes with the content: an ETag, or the modification time in nanoseconds
+	// Root is the path that matched the argument of List: either an ancestor directory or the file itself.
 	Root string `json:"-"`
-	// Hidden is set for the files that only ListAll returns.
+	// Hidden is set for files that ListAll returns but List omits.
 	Hidden bool `json:",omitempty"`
 
-	absent      bool        // see Absent
-	unclean     bool        // of a hidden file that ListAll only warns of: see unclean.go
-	acceptsGzip bool        // set only in the copy that a request gets
-	address     string      // the URL of a file on a web server, with its secrets
-	commit      string      // of a file on the Hub
-	listing     *listing    // that found a remote file
-	indexed     *indexEntry // if an index lists it
+	absent      bool        // the file is missing; see NewPlaceholder
+	unclean     bool        // the key contains // or similar, so ListAll skips it; see unclean.go
+	acceptsGzip bool        // set only on the temporary copy passed to a request
+	address     string      // full URL, including secrets, for a file on a web server
+	commit      string      // Git commit, for a file on the Hugging Face Hub
+	listing     *listing    // the listing that found the file, if it is remote
+	indexed     *indexEntry // the file's index entry, or nil if it did not come from an index
 }
 
-// Below returns the path of the file from Root. If that is the file itself, it is the last
-// element of its name.
+// RelPath returns the path of the file relative to Root. If Root is the file itself, it returns the base name.
 func (f File) Below() string {
 	if f.Root == f.Name {
 		return path.Base(f.Name)
 	}
-	return strings.TrimPrefix(strings.TrimPrefix(f.Name, f.Root), "/") // a root "." isn't in the name
+	return strings.TrimPrefix(strings.TrimPrefix(f.Name, f.Root), "/") // if Root is ".", Name does not start with it
 }
 
-// Reader reads a file. It may be used by several goroutines at once.
+// Reader provides random access to a file. It is safe for concurrent use.
 type Reader interface {
 	io.ReaderAt
 	io.Closer
 }
 
-// backend is a kind of storage, such as a disk or S3.
+// backend lists and opens files in one kind of storage, such as a local disk or S3.
 type backend interface {
-	// find returns the files that a name without braces stands for, in any
-	// order. If there are none, the error wraps fs.ErrNotExist.
+	// find returns the files that match name, in any order. Braces must already be expanded. If nothing matches, the
+	// error wraps fs.ErrNotExist.
 	find(ctx context.Context, l *listing, name string) ([]File, error)
 
-	// beside implements Beside.
+	// sibling returns the named file in the same directory as f.
 	beside(ctx context.Context, f File, name string) (File, error)
 
 	// open opens a file that find returned.
 	open(ctx context.Context, f File) (Reader, error)
 }
 
-// List returns the files that a path or URL stands for, ordered by name. It is
+// List returns the files that match a path or URL, sorted by name. The path may be
 //
 //   - a file,
-//   - a directory, or a prefix that ends in a slash, for all files below it,
-//   - a pattern such as train/*.parquet, with the syntax of path.Match, for all files and
-//     directories that match; ** matches any number of directories, or
-//   - several of these: train-{000..099}.tar, {train,test}.csv.
+//   - a directory, or a prefix that ends in a slash, which selects all files under it,
+//   - a path.Match pattern such as train/*.parquet, which selects all matching files and directories; ** matches any
+//     number of directories, or
+//   - a brace expression that expands to several of these: train-{000..099}.tar, {train,test}.csv.
 //
-// Names that begin with . or _ are left out unless the path spells that out. Files such as
-// _MG_1.jpg are not: cameras write them. If there are no files, the error wraps
-// fs.ErrNotExist. Objects with keys such as a//b are left out too, with a warning.
+// Names that begin with . or _ are skipped unless the path includes that character explicitly. Files such as
+// _MG_1.jpg are not skipped, because cameras produce these names. Objects with keys such as a//b are skipped with a
+// warning. If no files match, the error wraps fs.ErrNotExist.
 //
-// If a server can't be reached, List returns the files that it has stored: see With.
+// If the server is unreachable, List returns the cached listing, if any: see With.
 func List(ctx context.Context, path string) ([]File, error) {
 	files, err := ListAll(ctx, path)
 	return slices.DeleteFunc(files, func(f File) bool { return f.Hidden }), err
 }
 
-// ListAll is List with some hidden files: the logs of Delta and Hudi tables, and the files in
-// directories whose names begin with one underscore.
+// ListAll is like List, but also returns certain hidden files: the logs of Delta and Hudi tables, and files in
+// directories whose names begin with a single underscore.
 func ListAll(ctx context.Context, path string) ([]File, error) {
 	names, err := Expand(path)
 	exists := func() error {
@@ -113,12 +111,12 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 	if len(found) == 1 && !IsRemote(path) && Ascending(found[0]) {
 		return found[0], nil
 	}
-	// URLs that differ only in their queries have the same name, and may be different files.
+	// URLs that differ only in their query strings have the same name, but may be different files.
 	order := func(a, b File) int { return cmp.Compare(cmp.Or(a.address, a.Name), cmp.Or(b.address, b.Name)) }
 	files := slices.Concat(found...)
 	hidden := slices.DeleteFunc(slices.Clone(files), func(f File) bool { return !f.Hidden })
 	files = append(slices.DeleteFunc(files, func(f File) bool { return f.Hidden }), hidden...)
-	slices.SortStableFunc(files, order) // of equal ones, the first stays
+	slices.SortStableFunc(files, order) // stable, so that a visible file wins over a hidden duplicate
 	files = slices.CompactFunc(files, func(a, b File) bool { return order(a, b) == 0 })
 	if IsRemote(path) {
 		files = withoutUnclean(ctx, redact.Path(path), files)
@@ -132,13 +130,13 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 	return files, nil
 }
 
-// listing is what the files of one call of List share.
+// listing holds the state shared by the files from one call to List.
 type listing struct {
 	hub hub.Listing
-	web []File // the files on web servers
+	web []File // the listed files that have HTTP or HTTPS URLs
 }
 
-// findAll returns the files of each name.
+// findAll lists the given paths or patterns in parallel, and returns one slice of files for each.
 func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error) {
 	found, missing := make([][]File, len(names)), make([]error, len(names))
 	lost := onLost(ctx).Named
@@ -166,7 +164,7 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 	if err != nil {
 		return nil, err
 	}
-	if !slices.Contains(missing, nil) { // the store or the path is wrong
+	if !slices.Contains(missing, nil) { // all files are missing, so the storage or the path is at fault
 		return nil, missing[0]
 	}
 	for i, err := range missing {
@@ -177,8 +175,8 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 	return found, nil
 }
 
-// Beside returns the file with a name in the directory of f, and at the same commit. If there
-// is none, the error wraps fs.ErrNotExist.
+// Sibling returns the named file in the same directory as f and, on the Hub, at the same commit. If it does not
+// exist, the error wraps fs.ErrNotExist.
 func Beside(ctx context.Context, f File, name string) (File, error) {
 	if f.indexed != nil {
 		return f.indexed.beside(name)
@@ -195,7 +193,7 @@ func Beside(ctx context.Context, f File, name string) (File, error) {
 	return foundBeside(ctx, g, err)
 }
 
-// only returns the file that find has found for the name of a file.
+// firstFile returns files[0], or err if it is not nil. It wraps calls to backend.find that look up a single file.
 func only(files []File, err error) (File, error) {
 	if err != nil {
 		return File{}, err
@@ -203,8 +201,7 @@ func only(files []File, err error) (File, error) {
 	return files[0], nil
 }
 
-// Open opens a file that List returned. Reads fail if the file has changed since
-// then, or when ctx ends.
+// Open opens a file returned by List. Reads fail if the file has changed since it was listed, or once ctx is done.
 func Open(ctx context.Context, f File) (Reader, error) {
 	r, err := open(ctx, f)
 	return r, failure(ctx, err)
@@ -224,10 +221,9 @@ func open(ctx context.Context, f File) (Reader, error) {
 	return p.open(ctx, f)
 }
 
-// OpenSequential returns a reader of the whole file from its start. It reads ahead in
-// parallel ranges if the file is remote. If the server knows a checksum, the last
-// read fails if the content is damaged. If the file is on this machine, the reader is an
-// io.Seeker.
+// OpenSequential returns a reader for the whole file. A remote file is prefetched with parallel range requests, and
+// if the server provides a checksum, corrupt content makes the last read fail. For a local file, the reader also
+// implements io.Seeker.
 func OpenSequential(ctx context.Context, f File) (io.ReadCloser, error) {
 	r, err := Open(ctx, f)
 	if err != nil {
@@ -239,12 +235,12 @@ func OpenSequential(ctx context.Context, f File) (io.ReadCloser, error) {
 	return skipCounter{localSection(r, Span{0, f.Size}), r, remote.CounterOf(ctx)}, nil
 }
 
-// changed returns the error for a file whose content is no longer what List saw.
+// changedError returns an error stating that the named file has changed since it was listed.
 func changed(name string) error {
 	return fmt.Errorf("%s: %w; reopen the dataset to read the new contents of the file", name, remote.ErrChanged)
 }
 
-// skipCounter also counts the bytes of a local file that its reader skips.
+// skipCounter wraps the reader of a local file, and counts the bytes skipped by relative seeks as if they were read.
 type skipCounter struct {
 	io.ReadSeeker
 	io.Closer
@@ -258,7 +254,7 @@ func (s skipCounter) Seek(offset int64, whence int) (int64, error) {
 	return s.ReadSeeker.Seek(offset, whence)
 }
 
-// hiddenIf marks files as hidden.
+// markHiddenIf sets Hidden on all files if hidden is true. It modifies files in place and returns it.
 func hiddenIf(hidden bool, files ...File) []File {
 	for i := range files {
 		files[i].Hidden = files[i].Hidden || hidden

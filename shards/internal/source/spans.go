@@ -10,12 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// Span is the bytes of a file from Begin to before End.
+// Span is the half-open byte range [Begin, End) of a file.
 type Span struct{ Begin, End int64 }
 
 func (s Span) size() int64 { return s.End - s.Begin }
 
-// in returns the part of the span that lies in a file of a size.
+// clip truncates s to a file of the given size. It returns an empty span if s begins outside the file.
 func (s Span) in(size int64) Span {
 	if s.Begin < 0 || s.Begin >= min(s.End, size) {
 		return Span{}
@@ -23,14 +23,14 @@ func (s Span) in(size int64) Span {
 	return Span{s.Begin, min(s.End, size)}
 }
 
-// maxGap is the number of bytes between two spans that are fetched to save a request.
+// maxGap is the largest gap, in bytes, across which two byte ranges are merged into one request.
 const maxGap = 1 << 10
 
-// maxSection is the size of the largest span that Sections fetches at once.
+// maxSectionSize is the size of the largest byte range that Sections loads into memory all at once.
 const maxSection = remote.RangesAtOnce * RangeSize
 
-// Concat returns a reader of some spans of a file, one after the other. If r is a remote file from
-// Open, it fetches only these, and reads ahead. Closing it doesn't close r.
+// Concat returns a reader for the concatenation of the given byte ranges of r. If r is a remote file returned by
+// Open, only those ranges are downloaded, with prefetching. Closing the reader does not close r.
 func Concat(r io.ReaderAt, spans ...Span) io.ReadCloser {
 	if remote, ok := r.(*remoteFile); ok {
 		var joined []Span
@@ -46,8 +46,8 @@ func Concat(r io.ReaderAt, spans ...Span) io.ReadCloser {
 	return io.NopCloser(io.MultiReader(readers...))
 }
 
-// Sections is Concat with a reader for each span. They can be read at the same time, until release
-// is called. Small spans that lie together share a request.
+// Sections is like Concat, but returns a separate reader for each span. The readers may be used concurrently until
+// release is called. Small neighboring spans are fetched in a single request.
 func Sections(r io.ReaderAt, spans []Span) (readers []io.Reader, release func()) {
 	if remote, ok := r.(*remoteFile); ok {
 		return remote.reopen().sections(slices.Clone(spans))
@@ -111,8 +111,9 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 	}
 }
 
-// awaitCore lets about as many readers of a pipeline decode as there are cores. Many more download, and each that
-// decodes needs a multiple of its bytes in memory. The wait is limited, since the others may be stuck.
+// acquireDecodeSlot limits the number of concurrent decoders in a pipeline to about the number of CPU cores, because
+// decoding takes several times as much memory as downloading. It waits for a slot and returns a function that
+// releases it. After 10 seconds it proceeds without a slot, in case the other decoders are stuck.
 func awaitCore(ctx context.Context) (leave func()) {
 	cores := remote.Network.Cores.Of(ctx)
 	select {
@@ -124,7 +125,7 @@ func awaitCore(ctx context.Context) (leave func()) {
 	return func() {}
 }
 
-// section reads a part of a transfer.
+// transferReader reads a subrange of a background download. Reads block until the download has finished.
 type section struct {
 	ctx  context.Context
 	from *transfer

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// objectStore is the backend of a store.
+// objectStore adapts a remote.Store, such as S3, to the backend interface.
 type objectStore struct {
 	remote.Store
 	scheme  scheme.Scheme
@@ -28,7 +28,7 @@ func (s *objectStore) url(bucket, key string) string {
 	return s.scheme.Name + "://" + bucket + "/" + key
 }
 
-// split is remote.SplitURL for a URL that a user has written.
+// splitURL splits a user-supplied URL into its bucket and key. It fails if the bucket name is empty or has wildcards.
 func (s *objectStore) split(url string) (bucket, key string, err error) {
 	bucket, key = remote.SplitURL(url)
 	if bucket == "" || glob.IsPattern(bucket) {
@@ -46,7 +46,7 @@ func (s *objectStore) find(ctx context.Context, _ *listing, name string) (files 
 	if err != nil {
 		return nil, err
 	}
-	var denied error // a policy for a prefix denies HEAD for the prefix without its slash
+	var denied error // a prefix-scoped access policy denies HEAD on the prefix without its slash
 	if key != "" && !strings.HasSuffix(key, "/") {
 		f, err := s.stat(ctx, name)
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
@@ -77,8 +77,9 @@ func (s *objectStore) beside(ctx context.Context, f File, name string) (File, er
 	return g, s.missingIfUnlisted(ctx, dir+name, err)
 }
 
-// missingIfUnlisted returns the error of a request for an object. If that was denied, it lists the
-// name: under a policy for a prefix, S3 answers 403 for a missing object.
+// missingIfUnlisted converts a permission error for the named object to a not-found error if a listing shows that the
+// object does not exist. S3 returns 403 for missing objects under a prefix-scoped access policy. Other errors are
+// returned unchanged.
 func (s *objectStore) missingIfUnlisted(ctx context.Context, name string, err error) error {
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
@@ -102,7 +103,7 @@ func (s *objectStore) stat(ctx context.Context, name string) (File, error) {
 	})
 }
 
-// list lists the objects that p selects.
+// list returns the objects that match p.
 func (s *objectStore) list(ctx context.Context, p glob.Pattern) ([]File, error) {
 	delimiter := ""
 	if len(p.Elems) == 1 {
@@ -111,7 +112,8 @@ func (s *objectStore) list(ctx context.Context, p glob.Pattern) ([]File, error) 
 	return s.listFrom(ctx, p, p.Head(), delimiter)
 }
 
-// listFrom is list for the objects whose names begin with head after p.base.
+// listPrefix returns the objects that match p and whose URLs begin with p.Base+prefix. delimiter is "/" to descend
+// only into relevant directories, or "" for a flat listing.
 func (s *objectStore) listFrom(ctx context.Context, p glob.Pattern, head, delimiter string) (files []File, err error) {
 	bucket, base := remote.SplitURL(p.Base)
 	err = s.pages(ctx, p.Base, bucket, base+head, delimiter, func(found remote.Page) error {
@@ -138,7 +140,8 @@ func (s *objectStore) listFrom(ctx context.Context, p glob.Pattern, head, delimi
 	return files, nil
 }
 
-// listDir is list for the directory rel, which lies directly in p.base and ends in a slash.
+// listDir returns the objects under the directory rel that match p. rel must be a direct child of p.Base, and end in
+// a slash.
 func (s *objectStore) listDir(ctx context.Context, p glob.Pattern, rel string) ([]File, error) {
 	switch name := strings.TrimSuffix(rel, "/"); {
 	case p.Hides(rel):
@@ -152,8 +155,9 @@ func (s *objectStore) listDir(ctx context.Context, p glob.Pattern, rel string) (
 	return nil, nil
 }
 
-// pages calls use for each page of a listing, and fails unless that is whole. No entry comes twice, and
-// without a delimiter there are no directories. Errors name the URL shown.
+// forEachPage lists the keys in bucket that begin with prefix, and calls visit for each page. It removes duplicate
+// entries, and fails if the listing is incomplete. If delimiter is "", the pages contain no directories. displayURL
+// identifies the listing in error messages.
 func (s *objectStore) pages(ctx context.Context, shown, bucket, prefix, delimiter string, use func(remote.Page) error) error {
 	progress := remote.NewPaging()
 	for token := ""; ; {
@@ -166,12 +170,12 @@ func (s *objectStore) pages(ctx context.Context, shown, bucket, prefix, delimite
 			found, err = found.Fresh(prefix, progress)
 		}
 		if err != nil && token != "" {
-			err = remote.NotMissing(err) // the first page has shown that the files exist
+			err = remote.NotMissing(err) // the first page proved that the path exists
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", shown, fault.MarkUnreadable(err))
 		}
-		if delimiter == "" { // some servers always use one
+		if delimiter == "" { // some servers group keys into directories anyway
 			for _, dir := range found.Dirs {
 				if err := s.pages(ctx, shown, bucket, dir, "", use); err != nil {
 					return err

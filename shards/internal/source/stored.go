@@ -5,7 +5,8 @@ import (
 	"os"
 )
 
-// Stored opens a whole and checked copy of a file, which the caller closes. It returns nil if there is none.
+// CopyOpener opens a complete, verified local copy of a file, or returns nil if there is none. The caller must close
+// the file.
 type Stored func(context.Context, File) *os.File
 
 type (
@@ -13,12 +14,12 @@ type (
 	copiesKey struct{}
 )
 
-// WithStored returns a context in which remote files are read from their copies.
+// WithLocalCopies returns a context in which remote files are read from the local copies that open provides.
 func WithStored(ctx context.Context, open Stored) context.Context {
 	return context.WithValue(ctx, storedKey{}, open)
 }
 
-// openStored returns the copy of a remote file, or nil.
+// openLocalCopy opens the local copy of the remote file f, or returns nil if there is none.
 func openStored(ctx context.Context, f File) *os.File {
 	if open, ok := ctx.Value(storedKey{}).(Stored); ok {
 		return open(ctx, f)
@@ -26,15 +27,16 @@ func openStored(ctx context.Context, f File) *os.File {
 	return nil
 }
 
-// CopiedAtOnce is how many files of a bucket mount are copied side by side.
+// MaxParallelCopies is the number of files that are copied concurrently from a mounted object store.
 const CopiedAtOnce = 8
 
-// WithCopies is WithStored for the files of a bucket mount. open may take the time to make the copy.
+// WithMountCopies is like WithLocalCopies, but applies to files on a mounted object store. open may block while it
+// creates the copy.
 func WithCopies(ctx context.Context, open Stored) context.Context {
 	return context.WithValue(ctx, copiesKey{}, open)
 }
 
-// CopiesOf returns the function of WithCopies, or nil.
+// MountCopyOpener returns the function that was passed to WithMountCopies, or nil.
 func CopiesOf(ctx context.Context) Stored {
 	open, _ := ctx.Value(copiesKey{}).(Stored)
 	return open

@@ -6,17 +6,18 @@ import (
 	"io"
 )
 
-// A stream of rows has hundreds of readers, each of which may pause for any time.
+// Prefetch limits for streaming reads. They are small because a stream has hundreds of readers, each of which may
+// pause indefinitely.
 const (
 	streamedFirstRange = 1 << 20
 	streamedRange      = 2 << 20
-	streamedAhead      = 2 // requests
+	streamedAhead      = 2 // requests in flight per reader
 )
 
 type streamingKey struct{}
 
-// Streaming returns a context for a reader that may pause for any time. It reads only a few MiB ahead,
-// keeps nothing for later reads unless the context is Peeking already, and never makes others wait.
+// WithStreaming returns a context for readers that may pause indefinitely. These readers prefetch only a few MiB, and
+// never block other readers. They don't add to the range cache, unless ctx comes from WithPeeking.
 func Streaming(ctx context.Context) context.Context {
 	return context.WithValue(ctx, streamingKey{}, streamingValue{keeps: purposeOf(ctx) == peeking})
 }
@@ -25,7 +26,7 @@ type streamingValue struct{ keeps bool }
 
 func isStreaming(ctx context.Context) bool { return ctx.Value(streamingKey{}) != nil }
 
-// mayKeep reports whether the range cache may get what is read with a context.
+// mayCache reports whether data read with ctx may be added to the range cache.
 func mayKeep(ctx context.Context) bool {
 	s, ok := ctx.Value(streamingKey{}).(streamingValue)
 	return !ok || s.keeps
@@ -33,14 +34,15 @@ func mayKeep(ctx context.Context) bool {
 
 type failuresKey struct{}
 
-// WatchFailures returns a context whose readers call failed if a disk or server doesn't deliver a file
-// as it was listed. Decoders may reword such an error, so that it looks like damage. Several
-// goroutines may call failed.
+// WatchFailures returns a context in which readers call onFailure when the storage fails to deliver the listed
+// version of a file. This identifies I/O errors even if a decoder reports them as corrupt data. onFailure may be
+// called concurrently.
 func WatchFailures(ctx context.Context, failed func(error)) context.Context {
 	return context.WithValue(ctx, failuresKey{}, failed)
 }
 
-// failure reports an error to WatchFailures, and returns it.
+// reportFailure passes a storage error to the callback registered with WatchFailures, if any, and returns err
+// unchanged.
 func failure(ctx context.Context, err error) error {
 	if err == nil || err == io.EOF || ctx.Err() != nil || errors.Is(err, ErrDecoded) {
 		return err

@@ -10,15 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// A key is unclean if no file system could have it: it has //, /./ or /../, or ends in a slash. Stores
-// keep such keys as they are, so data/a and data//a are two objects, and often two copies of the same
-// rows. Formats, indexes and saved positions all take names for paths. So a listing leaves out unclean
-// keys unless the path spells them out, as it does with hidden files, but it warns of them.
+// An object key is "unclean" if it is not a normalized file path: it contains //, /./ or /../, or ends in a slash.
+// Object stores don't normalize keys, so data/a and data//a are distinct objects, often with the same rows. But
+// format readers, indexes and saved states all treat names as paths. Listings therefore skip unclean keys, like
+// hidden files, unless the path names them explicitly. Unlike hidden files, they cause a warning.
 
 func isUnclean(f File) bool { return f.unclean }
 
-// describeUnclean says which of the files are left out as unclean, and what to do. It returns "" if
-// there are none.
+// describeUnclean returns a message for the user about the files that are skipped because their keys are not
+// normalized paths, such as a//b. It returns "" if there are none.
 func describeUnclean(files []File) string {
 	unclean := Filter(files, func(f *File) bool { return f.unclean })
 	if unclean == nil {
@@ -36,12 +36,13 @@ func describeUnclean(files []File) string {
 	return text
 }
 
-// withoutUnclean removes the unclean files from the listing of a path, with a warning if they may be data.
+// dropUnclean removes the files whose keys are not normalized paths, such as a//b. If any of them may contain data,
+// it emits a warning prefixed with displayPath.
 func withoutUnclean(ctx context.Context, shown string, files []File) []File {
 	if !slices.ContainsFunc(files, isUnclean) {
 		return files
 	}
-	listedExts := map[string]bool{} // a.log may be data beside b.log
+	listedExts := map[string]bool{} // if b.log was listed, a.log may be data too
 	for _, f := range files {
 		if !f.Hidden {
 			listedExts[path.Ext(f.Name)] = true

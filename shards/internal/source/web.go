@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// webBackend is the backend of all servers of HTTP. They don't list their files.
+// webBackend is the backend for plain HTTP and HTTPS servers. It cannot list directories.
 type webBackend struct {
 	web.Server
 	latency latency
@@ -31,9 +31,9 @@ func (w *webBackend) find(ctx context.Context, _ *listing, address string) ([]Fi
 	f, err := stat(ctx, w, f, func(ctx context.Context, f File) (*http.Response, error) {
 		resp, err := w.Request(ctx, http.MethodHead, f.forRequest(), 0, 0)
 		if remote.Rejected(err) && !errors.Is(err, fs.ErrNotExist) {
-			// Some servers, and URLs that are signed, allow no HEAD.
+			// Some servers and signed URLs don't allow HEAD.
 			resp, err = w.Request(ctx, http.MethodGet, f.forRequest(), 0, 1)
-			if errors.Is(err, remote.ErrChanged) { // an empty file has no ranges
+			if errors.Is(err, remote.ErrChanged) { // a range request for an empty file fails with status 416
 				resp, err = w.Request(ctx, http.MethodGet, f.forRequest(), 0, 0)
 			}
 		}
@@ -45,8 +45,9 @@ func (w *webBackend) find(ctx context.Context, _ *listing, address string) ([]Fi
 	return []File{f}, nil
 }
 
-// beside prefers a URL that the user has given, which has its own signature. Then it tries the
-// query of f, since some signatures are valid for a whole directory, and then none.
+// sibling returns the named file in the same directory as f. It prefers a URL that the user supplied, which may be
+// signed separately. Otherwise it tries the query string of f, since some signatures cover a whole directory, and
+// finally an unsigned URL.
 func (w *webBackend) beside(ctx context.Context, f File, name string) (File, error) {
 	dir, _ := path.Split(f.Name)
 	if i := slices.IndexFunc(f.listing.web, func(g File) bool { return g.Name == dir+name }); i >= 0 {
@@ -60,7 +61,7 @@ func (w *webBackend) beside(ctx context.Context, f File, name string) (File, err
 		}
 	}
 	g, err := only(w.find(ctx, nil, base+name))
-	if signed && remote.Rejected(err) { // the server doesn't say whether it exists
+	if signed && remote.Rejected(err) { // the server doesn't reveal whether the file exists
 		err = remote.NoFiles(dir + name)
 	}
 	return g, err
@@ -72,8 +73,8 @@ func (w *webBackend) open(ctx context.Context, f File) (Reader, error) {
 
 var contentHash = lazy.Regexp(`^[0-9a-f]{32,}(-\d+)?$`)
 
-// Version tells apart the contents that files with the same name and size may have. It stays
-// the same if a URL is signed again.
+// Version returns a string that distinguishes files with the same name and size but different content. It does not
+// change when a URL is signed again.
 func (f File) Version() string {
 	if f.address == "" || contentHash().MatchString(f.Tag) {
 		return f.Tag

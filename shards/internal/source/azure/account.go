@@ -23,29 +23,30 @@ const (
 		"AccountKey=Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw=="
 )
 
-// The name and the endpoint appear in messages. These patterns keep a misplaced secret out of them.
+// The account name and endpoint appear in error messages. Validating them with these patterns keeps a secret from
+// being printed if the user put it in the wrong setting.
 var (
 	azureName     = lazy.Regexp(`^[a-z0-9]{3,24}$`)
 	azureEndpoint = lazy.Regexp(`^https?://([\w.-]+|\[[0-9a-fA-F:]+\])(:\d{1,5})?(/[\w.-]+)*$`)
 )
 
-// azureAccount is a storage account, with at most one kind of credentials.
+// azureAccount describes an Azure storage account and its credentials. At most one of key, sas and usesTokens is set.
 type azureAccount struct {
 	name     string // may be "" if there is no key
-	endpoint string // has no final slash
+	endpoint string // service URL, without a trailing slash
 	key      []byte
 	sas      url.Values
-	tokens   bool   // whether to ask the chain of credentials
-	origin   string // the variable that has the key or the SAS token, or should have one
+	tokens   bool   // whether to get access tokens from Azure's default credential chain
+	origin   string // the environment variable expected to supply the key or SAS token
 }
 
-// azureSettings is an account as the user has written it.
+// azureSettings holds the user's account settings before validation.
 type azureSettings struct {
 	name, endpoint, protocol, suffix, key, sas string
 }
 
-// azureAccountFromEnv reads the variables of the az command, adlfs and object_store. Its errors
-// name variables, and never quote their values.
+// azureAccountFromEnv builds an account from the environment variables used by the Azure CLI and by the adlfs and
+// object_store libraries. Its errors mention variable names, but never their values.
 func azureAccountFromEnv() (*azureAccount, error) {
 	if _, text := firstVariable(azureConnectionVariable); text != "" {
 		account, err := parseAzureConnection(text)
@@ -72,7 +73,7 @@ func azureAccountFromEnv() (*azureAccount, error) {
 	return account, nil
 }
 
-// firstVariable returns the first of the environment variables that has a value.
+// firstEnvVar returns the name and value of the first nonempty environment variable in names.
 func firstVariable(names ...string) (name, value string) {
 	for _, name := range names {
 		if value := strings.TrimSpace(os.Getenv(name)); value != "" {
@@ -125,7 +126,7 @@ func (s *azureSettings) parse(text string) error {
 			s.name = cmp.Or(s.name, emulator.name)
 			s.endpoint = cmp.Or(s.endpoint, emulator.endpoint)
 			s.key = cmp.Or(s.key, emulator.key)
-		case strings.HasSuffix(name, "endpoint"): // of queues, tables, files or a replica
+		case strings.HasSuffix(name, "endpoint"): // ignore queue, table, file and secondary endpoints
 		default:
 			return fmt.Errorf("connection string field %d must be one of AccountName, AccountKey, SharedAccessSignature, "+
 				"BlobEndpoint, "+
@@ -135,7 +136,7 @@ func (s *azureSettings) parse(text string) error {
 	return nil
 }
 
-// account checks the settings. A key takes precedence over a SAS token.
+// toAccount validates the settings and returns the account they describe. A key takes precedence over a SAS token.
 func (s azureSettings) account() (*azureAccount, error) {
 	if s.name == "" && (s.endpoint == "" || s.key != "") {
 		return nil, errors.New("the storage account name is missing")
@@ -144,7 +145,7 @@ func (s azureSettings) account() (*azureAccount, error) {
 		return nil, errors.New("the storage account name must be 3 to 24 lowercase letters and digits")
 	}
 	usual := cmp.Or(s.protocol, "https") + "://" + s.name + ".blob." + cmp.Or(s.suffix, azureSuffix)
-	endpoint, query, _ := strings.Cut(cmp.Or(s.endpoint, usual), "?") // the portal offers a URL with a SAS token
+	endpoint, query, _ := strings.Cut(cmp.Or(s.endpoint, usual), "?") // URLs from the Azure portal include a SAS token
 	a := &azureAccount{name: s.name, endpoint: strings.TrimRight(endpoint, "/")}
 	if _, err := url.Parse(a.endpoint); err != nil || !azureEndpoint().MatchString(a.endpoint) {
 		return nil, errors.New("the endpoint must be a URL like https://account.blob." + azureSuffix)
@@ -160,12 +161,12 @@ func (s azureSettings) account() (*azureAccount, error) {
 		if err != nil || a.sas.Get("sig") == "" {
 			return nil, errors.New("the SAS token must be a query string with a signature, like sv=...&sig=...&sp=rl")
 		}
-		a.sas.Set("sig", strings.ReplaceAll(a.sas.Get("sig"), " ", "+")) // base64 that wasn't escaped
+		a.sas.Set("sig", strings.ReplaceAll(a.sas.Get("sig"), " ", "+")) // restore unescaped + signs in the base64
 	}
 	return a, nil
 }
 
-// url returns the address of a blob, or of the container if key is "". It includes the SAS token.
+// url returns the URL of a blob, or of the container if key is "". It includes the SAS token, if any.
 func (a *azureAccount) url(container, key string, query url.Values) string {
 	path := container
 	if key != "" {
@@ -175,5 +176,5 @@ func (a *azureAccount) url(container, key string, query url.Values) string {
 	if parameters := strings.Trim(query.Encode()+"&"+a.sas.Encode(), "&"); parameters != "" {
 		address += "?" + parameters
 	}
-	return strings.ReplaceAll(address, "+", "%20") // only spaces have become +
+	return strings.ReplaceAll(address, "+", "%20") // after escaping, every + represents a space
 }

@@ -1,7 +1,8 @@
 //go:build !nocloud
 
-// Package azure is the [remote.Store] of az:// URLs. It uses the REST API of Azure Blob Storage, with
-// an account key, a shared access signature or a token.
+// Package azure implements [remote.Store] for az:// URLs, using the Azure Blob Storage REST API. It authenticates
+// with an account key, a shared access signature (SAS) or an access token. Azure calls buckets "containers", and
+// objects "blobs".
 package azure
 
 import (
@@ -21,22 +22,23 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// azureVersion is the version of the API. Since 2021-02-12, listings can have any name.
+// azureVersion is the REST API version. Versions since 2021-02-12 can list blob names that contain any character.
 const azureVersion = "2021-12-02"
 
-// azureContainer also matches the special containers, such as $web.
+// containerPattern matches container names, including special ones such as $web.
 var azureContainer = lazy.Regexp(`^\$?[a-z0-9][a-z0-9-]{1,62}$`)
 
-// azureStore is Azure Blob Storage. It takes the account from the environment for each request.
+// azureStore implements remote.Store for Azure Blob Storage. It reads the account settings from the environment on
+// each request.
 type azureStore struct {
 	client  *http.Client
 	tokens  azureTokens
-	private sync.Map // has the URLs of the containers that need a token to be read
+	private sync.Map // set of container URLs known to require a token for reading
 }
 
 // New returns a store that uses the connections of client.
 func New(client *http.Client) remote.Store {
-	direct := *client // Azure doesn't redirect, and no other server may get the credentials
+	direct := *client // disable redirects: Azure sends none, and they could leak the credentials
 	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &azureStore{client: &direct}
 }
@@ -49,13 +51,13 @@ func (s *azureStore) Identity() string {
 	return account.endpoint
 }
 
-// azureCall is a request without its account and credentials.
+// azureCall describes an API request, apart from the account and credentials.
 type azureCall struct {
 	method         string
 	container, key string // key is "" for the container itself
 	query          url.Values
 	header         http.Header
-	body           *io.SectionReader // or nil
+	body           *io.SectionReader // nil if the request has no body
 }
 
 func (c azureCall) reads() bool { return c.method == http.MethodGet || c.method == http.MethodHead }
@@ -73,8 +75,8 @@ func (s *azureStore) Request(ctx context.Context, method string, f remote.File, 
 	return resp, nil
 }
 
-// isAzureFolder reports whether a blob with this value of the metadata hdi_isfolder stands for a
-// directory, as in an account with a hierarchical namespace.
+// isAzureFolder reports whether a blob is a directory marker, as used by accounts with a hierarchical namespace.
+// isFolder is the value of the blob's hdi_isfolder metadata.
 func isAzureFolder(isFolder string, size int64) bool {
 	return size == 0 && strings.EqualFold(isFolder, "true")
 }
@@ -87,7 +89,7 @@ func (s *azureStore) Remove(ctx context.Context, container, key string) error {
 	return resp.Body.Close()
 }
 
-// call is one try of a request. The caller closes the body of the response.
+// call authenticates and sends a request, leaving retries to the caller. The caller must close the response body.
 func (s *azureStore) call(ctx context.Context, c azureCall) (*http.Response, error) {
 	account, err := azureAccountFromEnv()
 	if err != nil {
@@ -101,8 +103,8 @@ func (s *azureStore) call(ctx context.Context, c azureCall) (*http.Response, err
 		return s.send(ctx, account, c, "")
 	}
 
-	// Reads try without a token first. A public container then doesn't wait for the chain of
-	// credentials, and works for an identity of another tenant, whose token it would refuse.
+	// Try reads anonymously first. That way, a public container doesn't have to wait for the credential chain, and is
+	// readable by an identity from another tenant, whose token Azure would reject.
 	container := account.endpoint + "/" + c.container
 	if _, private := s.private.Load(container); !private && c.reads() {
 		resp, err := s.send(ctx, account, c, "")
@@ -132,7 +134,7 @@ func (s *azureStore) sendWithToken(ctx context.Context, account *azureAccount, c
 	return resp, err
 }
 
-// send sends a request with the token, or with the account's credentials if token is "".
+// send sends a request with the given bearer token. If token is "", it uses the account key or SAS token, if any.
 func (s *azureStore) send(ctx context.Context, account *azureAccount, c azureCall, token string) (*http.Response, error) {
 	body := cmp.Or(c.body, io.NewSectionReader(nil, 0, 0))
 	req, err := remote.NewUpload(ctx, c.method, account.url(c.container, c.key, c.query), body)

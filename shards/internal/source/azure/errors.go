@@ -13,26 +13,27 @@ import (
 )
 
 const (
-	azureClockSkew   = 15 * time.Minute // the most that Azure accepts with an account key
+	azureClockSkew   = 15 * time.Minute // the largest clock skew that Azure accepts with an account key
 	azureCredentials = "run az login, or set AZURE_STORAGE_KEY, AZURE_STORAGE_SAS_TOKEN or " + azureConnectionVariable
 )
 
 var azureCodePattern = lazy.Regexp(`^[A-Z][A-Za-z0-9]{2,63}$`)
 
-// azureCode returns Azure's name for an error, or "". Nothing else of the answer may appear in a
-// message, since it can quote the signature.
+// azureErrorCode extracts the error code from a response, or returns "". No other part of the response may appear in
+// error messages, because it can echo the request's signature.
 func azureCode(h http.Header, body []byte) string {
 	answer := struct{ Code string }{h.Get("X-Ms-Error-Code")}
 	if answer.Code == "" {
-		xml.Unmarshal(body, &answer) // a proxy may send any body
+		xml.Unmarshal(body, &answer) // ignore errors, since a proxy may send an arbitrary body
 	}
 	return azureCodePattern().FindString(answer.Code)
 }
 
-// azureUnsent returns the error for a request that can't be sent, in this try or a later one.
+// invalidRequestError returns a non-retryable error for a request that cannot be sent.
 func azureUnsent(why string) error { return &remote.Refusal{Status: http.StatusBadRequest, Text: why} }
 
-// explain adds to a refusal what it means, and what to do. h is the header of the answer.
+// annotateError adds an explanation and advice to r, the error for request c, and classifies it for retries. h holds
+// the response headers.
 func (a *azureAccount) explain(r *remote.Refusal, c azureCall, withToken bool, h http.Header) {
 	if r.Code != "" {
 		r.Text += ": " + r.Code
@@ -48,7 +49,7 @@ func (a *azureAccount) explain(r *remote.Refusal, c azureCall, withToken bool, h
 	case r.Code == "AccountIsDisabled":
 		r.Text = "the storage account is disabled; check its subscription: " + r.Text
 	case anonymous && (denied || hidden):
-		r.Status = http.StatusUnauthorized // a 404 doesn't say that the blob is missing
+		r.Status = http.StatusUnauthorized // for an anonymous request, a 404 doesn't prove that the blob is missing
 		r.Text = fmt.Sprintf("access denied: no credentials found for %s; %s: %s", a.endpoint, a.adviceAnonymous(), r.Text)
 	case r.Status == http.StatusNotFound && (r.Code == "ResourceNotFound" || c.key == ""):
 		r.NoBucket = true
@@ -69,7 +70,7 @@ func (a *azureAccount) explain(r *remote.Refusal, c azureCall, withToken bool, h
 	}
 }
 
-// adviceAnonymous says how to add credentials.
+// missingCredentialsAdvice returns a hint that tells the user how to configure credentials.
 func (a *azureAccount) adviceAnonymous() string {
 	if a.origin == azureConnectionVariable {
 		return "add AccountKey or SharedAccessSignature to " + a.origin
@@ -77,10 +78,12 @@ func (a *azureAccount) adviceAnonymous() string {
 	return "set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or use an https:// endpoint to enable token authentication"
 }
 
-// azureDateLag is how far the header Date may be behind: it has whole seconds, and servers reuse it.
+// azureDateLag is how far the Date response header may lag behind the server's clock. The header has a resolution of
+// one second, and servers cache its value.
 const azureDateLag = 2 * time.Second
 
-// adviceRefused says why credentials may have been refused. It ends in a colon and a space.
+// accessDeniedAdvice returns the likely reason why Azure rejected the credentials, with a suggested fix. The text
+// ends in ": ", for use as a message prefix.
 func (a *azureAccount) adviceRefused(r *remote.Refusal, c azureCall, h http.Header) string {
 	verb, letters, role := "read", "r and l", "Reader"
 	if c.method == http.MethodPut {
@@ -117,7 +120,7 @@ func (a *azureAccount) adviceRefused(r *remote.Refusal, c azureCall, h http.Head
 	return remote.AdviceDenied(verb) + "check that the identity has the role Storage Blob Data " + role + firewall
 }
 
-// azureExpiry parses the end of a SAS token.
+// parseSASExpiry parses the expiry time of a SAS token, and reports whether it succeeded.
 func azureExpiry(text string) (time.Time, bool) {
 	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", time.DateOnly} {
 		if t, err := time.Parse(layout, text); err == nil {
@@ -127,9 +130,9 @@ func azureExpiry(text string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// explain returns the error for a request that needs the token.
+// requestError converts a failure to obtain a token into the user-facing error for request c.
 func (e *azureTokenError) explain(a *azureAccount, c azureCall) error {
-	if e.expired { // the login server may be down, so later tries may succeed
+	if e.expired { // the login server may be down, so a retry may succeed
 		return fmt.Errorf("the credentials cannot be renewed: %s; %s", e.why, azureCredentials)
 	}
 	text := fmt.Sprintf("access denied: no credentials found for %s/%s; check the account and container names, and %s: %s",

@@ -13,13 +13,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// azureListing is the answer to List Blobs. It may have no blobs, and still a marker.
+// azureListing is the XML response to a List Blobs request. NextMarker may be set even if the page has no blobs.
 type azureListing struct {
 	XMLName xml.Name `xml:"EnumerationResults"`
 	Blobs   []struct {
 		Name     azureListedName
 		Size     *int64 `xml:"Properties>Content-Length"`
-		ETag     string `xml:"Properties>Etag"` // without the quotes that a header has
+		ETag     string `xml:"Properties>Etag"` // unquoted, unlike the ETag header
 		Modified string `xml:"Properties>Last-Modified"`
 		Type     string `xml:"Properties>ResourceType"`
 		Metadata struct {
@@ -31,10 +31,11 @@ type azureListing struct {
 	} `xml:"Blobs>Blob"`
 	Prefixes   []azureListedName `xml:"Blobs>BlobPrefix>Name"`
 	NextMarker string
-	Containers *struct{} // only in the listing of an account
+	Containers *struct{} // set only if the response lists an account instead of a container
 }
 
-// azureListedName is a name in a listing. Azure escapes it if it has characters that XML forbids.
+// azureListedName is a blob name or prefix in a listing. Azure percent-encodes names that contain characters invalid
+// in XML.
 type azureListedName string
 
 func (n *azureListedName) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {

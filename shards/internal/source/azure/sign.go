@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// sign authorizes a request with the account key, by Azure's scheme Shared Key.
+// sign signs req with the account key, using Azure's Shared Key authorization scheme.
 func (a *azureAccount) sign(req *http.Request) {
 	mac := hmac.New(sha256.New, a.key)
 	mac.Write([]byte(azureStringToSign(a.name, req)))
@@ -30,15 +30,15 @@ func azureStringToSign(account string, req *http.Request) string {
 		lines = append(lines, req.Header.Get(name))
 	}
 
-	// Azure's order ignores hyphens, and puts _ before digits. For the headers that this package
-	// sends, it is the order of bytes.
+	// Azure's sort order ignores hyphens, and puts _ before digits. For the headers that this package sends, it is
+	// the same as byte order.
 	for _, name := range slices.Sorted(maps.Keys(req.Header)) {
 		if strings.HasPrefix(name, "X-Ms-") {
 			lines = append(lines, strings.ToLower(name)+":"+req.Header.Get(name))
 		}
 	}
 
-	// The path is signed as it is sent, and the parameters without their escapes.
+	// The path is signed in escaped form, but the query parameters are signed unescaped.
 	lines = append(lines, "/"+account+req.URL.EscapedPath())
 	query := req.URL.Query()
 	for _, name := range slices.Sorted(maps.Keys(query)) {

@@ -18,27 +18,30 @@ import (
 )
 
 const (
-	azureScope    = "https://storage.azure.com/.default" // in all of Azure's clouds
-	azureRenewal  = 5 * time.Minute                      // before a token expires
-	azureSearches = 3                                    // in a row, since a busy machine may miss its managed identity
+	azureScope   = "https://storage.azure.com/.default" // the same in all Azure clouds
+	azureRenewal = 5 * time.Minute                      // how long before expiry a token is renewed
+	// attempts without a pause; a busy machine may fail to find its managed identity
+	azureSearches = 3
 )
 
-// Chain returns Azure's default chain of credentials. Tests replace it.
+// Chain returns Azure's default credential chain. Tests replace it.
 var Chain = func() (azcore.TokenCredential, error) {
 	return azidentity.NewDefaultAzureCredential(nil)
 }
 
-// azureTokens keeps the token from Chain. Without it, each request would run the az command.
+// tokenCache caches the access token from Azure's credential chain. Without it, every request could run the Azure
+// CLI.
 type azureTokens struct {
 	mu     remote.Mutex
 	chain  azcore.TokenCredential
-	token  azcore.AccessToken // the last one
-	asked  time.Time          // when the chain last answered
-	err    error              // its error then
-	misses int                // how often in a row it has failed
+	token  azcore.AccessToken // the most recently obtained token
+	asked  time.Time          // when the last fetch finished
+	err    error              // the error from the last fetch
+	misses int                // number of consecutive failed fetches
 }
 
-// get returns a token other than refused, if the chain has one.
+// get returns an access token, refreshing it if necessary. If the server has just rejected a token, pass it as
+// rejected to request a new one; the result may still be the same token.
 func (t *azureTokens) get(ctx context.Context, refused string) (string, error) {
 	if err := t.mu.Lock(ctx); err != nil {
 		return "", err
@@ -64,8 +67,8 @@ func (t *azureTokens) get(ctx context.Context, refused string) (string, error) {
 	return "", &azureTokenError{why: azureChainFailure(t.err), expired: t.token.Token != "", again: t.misses < azureSearches}
 }
 
-// due reports whether to ask the chain. It may return the same token until that expires, so
-// there is a pause between the questions.
+// needsRefresh reports whether to fetch a new token, because the cached one is missing, is expiring or equals
+// rejected. Refreshes are rate-limited, since the credential chain may return the same token until it expires.
 func (t *azureTokens) due(refused string) bool {
 	now := time.Now()
 	rested := now.Sub(t.asked) >= remote.MaxWait
@@ -90,11 +93,11 @@ func (t *azureTokens) ask(ctx context.Context) (azcore.AccessToken, error) {
 	return token, err
 }
 
-// azureTokenError says why there is no token.
+// azureTokenError describes a failure to obtain an access token.
 type azureTokenError struct {
 	why     string
-	expired bool // whether there has been one
-	again   bool // whether the next try asks the chain again
+	expired bool // whether an earlier token was obtained and has expired
+	again   bool // whether an immediate retry would query the credential chain again
 }
 
 func (e *azureTokenError) Error() string { return e.why }
@@ -104,8 +107,8 @@ var (
 	dashedLine   = lazy.Regexp(`-{10,}`)
 )
 
-// azureChainFailure returns an error of the chain in one line, without secrets. It may quote
-// the answer of a login server, or the output of a command.
+// redactChainError formats an error from the credential chain as a single line, with secrets removed. The original
+// error may quote a login server's response or a command's output.
 func azureChainFailure(err error) string {
 	text := remote.WithoutSecrets(err.Error(), os.Getenv("AZURE_CLIENT_SECRET"), os.Getenv("AZURE_PASSWORD"), os.Getenv("AZURE_CLIENT_CERTIFICATE_PASSWORD"))
 	text = jsonWebToken().ReplaceAllString(text, "***")

@@ -23,14 +23,14 @@ import (
 
 const maxAzureBlocks = 50_000
 
-// azureRenames matches the names that Azure would change, so that the blob lands elsewhere.
+// unsafeBlobName matches names that Azure would normalize, which would store the blob under a different name.
 var azureRenames = lazy.Regexp(`\\|(^|/)\.\.?(/|$)`)
 
-// azureWrite is one call of put.
+// azureWrite holds the state of one call to Put.
 type azureWrite struct {
 	*azureStore
 	container, key string
-	over           *remote.File
+	over           *remote.File // the version to replace, or nil to create a new blob
 }
 
 func (s *azureStore) Put(ctx context.Context, container, key string, content *io.SectionReader, over *remote.File) error {
@@ -42,12 +42,12 @@ func (s *azureStore) Put(ctx context.Context, container, key string, content *io
 	if len(parts) == 1 {
 		return w.commit(ctx, nil, http.Header{"X-Ms-Blob-Type": {"BlockBlob"}}, content)
 	}
-	if err := w.look(ctx); err != nil { // so that no blocks are added to another's blob
+	if err := w.look(ctx); err != nil { // avoid adding blocks to another writer's blob
 		return err
 	}
 	err := w.putBlocks(ctx, content, parts)
 	if r, refused := errors.AsType[*remote.Refusal](err); refused && r.Status == http.StatusBadRequest {
-		// Whoever stores the blob first discards the blocks of all other writers.
+		// The first writer to commit the blob discards the blocks of all other writers.
 		if errors.Is(w.look(ctx), remote.ErrTaken) {
 			return remote.ErrTaken
 		}
@@ -57,14 +57,15 @@ func (s *azureStore) Put(ctx context.Context, container, key string, content *io
 
 func (w azureWrite) url() string { return "az://" + w.container + "/" + w.key }
 
-// look returns remote.ErrTaken if the condition of the write doesn't hold now.
+// checkPrecondition returns remote.ErrPreconditionFailed if a blob to be created already exists, or if a blob to be
+// replaced has changed or been removed.
 func (w azureWrite) look(ctx context.Context) error {
 	return remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
 		resp, err := w.Request(ctx, http.MethodHead, remote.File{Name: w.url()}, 0, 0)
 		switch {
 		case remote.IsMissing(err) && w.over != nil:
 			return remote.ErrTaken
-		case remote.Rejected(err): // it is missing, or the write will say what is wrong
+		case remote.Rejected(err): // either the blob is missing, or the write will report the problem
 			return nil
 		case err != nil:
 			return err
@@ -77,16 +78,16 @@ func (w azureWrite) look(ctx context.Context) error {
 	})
 }
 
-// putBlocks uploads the parts, and joins them. No request can delete the blocks of a failed upload
-// alone; Azure does after a week.
+// putBlocks uploads the parts as blocks, and commits them as one blob. The blocks of a failed upload cannot be
+// deleted separately; Azure discards them after a week.
 func (w azureWrite) putBlocks(ctx context.Context, content *io.SectionReader, parts []*io.SectionReader) error {
-	// All writers of a blob share its blocks. Their ids must differ, and have the same length.
+	// All writers of a blob share one namespace of block IDs. The IDs must be unique and of equal length.
 	attempt := rand.Text()
 	ids := make([]string, len(parts))
 	for i := range ids {
 		ids[i] = base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "%.26s%010d", attempt, i))
 	}
-	var sum string // for readers: Azure computes none for a blob of blocks
+	var sum string // lets readers verify the blob; Azure computes no MD5 for a block list
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() (err error) {
 		sum, err = remote.HashOf(md5.New(), content)
@@ -106,7 +107,8 @@ func (w azureWrite) putBlocks(ctx context.Context, content *io.SectionReader, pa
 	return w.commit(ctx, url.Values{"comp": {"blocklist"}}, header, body)
 }
 
-// commit sends the request that makes the blob appear, with the condition.
+// commit sends the conditional request that creates or replaces the blob. It returns remote.ErrPreconditionFailed if
+// another writer got there first.
 func (w azureWrite) commit(ctx context.Context, query url.Values, header http.Header, body *io.SectionReader) error {
 	if w.over == nil {
 		header.Set("If-None-Match", "*")
@@ -122,7 +124,7 @@ func (w azureWrite) commit(ctx context.Context, query url.Values, header http.He
 	return err
 }
 
-// upload sends a PUT request with a checksum, and retries it.
+// upload sends a PUT request with an MD5 checksum, retrying on transient errors.
 func (w azureWrite) upload(ctx context.Context, query url.Values, header http.Header, body *io.SectionReader) error {
 	sum, err := remote.HashOf(md5.New(), body)
 	if err != nil {

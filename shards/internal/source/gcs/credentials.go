@@ -25,31 +25,31 @@ import (
 const (
 	adviceGoogleLogin = "run gcloud auth application-default login, or set GOOGLE_APPLICATION_CREDENTIALS"
 
-	googleScope = "https://www.googleapis.com/auth/cloud-platform" // impersonation needs more than that for storage
-	tokenMargin = time.Minute                                      // before its end, a token is renewed
+	googleScope = "https://www.googleapis.com/auth/cloud-platform" // the storage scope is not enough for impersonation
+	tokenMargin = time.Minute                                      // how long before expiry a token is renewed
 
-	// Only Google's machines have the metadata server; elsewhere nothing answers. It gets more time
-	// if a bucket asks for credentials.
+	// metadataWait is how long requests wait for the metadata server before they proceed anonymously. It is short
+	// because that server only exists on Google Cloud. It no longer applies once a bucket has required credentials.
 	metadataPatience = 500 * time.Millisecond
 )
 
-// googleTokens has the access token of the Application Default Credentials.
+// tokenCache obtains and caches the access token for Google's Application Default Credentials.
 type googleTokens struct {
 	client *http.Client
 
 	mu      sync.Mutex
-	current *googleLogin // nil if the next request needs a new one
-	signed  bool         // whether there has been a token
-	refused int          // how often a bucket has asked for credentials that weren't there
+	current *googleLogin // the latest attempt, or nil if the next request must start a new one
+	signed  bool         // whether a token was ever obtained
+	refused int          // how often a request was denied while no credentials were available
 }
 
-// googleLogin is one attempt to get a token. The library can't be interrupted, so it has its own
-// goroutine.
+// loginAttempt is one attempt to obtain an access token. It runs in a separate goroutine, because calls to the OAuth
+// library cannot be canceled.
 type googleLogin struct {
 	begun    time.Time
-	optional bool // whether requests go without a token if there is none
+	optional bool // whether requests may proceed anonymously if the attempt fails
 
-	done  chan struct{} // closed when the rest is set
+	done  chan struct{} // closed once token and err are set
 	token *oauth2.Token
 	err   error
 }
@@ -63,7 +63,7 @@ func (l *googleLogin) ended() bool {
 	}
 }
 
-// accessToken returns "" if there is no token yet, or if l is nil.
+// accessToken returns the token that the attempt obtained, or "" if l is nil, is still running or has failed.
 func (l *googleLogin) accessToken() string {
 	if l == nil || !l.ended() || l.err != nil {
 		return ""
@@ -71,7 +71,7 @@ func (l *googleLogin) accessToken() string {
 	return l.token.AccessToken
 }
 
-// whyNone says why a request had no token.
+// failureReason returns a message that explains why the attempt has not produced a token.
 func (l *googleLogin) whyNone() string {
 	if l.ended() && l.err != nil {
 		return l.err.Error()
@@ -79,7 +79,8 @@ func (l *googleLogin) whyNone() string {
 	return "the metadata server has not responded"
 }
 
-// stale reports whether the next request needs another attempt.
+// isStale reports whether a new login attempt is needed, because the token is about to expire or a required login has
+// failed.
 func (l *googleLogin) stale() bool {
 	switch {
 	case !l.ended():
@@ -90,7 +91,8 @@ func (l *googleLogin) stale() bool {
 	return !l.token.Expiry.IsZero() && time.Until(l.token.Expiry) < tokenMargin
 }
 
-// get returns the login for a request. It has no token if there are no credentials.
+// get waits for the current login attempt and returns it, starting a new one if necessary. If no credentials are
+// available, the returned attempt has no token.
 func (t *googleTokens) get(ctx context.Context) (*googleLogin, error) {
 	t.mu.Lock()
 	if t.current != nil && t.current.accessToken() != "" {
@@ -117,8 +119,9 @@ func (t *googleTokens) get(ctx context.Context) (*googleLogin, error) {
 	return l, nil
 }
 
-// renew prepares the next request, since the server has refused one with l. It returns false if
-// several recent attempts have found no credentials.
+// invalidate discards the login attempt l after the server has rejected a request that used it. If l is still
+// running, later requests wait for it instead. It reports whether to retry, which is false once several recent
+// attempts have found no credentials.
 func (t *googleTokens) renew(l *googleLogin) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,17 +142,18 @@ func (t *googleTokens) renew(l *googleLogin) bool {
 	return true
 }
 
-// login begins an attempt. It reads the file of credentials anew, since a user may have logged in again.
+// startLogin starts a login attempt in the background. It rereads the credentials file, since the user may have
+// logged in again. The caller must hold t.mu.
 func (t *googleTokens) login() *googleLogin {
 	file, named := googleCredentialsFile()
 	text, err := os.ReadFile(file)
 	inFile := named || !errors.Is(err, fs.ErrNotExist)
 	l := &googleLogin{begun: time.Now(), optional: !inFile && !t.signed, done: make(chan struct{})}
-	fromMetadata := Metadata // the goroutine may outlast a test that has replaced it
+	fromMetadata := Metadata // the goroutine may outlive a test that replaced Metadata
 	go func() {
 		defer close(l.done)
 		switch {
-		case inFile && err != nil: // the variable may have a key in place of a path
+		case inFile && err != nil: // don't print the path: the variable may hold a secret key by mistake
 			l.err = badCredentials("cannot read the credentials file: %v", errors.Unwrap(err))
 		case inFile:
 			l.token, l.err = t.fromFile(text)
@@ -166,7 +170,8 @@ func (t *googleTokens) login() *googleLogin {
 	return l
 }
 
-// googleCredentialsFile returns the path of the credentials file, and whether the user has set that path.
+// googleCredentialsFile returns the path of the credentials file, or "" if there is none. isExplicit reports whether
+// the path came from GOOGLE_APPLICATION_CREDENTIALS.
 func googleCredentialsFile() (file string, named bool) {
 	if file := os.Getenv("GOOGLE_APPLICATION_CREDENTIALS"); file != "" {
 		return file, true
@@ -182,14 +187,14 @@ func googleCredentialsFile() (file string, named bool) {
 		dir = filepath.Join(home, ".config", "gcloud")
 	}
 	file = filepath.Join(dir, "application_default_credentials.json")
-	if _, err := os.Stat(file); err != nil { // a container's user may not even enter its home
+	if _, err := os.Stat(file); err != nil { // in a container, even the home directory may be inaccessible
 		return "", false
 	}
 	return file, false
 }
 
-// fromFile gets a token for the credentials in a file. Its errors quote neither the file nor the
-// server's answer, which may have secrets.
+// tokenFromJSON obtains an access token using the contents of a credentials file. Its errors quote neither the file
+// nor the server's response, which may contain secrets.
 func (t *googleTokens) fromFile(text []byte) (*oauth2.Token, error) {
 	client := *t.client
 	client.Timeout = remote.Deadline
@@ -222,7 +227,7 @@ func (t *googleTokens) fromFile(text []byte) (*oauth2.Token, error) {
 	return nil, fmt.Errorf("failed to get an access token: %s; %s", why, adviceGoogleLogin)
 }
 
-// badCredentials returns an error that no further try fixes.
+// badCredentialsError returns a non-retryable error stating that the credentials are invalid.
 func badCredentials(format string, args ...any) error {
 	text := "invalid Google Cloud credentials: " + fmt.Sprintf(format, args...) + "; " + adviceGoogleLogin
 	return &remote.Refusal{Status: http.StatusUnauthorized, Text: text}

@@ -1,7 +1,7 @@
 //go:build !nocloud
 
-// Package gcs is the [remote.Store] of gs:// URLs. It uses the JSON API of Google Cloud Storage, with
-// the credentials of a file or of the metadata server.
+// Package gcs implements [remote.Store] for gs:// URLs, using the Google Cloud Storage JSON API. It gets credentials
+// from a file, or from the metadata server that runs on Google Cloud machines.
 package gcs
 
 import (
@@ -21,8 +21,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// gcs is Google Cloud Storage, through its JSON API. The tag of an object is its generation, since
-// listings and downloads may have different ETags.
+// gcsStore implements remote.Store for Google Cloud Storage. It uses an object's generation number as its version
+// tag, because listings and downloads may report different ETags.
 type gcs struct {
 	client *http.Client
 	tokens googleTokens
@@ -33,10 +33,11 @@ func New(client *http.Client) remote.Store {
 	return &gcs{client: client, tokens: googleTokens{client: client}}
 }
 
-// Endpoint is the real service. Tests replace it.
+// Endpoint is the base URL of Google Cloud Storage. Tests replace it.
 var Endpoint = "https://storage.googleapis.com"
 
-// googleEmulator returns the URL of the server that replaces Google's, or "". It gets no credentials.
+// emulatorURL returns the URL configured in STORAGE_EMULATOR_HOST, or "" if that is unset. Credentials are never sent
+// to an emulator.
 func googleEmulator() string {
 	host := strings.TrimSuffix(strings.TrimRight(os.Getenv("STORAGE_EMULATOR_HOST"), "/"), "/storage/v1")
 	if host != "" && !strings.Contains(host, "://") {
@@ -47,7 +48,8 @@ func googleEmulator() string {
 
 func (*gcs) Identity() string { return redact.Path(googleEmulator()) }
 
-// gcsURL returns the URL of a bucket's objects in an API, or of one of them if key isn't "".
+// gcsURL returns the JSON API URL of an object, or of the bucket's object collection if key is "". api is the path
+// prefix, such as "/storage/v1".
 func gcsURL(api, bucket, key string, query url.Values) string {
 	escape := func(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
 	address := cmp.Or(googleEmulator(), Endpoint) + api + "/b/" + escape(bucket) + "/o"
@@ -62,8 +64,8 @@ func gcsURL(api, bucket, key string, query url.Values) string {
 
 // gcsCall is a request to the JSON API.
 type gcsCall struct {
-	method, api string // api is a path; "" means that for reading
-	bucket, key string // without a key, the request is for the bucket's objects
+	method, api string // api is the URL path prefix; "" means "/storage/v1"
+	bucket, key string // an empty key addresses the bucket's object collection
 	query       url.Values
 	header      http.Header
 	body        string
@@ -105,7 +107,8 @@ func (g *gcs) call(ctx context.Context, c gcsCall) (*http.Response, error) {
 	})
 }
 
-// explainGCS completes a refusal from the body of the answer, and returns the server's message.
+// annotateError adds the error code and message from a response body to r, along with advice for the user. It returns
+// the server's message, with secret redacted.
 func explainGCS(r *remote.Refusal, method string, body []byte, secret string) string {
 	var answer struct {
 		Error struct {
@@ -113,7 +116,7 @@ func explainGCS(r *remote.Refusal, method string, body []byte, secret string) st
 			Errors  []struct{ Reason string }
 		}
 	}
-	if json.Unmarshal(body, &answer) != nil && !strings.Contains(string(body), "<") { // errors of downloads are plain text
+	if json.Unmarshal(body, &answer) != nil && !strings.Contains(string(body), "<") { // download errors are plain text
 		answer.Error.Message = string(body)
 	}
 	if len(answer.Error.Errors) > 0 {
@@ -145,7 +148,7 @@ type gcsObject struct {
 	CRC32C     string `json:"crc32c"`
 }
 
-// readJSON reads and closes the body of an answer.
+// readJSON decodes the JSON body of resp into dst, and closes the body.
 func readJSON(ctx context.Context, resp *http.Response, into any) error {
 	body, err := remote.ReadAnswer(ctx, resp)
 	if err != nil {
@@ -170,7 +173,7 @@ func (g *gcs) Request(ctx context.Context, method string, f remote.File, off, en
 	h := resp.Header
 	h.Set("ETag", h.Get("X-Goog-Generation"))
 	if h.Get("X-Goog-Stored-Content-Encoding") == "gzip" && !remote.IsGzipped(resp) {
-		return resp, nil // the checksum covers the stored bytes
+		return resp, nil // the checksum is for the compressed object
 	}
 	for sum := range strings.SplitSeq(strings.Join(h.Values("X-Goog-Hash"), ","), ",") {
 		if crc, ok := strings.CutPrefix(strings.TrimSpace(sum), "crc32c="); ok {
@@ -180,7 +183,7 @@ func (g *gcs) Request(ctx context.Context, method string, f remote.File, off, en
 	return resp, nil
 }
 
-// head makes the answer to HEAD, which the JSON API lacks, from an object's metadata.
+// head emulates a HEAD request, which the JSON API does not support, by fetching the object's metadata.
 func (g *gcs) head(ctx context.Context, bucket, key string) (*http.Response, error) {
 	query := url.Values{"fields": {"size,generation,crc32c"}}
 	resp, err := g.call(ctx, gcsCall{method: http.MethodGet, bucket: bucket, key: key, query: query})
@@ -191,7 +194,7 @@ func (g *gcs) head(ctx context.Context, bucket, key string) (*http.Response, err
 	if err := readJSON(ctx, resp, &o); err != nil {
 		return nil, err
 	}
-	if o == (gcsObject{}) { // it would pass for an empty file
+	if o == (gcsObject{}) { // don't mistake missing metadata for an empty file
 		return nil, errors.New("invalid response from Google Cloud Storage: the object metadata is missing")
 	}
 	header := http.Header{"Etag": {o.Generation}, remote.HeaderCRC32C: {o.CRC32C}}
@@ -230,7 +233,7 @@ func parseGCSListing(body []byte) (remote.Page, error) {
 	var members map[string]json.RawMessage
 	malformed := json.Unmarshal(body, &answer) != nil || json.Unmarshal(body, &members) != nil || members == nil
 	has := func(name string) bool { return members[name] != nil }
-	// Google leaves out empty members, so {} is a listing without objects.
+	// Google omits empty fields, so {} is a valid empty listing.
 	known := len(members) == 0 || answer.Kind == "storage#objects" || has("items") || has("prefixes") || has("nextPageToken")
 	if malformed || !known || has("error") {
 		return remote.Page{}, remote.NoListing("STORAGE_EMULATOR_HOST")

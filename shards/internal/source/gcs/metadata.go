@@ -20,24 +20,24 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// Google's library looks for the metadata server once in the life of a process, and then never asks
-// it if that look has missed. On a new node of Kubernetes, the server starts some seconds after the
-// pods. So this file asks for the token directly, each time.
+// Google's library probes for the metadata server once per process, and never contacts it again if that probe fails.
+// On a new Kubernetes node, however, the server starts a few seconds after the pods. This file therefore requests
+// every token directly.
 
 const (
 	metadataAddress = "169.254.169.254"
-	metadataTimeout = 8 * time.Second // for one attempt, with its retries
+	metadataTimeout = 8 * time.Second // total time to obtain a token, including retries
 	metadataPause   = 500 * time.Millisecond
 )
 
 // Metadata asks the metadata server for a token. Tests replace it.
 var Metadata = func() (*oauth2.Token, error) {
 	dialer := &net.Dialer{Timeout: 2 * time.Second}
-	return metadataToken(&http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}) // without a proxy
+	return metadataToken(&http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}) // bypass any proxy
 }
 
-// metadataToken gets a token of the machine's service account. If the machine should have a metadata
-// server, it waits for that to start.
+// metadataToken obtains an access token for the machine's service account. If the machine is expected to have a
+// metadata server, it retries for up to metadataTimeout while that server starts.
 func metadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
 	defer cancel()
@@ -59,7 +59,8 @@ func metadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
 	}
 }
 
-// askMetadata is one request for a token. Its errors don't quote the answer.
+// requestMetadataToken sends a single token request to the metadata server at host. Its errors never quote the
+// response body.
 func askMetadata(ctx context.Context, transport http.RoundTripper, host string) (*oauth2.Token, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+host+"/computeMetadata/v1/instance/service-accounts/default/token", nil)
 	if err != nil {

@@ -17,15 +17,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// gcsUpload is a resumable upload. Its chunks go one after another, and all but the last have a
-// multiple of 256 KiB.
+// gcsUpload holds the state of a resumable upload. Chunks are sent sequentially, and the size of each but the last is
+// a multiple of 256 KiB.
 type gcsUpload struct {
 	client  *http.Client
 	content *io.SectionReader
 	crc32c  string
-	session string // a URL that lets anybody write the object, so no message may have it
+	session string // grants write access to the object, so it must not appear in messages
 
-	kept int64 // the bytes that the server has
+	kept int64 // number of bytes that the server has acknowledged
 	done bool
 }
 
@@ -34,7 +34,7 @@ func (g *gcs) Put(ctx context.Context, bucket, key string, content *io.SectionRe
 	if err != nil {
 		return err
 	}
-	generation := "0" // of an object that doesn't exist
+	generation := "0" // requires that the object does not exist
 	if over != nil {
 		generation = over.Tag
 	}
@@ -55,7 +55,7 @@ func (g *gcs) Put(ctx context.Context, bucket, key string, content *io.SectionRe
 		if refused && r.Status == http.StatusPreconditionFailed {
 			return remote.ErrTaken
 		}
-		// The server ends a session that has expired, or whose bytes don't have the checksum.
+		// The server terminates a session when it expires, or when the uploaded data fails the checksum.
 		ended := refused && u.session != "" && (r.Status == http.StatusBadRequest || errors.Is(r, fs.ErrNotExist))
 		if !ended || round == remote.FewTries {
 			return err
@@ -63,7 +63,7 @@ func (g *gcs) Put(ctx context.Context, bucket, key string, content *io.SectionRe
 	}
 }
 
-// begin returns the URL of a new session.
+// startUpload starts a resumable upload, and returns its session URL.
 func (g *gcs) begin(ctx context.Context, bucket, key, generation string, u *gcsUpload) (string, error) {
 	metadata, err := json.Marshal(map[string]string{"name": key, "crc32c": u.crc32c, "contentType": "application/octet-stream"})
 	if err != nil {
@@ -88,7 +88,8 @@ func (g *gcs) begin(ctx context.Context, bucket, key, generation string, u *gcsU
 	return session.String(), nil
 }
 
-// sendChunk sends the next chunk. It may be repeated: the server skips the bytes that it has.
+// sendChunk uploads the next chunk. It is safe to retry, because the server ignores bytes that it has already
+// received.
 func (u *gcsUpload) sendChunk(ctx context.Context) error {
 	size := u.content.Size()
 	end := min(u.kept+remote.Network.UploadPart, size)
@@ -100,10 +101,10 @@ func (u *gcsUpload) sendChunk(ctx context.Context) error {
 	if end == u.kept {
 		req.Header.Set("Content-Range", fmt.Sprintf("bytes */%d", size))
 	}
-	var kept int64 // it may be less than was sent
+	var kept int64 // may be less than the amount sent
 	resp, err := remote.Exchange(u.client, req, func(r *remote.Refusal, h http.Header, body []byte) {
 		explainGCS(r, http.MethodPut, body, req.URL.Query().Get("upload_id"))
-		if r.Status == http.StatusPermanentRedirect { // which means "go on" here
+		if r.Status == http.StatusPermanentRedirect { // 308 means "Resume Incomplete" in this API
 			r.Again = true
 			if last, ok := strings.CutPrefix(h.Get("Range"), "bytes=0-"); ok {
 				fmt.Sscan(last, &kept)
@@ -130,7 +131,8 @@ func (u *gcsUpload) sendChunk(ctx context.Context) error {
 	return nil
 }
 
-// cancel ends the session. If that fails, it expires after a week, and its bytes cost nothing.
+// cancel aborts the upload session. Errors are ignored, because an abandoned session costs nothing and expires after
+// a week.
 func (u *gcsUpload) cancel(ctx context.Context) {
 	ctx, cancel := remote.CleaningUp(ctx)
 	defer cancel()

@@ -1,7 +1,8 @@
-// Package hub lists and requests the files of hf:// URLs, on the Hugging Face Hub or a mirror.
+// Package hub lists and downloads the files at hf:// URLs, from the Hugging Face Hub or a mirror.
 //
-// A listing replaces a branch by its commit, so a push doesn't change the files (list.go). The Hub limits
-// how often a client resolves files, so their links to its CDN are kept (resolve.go).
+// A listing pins a branch to its current commit, so that a later push doesn't affect the files being read (list.go).
+// To "resolve" a file is to ask the Hub for its download link, which usually points to a CDN. The Hub rate-limits
+// these requests, so the links are cached (resolve.go).
 package hub
 
 import (
@@ -25,8 +26,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// Hub is the Hugging Face Hub, or a server that HF_ENDPOINT names. Its data sets are
-// repositories of git: hf://datasets/user/name@revision/train/0.parquet.
+// Hub is a client for the Hugging Face Hub, or for the server set in HF_ENDPOINT. Datasets are Git repositories, with
+// file URLs such as hf://datasets/user/name@revision/train/0.parquet.
 type Hub struct {
 	Client *http.Client
 
@@ -34,21 +35,21 @@ type Hub struct {
 	login login
 
 	mu      sync.Mutex
-	limited remote.Refusal // the last answer about a rate limit
-	until   time.Time      // when that limit ends
+	limited remote.Refusal // the most recent rate limit response
+	until   time.Time      // when that rate limit expires
 }
 
-// repository is a revision of a data set.
+// repository identifies a dataset repository on the Hub at a specific revision.
 type repository struct{ id, revision string }
 
-// converted is the revision with the Hub's copy in Parquet.
+// parquetRevision is the Git ref under which the Hub publishes its Parquet conversion of a dataset.
 const converted = "refs/convert/parquet"
 
-// hubURL matches the data set, the revision and the path. Two kinds of revision may have
-// unescaped slashes.
+// hubURL captures the dataset ID, revision and path of an hf:// URL. Only the revisions refs/convert/* and refs/pr/*
+// may contain unescaped slashes.
 var hubURL = lazy.Regexp(`(?s)^hf://datasets/([^/@?#]+/[^/@?#]+)(?:@(refs/convert/[\w.-]+|refs/pr/\d+|[^/]*))?(?:/(.*))?$`)
 
-// parseURL returns the data set in a URL, and the path in it.
+// parseURL splits an hf:// URL into a repository and a path within that repository.
 func parseURL(name string) (r repository, path string, err error) {
 	m := hubURL().FindStringSubmatch(name)
 	if m == nil {
@@ -64,7 +65,7 @@ func parseURL(name string) (r repository, path string, err error) {
 	return r, m[3], nil
 }
 
-// api returns the URL that tells something about a path.
+// apiURL returns the URL of a Hub API resource, such as "tree" or "revision", for a path in the repository.
 func (r repository) api(about, path string) string {
 	address := Endpoint() + "/api/datasets/" + r.id + "/" + about + "/" + url.PathEscape(r.revision)
 	if path != "" {
@@ -73,24 +74,24 @@ func (r repository) api(about, path string) string {
 	return address
 }
 
-// file returns the URL of a file.
+// fileURL returns the download URL of the file at path in the repository.
 func (r repository) file(path string) string {
 	return Endpoint() + "/datasets/" + r.id + "/resolve/" + url.PathEscape(r.revision) + "/" + (&url.URL{Path: path}).EscapedPath()
 }
 
 const publicHub = "https://huggingface.co"
 
-// Endpoint returns the URL of the Hub or its mirror, without a final slash.
+// Endpoint returns the base URL of the Hub or its mirror, without a trailing slash.
 func Endpoint() string { return strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"), publicHub), "/") }
 
-// isHub reports whether a URL belongs to the Hub, and not to its CDN. A mirror may send its
-// clients on to the public Hub.
+// isHub reports whether u points to the Hub itself rather than to its CDN. It accepts both the configured endpoint
+// and the public Hub, because a mirror may redirect there.
 func isHub(u *url.URL) bool {
 	own, err := url.Parse(Endpoint())
 	return err == nil && u.Scheme == own.Scheme && u.Host == own.Host || u.Scheme+"://"+u.Host == publicHub
 }
 
-// offline returns an error if a variable of the Hub's tools forbids requests.
+// checkOnline returns an error if HF_HUB_OFFLINE or HF_DATASETS_OFFLINE disables network access.
 func offline() error {
 	for _, name := range []string{"HF_HUB_OFFLINE", "HF_DATASETS_OFFLINE"} {
 		if slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv(name))) {
@@ -101,10 +102,12 @@ func offline() error {
 	return nil
 }
 
-// nextPage matches the link to the next page, which may have other parameters and relations.
+// nextPagePattern captures the URL with rel="next" in a Link header, even if the link has additional parameters or
+// relations.
 var nextPage = lazy.Regexp(`(?i)<([^>]+)>[^<]*;\s*rel\s*=\s*(?:["'](?:[^"']* )?)?next(?:["'\s;,]|$)`)
 
-// ask decodes the answer to a request, and returns the URL of the next page if there is one.
+// getJSON fetches address with retries, and decodes the JSON response into dst. It returns the URL of the next page,
+// or "" if there is none.
 func (h *Hub) ask(ctx context.Context, address string, into any) (next string, err error) {
 	err = remote.Try(ctx, "hf://datasets", remote.FewTries, func(ctx context.Context) error {
 		resp, err := h.get(ctx, h.Client, address, http.Header{})
@@ -138,8 +141,8 @@ func (h *Hub) ask(ctx context.Context, address string, into any) (next string, e
 	return next, err
 }
 
-// get sends a request to the Hub or its CDN. Only the Hub gets the token. While its rate limit
-// lasts, get repeats the refusal without a request.
+// get sends a GET request to the Hub or its CDN. The access token is sent only to the Hub. While the Hub's rate limit
+// is in effect, get returns the last rate limit error without contacting the Hub.
 func (h *Hub) get(ctx context.Context, c *http.Client, address string, header http.Header) (*http.Response, error) {
 	if err := offline(); err != nil {
 		return nil, err
@@ -172,7 +175,8 @@ func (h *Hub) get(ctx context.Context, c *http.Client, address string, header ht
 	return resp, err
 }
 
-// hubAdvice says why the Hub refuses a request, and what to do.
+// hubAdvice returns a suffix for the error message of a failed request: the Hub's explanation, with token redacted,
+// and a suggested fix.
 func hubAdvice(resp *http.Response, token string) (text string) {
 	if why := resp.Header.Get("X-Error-Message"); why != "" {
 		text = ": " + remote.WithoutSecrets(why, token)
@@ -187,7 +191,8 @@ func hubAdvice(resp *http.Response, token string) (text string) {
 	return text
 }
 
-// Root returns the start of a URL that names its data set and revision. ok is false for other URLs than the Hub's.
+// Root returns the prefix of an hf:// URL that identifies the dataset and revision. ok is false if name is not a Hub
+// URL.
 func Root(name string) (root string, ok bool) {
 	_, file, err := parseURL(name)
 	return strings.TrimSuffix(name, file), err == nil

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// File is a file that a listing has found. Its fields mean the same as in package source.
+// File describes a file on the Hub. Its fields correspond to those of source.File.
 type File struct {
 	Name, Root  string
 	Size        int64
@@ -25,21 +25,23 @@ type File struct {
 	Hidden      bool
 }
 
-// Listing keeps the Hub's answers, so that all files of a path are at the same commit. The zero value is empty.
+// Listing caches the Hub's responses while a path is listed, so that all files come from the same commit. The zero
+// value is ready to use.
 type Listing struct {
-	commits remote.Memo[repository] // by data set and revision
-	dirs    remote.Memo[[]entry]    // by URL
+	commits remote.Memo[repository] // pinned commits, keyed by "dataset@revision"
+	dirs    remote.Memo[[]entry]    // directory contents, keyed by API URL
 }
 
-// snapshot lists the files of a data set at one commit.
+// snapshot lists the files of a dataset at a fixed commit.
 type snapshot struct {
 	*Hub
-	repository        // with the commit as its revision, if the server names it
-	set        string // the URL of the data set as the user wrote it, with a slash
+	repository        // its revision is a commit hash, if the server reports one
+	set        string // the dataset URL as the user wrote it, with a trailing slash
 	listing    *Listing
 }
 
-// Find returns the files that a URL without braces stands for. If there are none, the error wraps fs.ErrNotExist.
+// Find returns the files that match the URL name, whose braces must already be expanded. If nothing matches, the
+// error wraps fs.ErrNotExist.
 func (h *Hub) Find(ctx context.Context, l *Listing, name string) ([]File, error) {
 	r, path, err := parseURL(name)
 	if err != nil {
@@ -59,7 +61,7 @@ func (h *Hub) Find(ctx context.Context, l *Listing, name string) ([]File, error)
 	return files, nil
 }
 
-// Beside returns the file with a name in the directory of f, and at the same commit.
+// Sibling returns the named file in the same directory and at the same commit as f.
 func (h *Hub) Beside(ctx context.Context, l *Listing, f remote.File, name string) (File, error) {
 	r, file, err := parseURL(f.Name)
 	if err != nil {
@@ -79,8 +81,9 @@ func (h *Hub) Beside(ctx context.Context, l *Listing, f remote.File, name string
 
 var commitHash = lazy.Regexp(`^[0-9a-f]{40}$`)
 
-// pin replaces a branch or tag by its commit, so that a push doesn't change what is read. The
-// revision stays if the server doesn't say: listing the files then shows if it exists.
+// pinCommit resolves the branch or tag in r to a commit hash, so that a later push doesn't affect the files being
+// read. If the server reports no hash, the revision is left unchanged; an invalid revision then fails when it is
+// listed.
 func (h *Hub) pin(ctx context.Context, r repository) (*repository, error) {
 	if commitHash().MatchString(r.revision) {
 		return &r, nil
@@ -93,7 +96,7 @@ func (h *Hub) pin(ctx context.Context, r repository) (*repository, error) {
 	return &r, nil
 }
 
-// info decodes the description of a data set.
+// fetchInfo fetches the metadata of the repository r, and decodes it into dst. query is appended to the request URL.
 func (h *Hub) info(ctx context.Context, r repository, query string, into any) error {
 	_, err := h.ask(ctx, r.api("revision", "")+query, into)
 	if lacking(err) && r.revision == "main" {
@@ -102,13 +105,14 @@ func (h *Hub) info(ctx context.Context, r repository, query string, into any) er
 	return err
 }
 
-// lacking reports whether a mirror may not have an endpoint. The Hub's own errors have a code.
+// isUnsupportedEndpoint reports whether err suggests that a mirror does not implement the requested API endpoint.
+// Errors with an error code don't count, since they come from the Hub's API itself.
 func lacking(err error) bool {
 	r, ok := errors.AsType[*remote.Refusal](err)
 	return ok && r.Code == "" && slices.Contains([]int{http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotImplemented}, r.Status)
 }
 
-// files returns the files that a file, a directory or a pattern stands for.
+// find returns the files that match path, which may be a file, a directory or a glob pattern.
 func (s snapshot) files(ctx context.Context, path string) ([]File, error) {
 	p := glob.Pattern{Base: path}
 	if path != "" && (!strings.HasSuffix(path, "/") || glob.IsPattern(path)) {
@@ -128,8 +132,8 @@ func (s snapshot) files(ctx context.Context, path string) ([]File, error) {
 	return s.list(ctx, p)
 }
 
-// stat returns the entry of a path, or the zero entry. It lists the directory, so that many
-// names cost few requests.
+// stat returns the entry for the path name, or the zero entry if it does not exist. It uses the cached listing of the
+// parent directory, so that looking up many files takes few requests.
 func (s snapshot) stat(ctx context.Context, name string) (entry, error) {
 	dir, _ := path.Split(name)
 	all, err := s.children(ctx, dir)
@@ -139,7 +143,7 @@ func (s snapshot) stat(ctx context.Context, name string) (entry, error) {
 	return entry{}, err
 }
 
-// list lists the files that p selects.
+// list returns the files that match p.
 func (s snapshot) list(ctx context.Context, p glob.Pattern) (files []File, err error) {
 	var all []entry
 	if len(p.Elems) == 1 {
@@ -168,7 +172,7 @@ func (s snapshot) list(ctx context.Context, p glob.Pattern) (files []File, err e
 	return files, err
 }
 
-// children returns the entries of a directory, sorted by path. It asks the server once.
+// readDir returns the entries of dir, sorted by path. The result is cached.
 func (s snapshot) children(ctx context.Context, dir string) ([]entry, error) {
 	all, err := s.listing.dirs.Get(ctx, s.api("tree", dir), nil, func() (*[]entry, error) {
 		all, err := s.tree(ctx, dir, false)
@@ -181,7 +185,7 @@ func (s snapshot) children(ctx context.Context, dir string) ([]entry, error) {
 	return *all, nil
 }
 
-// tree returns the entries in a directory, which is "" or ends in a slash.
+// listTree fetches all entries of dir from the Hub's paginated tree API. dir must be "" or end in a slash.
 func (s snapshot) tree(ctx context.Context, dir string, recursive bool) (all []entry, err error) {
 	next := s.api("tree", strings.TrimSuffix(dir, "/"))
 	if recursive {
@@ -216,7 +220,7 @@ func (s snapshot) tree(ctx context.Context, dir string, recursive bool) (all []e
 	return all, nil
 }
 
-// listedEntry is an entry in an answer. It tells a missing size from 0.
+// listedEntry is an entry as decoded from an API response. Size is a pointer, to distinguish a missing size from 0.
 type listedEntry struct {
 	entry
 	Size *int64 `json:"size"`
@@ -226,11 +230,12 @@ func (e listedEntry) malformed() bool {
 	return e.Path == "" || e.Type == "" || e.Type == "file" && e.Size == nil
 }
 
-// maxSiblings is the number of files from which the Hub's own client doubts that a description has all.
+// maxSiblings is the file count at which the official Hub client stops trusting the "siblings" file list in a
+// dataset's metadata to be complete.
 const maxSiblings = 50_000
 
-// siblings is tree for a mirror that only lists files in the description of a data set. If it
-// doesn't do that either, siblings returns noTree.
+// listFromInfo lists dir using the "siblings" file list in the dataset's metadata. It is the fallback for mirrors
+// without the tree API. If that list is unavailable too, it returns treeErr.
 func (s snapshot) siblings(ctx context.Context, dir string, recursive bool, noTree error) (all []entry, err error) {
 	var info struct {
 		Siblings []struct {
@@ -264,20 +269,20 @@ func (s snapshot) siblings(ctx context.Context, dir string, recursive bool, noTr
 	return slices.Compact(all), nil
 }
 
-// entry is a file or a directory as the Hub describes it.
+// entry describes a file or directory in a Hub repository.
 type entry struct {
 	Type string `json:"type"`
 	Path string `json:"path"`
 	Size int64  `json:"size"`
 	ID   string `json:"oid"`
 	LFS  struct {
-		ID string `json:"oid"` // the SHA-256 of a large file
+		ID string `json:"oid"` // SHA-256 of the content, for a file stored in Git LFS
 	} `json:"lfs"`
 }
 
 func byPath(a, b entry) int { return cmp.Compare(a.Path, b.Path) }
 
-// describe returns the file of an entry. root is the path of File.Root in the data set.
+// toFile converts e to a File. root is the value for File.Root, relative to the repository.
 func (s snapshot) describe(e entry, root string) File {
 	tag := cmp.Or(e.LFS.ID, e.ID, "@"+s.revision)
 	return File{Name: s.set + e.Path, Size: e.Size, Tag: tag, Root: strings.TrimSuffix(s.set+root, "/"), Commit: s.revision}

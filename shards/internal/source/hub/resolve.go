@@ -16,28 +16,29 @@ import (
 )
 
 const (
-	maxInline = 10 << 20  // bytes; the Hub serves files up to this size itself
-	maxLinks  = 128 << 20 // bytes of all links
+	maxInline = 10 << 20  // the Hub serves files up to this size directly, without its CDN
+	maxLinks  = 128 << 20 // memory limit of the link cache
 )
 
-// link is the result of resolving a file. The Hub limits the number of resolves, but not the
-// requests to its CDN.
+// link holds the download URL that the Hub returned for a file, or the content itself for a small file. Links are
+// cached because the Hub rate-limits these lookups, but not downloads from its CDN.
 type link struct {
-	address string // a signed URL of the CDN, or one of a mirror that serves large files itself
-	content []byte // of a small file, if address is ""
+	address string // a signed CDN URL, or the URL of a mirror that serves large files directly
+	content []byte // the file's content, if address is ""
 }
 
-// links are the links that this process has resolved last.
+// linkCache is a size-limited cache of recently resolved download links.
 type links struct {
 	remote.Memo[link]
 
 	mu    sync.Mutex
-	order []string       // the oldest key first
-	sizes map[string]int // by key
+	order []string       // cache keys, oldest first
+	sizes map[string]int // memory used by each entry, in bytes
 	bytes int
 }
 
-// count counts the memory of a new link, and evicts the oldest ones.
+// recordAndEvict records the memory used by the new link l, and evicts the oldest links while the cache is over its
+// size limit.
 func (s *links) count(key string, l *link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,7 +59,7 @@ func (s *links) count(key string, l *link) {
 
 // Request implements [remote.Server].
 func (h *Hub) Request(ctx context.Context, method string, f remote.File, off, end int64) (*http.Response, error) {
-	if method == http.MethodHead { // the listing has all that the answer would have
+	if method == http.MethodHead { // the listing already provides everything that HEAD would return
 		return &http.Response{StatusCode: http.StatusOK, Header: listedHeader(f), ContentLength: f.Size, Body: http.NoBody}, nil
 	}
 	l, err := h.link(ctx, f, nil)
@@ -74,7 +75,8 @@ func (h *Hub) Request(ctx context.Context, method string, f remote.File, off, en
 	return resp, err
 }
 
-// link returns the link of a file. It resolves the file if there is none, or only the stale one.
+// getLink returns the download link for f. It asks the Hub only if no link is cached, or if the cached link is the
+// one passed as stale.
 func (h *Hub) link(ctx context.Context, f remote.File, stale *link) (*link, error) {
 	r, path, err := parseURL(f.Name)
 	if err != nil {
@@ -91,8 +93,8 @@ func (h *Hub) link(ctx context.Context, f remote.File, stale *link) (*link, erro
 	})
 }
 
-// resolve follows redirects until they leave the Hub. It asks without a range, since the
-// signature would be valid for that range only.
+// resolve obtains the download link for f by following redirects from address until one leaves the Hub. It sends no
+// Range header, because the link's signature would then be valid only for that range.
 func (h *Hub) resolve(ctx context.Context, f remote.File, address string) (*link, error) {
 	client := *h.Client
 	var last *link
@@ -107,7 +109,7 @@ func (h *Hub) resolve(ctx context.Context, f remote.File, address string) (*link
 		return remote.Redirect(req, via)
 	}
 	resp, err := h.get(ctx, &client, address, remote.HeaderFor(f, 0, 0))
-	if last != nil { // err is about the status of the redirect
+	if last != nil { // err only reports the redirect's status code
 		return last, nil
 	} else if err != nil {
 		return nil, err
@@ -122,7 +124,7 @@ func (h *Hub) resolve(ctx context.Context, f remote.File, address string) (*link
 	}
 	content, err := io.ReadAll(io.LimitReader(resp.Body, f.Size+1))
 	if err != nil {
-		return ranges, nil // range requests can resume after a slow connection breaks off
+		return ranges, nil // fall back to range requests, which can resume an interrupted download
 	} else if int64(len(content)) != f.Size {
 		return nil, fmt.Errorf("%w: the downloaded file does not have the expected size of %d bytes",
 			remote.ErrChanged, f.Size)
@@ -134,7 +136,7 @@ func (h *Hub) resolve(ctx context.Context, f remote.File, address string) (*link
 	return &link{content: content}, err
 }
 
-// read is Request for a file that has been resolved.
+// read returns a response with the bytes [off, end) of f, or the whole file if end is 0, using the download link l.
 func (h *Hub) read(ctx context.Context, l *link, f remote.File, off, end int64) (*http.Response, error) {
 	header := listedHeader(f)
 	if l.address == "" {
@@ -157,8 +159,8 @@ func (h *Hub) read(ctx context.Context, l *link, f remote.File, off, end int64) 
 	return resp, nil
 }
 
-// hubTag returns the hash of the file in a response, or "". A CDN has tags of its own, and may
-// share a host with a mirror.
+// hubTag returns the file hash that the Hub reports in resp, or "" if resp came from a CDN, whose ETags are
+// unrelated. It also checks the URL path, because a CDN may share a host with a mirror.
 func hubTag(resp *http.Response) string {
 	if u := resp.Request.URL; !isHub(u) || !strings.Contains(u.Path, "/resolve") {
 		return ""
@@ -166,8 +168,8 @@ func hubTag(resp *http.Response) string {
 	return cmp.Or(resp.Header.Get("X-Linked-Etag"), resp.Header.Get("ETag"))
 }
 
-// sameObject returns an error if an ETag is the same kind of hash as the file's, and differs.
-// That happens after a push to a mirror that doesn't name commits.
+// checkETag returns an error if tag differs from f.Tag but has the same length, and so is the same kind of hash. This
+// happens after a push if a mirror does not report commit hashes.
 func sameObject(f remote.File, tag string) error {
 	if tag = strings.Trim(strings.TrimPrefix(tag, "W/"), `"`); len(tag) == len(f.Tag) && tag != f.Tag {
 		return fmt.Errorf("%w: expected ETag %q, but got %q", remote.ErrChanged, f.Tag, tag)
@@ -175,7 +177,7 @@ func sameObject(f remote.File, tag string) error {
 	return nil
 }
 
-// listedHeader returns the tag and the checksum of a file as the header of a response.
+// headerFromListing builds response headers with the ETag of f and, if that is a SHA-256 hash, its checksum.
 func listedHeader(f remote.File) http.Header {
 	h := http.Header{"Etag": {f.Tag}}
 	if sum, err := hex.DecodeString(f.Tag); err == nil && len(sum) == 32 {

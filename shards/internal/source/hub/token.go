@@ -16,17 +16,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// login finds the token that the Hub's own tools use.
+// tokenSource provides the same access token that the official Hugging Face tools use.
 type login struct {
 	mu      sync.Mutex
-	checked time.Time     // when the expiry of the stored token was checked
-	renewed chan struct{} // is closed when that check has ended
+	checked time.Time     // when the stored token was last checked for expiry
+	renewed chan struct{} // closed when that check and any renewal have finished
 }
 
-// token returns the token, or "": public data needs none.
+// token returns the user's access token, or "" if there is none. Public datasets don't need one.
 //
-// The token of a login in a browser expires. The Hub's command hf renews it, so that only the
-// Hub's tools write the user's credentials.
+// Tokens from a browser login expire. They are renewed by running the hf command, so that only Hugging Face's tools
+// ever write to the user's credentials.
 func (l *login) token(ctx context.Context) string {
 	if token := strings.TrimSpace(cmp.Or(os.Getenv("HF_TOKEN"), os.Getenv("HUGGING_FACE_HUB_TOKEN"))); token != "" {
 		return token
@@ -34,12 +34,13 @@ func (l *login) token(ctx context.Context) string {
 	file := tokenFile()
 	select {
 	case <-l.check(ctx, file):
-	case <-ctx.Done(): // the request fails with it
+	case <-ctx.Done(): // the request will fail with the context's error
 	}
 	return remote.TextOf(file)
 }
 
-// check starts to renew the token in a file if that is due. The channel is closed when the file is ready.
+// startRenewal renews the token in file in the background if it is about to expire, checking at most once every 5
+// minutes. The returned channel is closed when the file is ready to be read.
 func (l *login) check(ctx context.Context, file string) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,19 +52,19 @@ func (l *login) check(ctx context.Context, file string) <-chan struct{} {
 	return l.renewed
 }
 
-// renewToken runs hf if the token in a file expires soon, and then closes done.
+// renewToken runs the hf command to renew the token in file if it is about to expire. It closes done when it returns.
 func renewToken(ctx context.Context, file string, done chan<- struct{}) {
 	defer close(done)
 	if !expiresSoon(file) {
 		return
 	}
-	// If hf were killed with the request, it could lose the new refresh token.
+	// Don't kill hf when the request is canceled, or the new refresh token could be lost.
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	renew := exec.CommandContext(detached, "hf", "auth", "token")
 	renew.Env = append(os.Environ(), "HF_HUB_DISABLE_UPDATE_CHECK=1")
 	failed := renew.Run() != nil || expiresSoon(file)
-	if failed && ctx.Err() == nil { // a closed table gets no warnings
+	if failed && ctx.Err() == nil { // don't warn after the table has been closed
 		remote.Warnf(ctx, "the Hub token in %s expires soon, and the hf command did not renew it; "+
 			"run hf auth login, or set HF_TOKEN", file)
 	}
@@ -80,8 +81,8 @@ func tokenFile() string {
 
 var expiresAt = lazy.Regexp(`(?m)^expires_at *= *(\d+)`)
 
-// expiresSoon reports whether the token in a file has less than a quarter of an hour left. An
-// INI file beside it has a section for each login.
+// expiresSoon reports whether the token in file expires within 15 minutes. The expiry time comes from stored_tokens,
+// an INI file in the same directory with one section per login.
 func expiresSoon(file string) bool {
 	token := remote.TextOf(file)
 	for section := range strings.SplitSeq(remote.TextOf(filepath.Join(filepath.Dir(file), "stored_tokens")), "\n[") {

@@ -16,8 +16,8 @@ import (
 
 const adviceVirtualHost = "if the server requires virtual-hosted-style URLs, run aws configure set s3.addressing_style virtual"
 
-// usePathStyle reports whether a request has the bucket in its path, and not in the host name. The
-// AWS tools take that from the profile's addressing_style, which the SDK for Go doesn't read.
+// usePathStyle reports whether to put the bucket name in the URL path instead of the host name. It follows the AWS
+// profile's addressing_style setting, which the Go SDK ignores. By default, only custom endpoints use path style.
 func usePathStyle(ctx context.Context, ownEndpoint bool) bool {
 	profile := cmp.Or(os.Getenv("AWS_PROFILE"), os.Getenv("AWS_DEFAULT_PROFILE"), "default")
 	configFile := cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename())
@@ -39,7 +39,8 @@ func usePathStyle(ctx context.Context, ownEndpoint bool) bool {
 	return ownEndpoint
 }
 
-// addressingStyle returns the value of this setting in some sections of an AWS file, or "":
+// addressingStyle returns the addressing_style setting from the given sections of text, the content of an AWS
+// configuration file. It returns "" if the setting is absent. The syntax is:
 //
 //	[profile name]
 //	s3 =
@@ -47,7 +48,7 @@ func usePathStyle(ctx context.Context, ownEndpoint bool) bool {
 func addressingStyle(text string, sections ...string) (style string) {
 	const outside = -1
 	inSection := false
-	s3Indent := outside // the indentation of "s3 =", while its settings follow
+	s3Indent := outside // indentation of the enclosing "s3 =" line
 	for line := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
 		line = line[:strings.IndexAny(line+"#", "#;")]
 		indent := len(line) - len(strings.TrimLeft(line, " \t"))
@@ -73,8 +74,8 @@ func addressingStyle(text string, sections ...string) (style string) {
 	return style
 }
 
-// refusesPathStyle reports whether the code of an error may mean that a store takes no bucket in the
-// path. The answer to HEAD has only a status, which the SDK calls BadRequest.
+// isPathStyleError reports whether an S3 error code may mean that the server does not support path-style URLs. This
+// includes BadRequest, the generic code that the SDK uses for a HEAD response, which has no body.
 func refusesPathStyle(code string) bool {
 	return strings.Contains(code, "PathStyle") || code == "SecondLevelDomainForbidden" || code == "BadRequest"
 }

@@ -24,15 +24,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// connection is a client with the configuration of one moment.
+// connection is an S3 client built from a snapshot of the AWS configuration.
 type connection struct {
 	*s3.Client
-	nobody  error // why there are no credentials, or nil
+	nobody  error // why no credentials were found, or nil if they were
 	session bool  // whether the credentials are temporary
 	made    time.Time
 }
 
-// connect reads the configuration: the variables and files of all AWS tools.
+// connect returns the current connection. If there is none, it creates one from the standard AWS environment
+// variables and configuration files.
 func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 	if err := s.connecting.Lock(ctx); err != nil {
 		return nil, err
@@ -44,8 +45,8 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 	if current != nil {
 		return current, nil
 	}
-	// Only machines in EC2 have the metadata service; elsewhere nothing answers. It gets more
-	// time if a bucket has asked for credentials.
+	// The metadata service exists only on EC2, so use a short timeout. Allow more time once a bucket has required
+	// credentials.
 	patience := 500 * time.Millisecond
 	if s.signed || s.misses > 0 {
 		patience = 2 * time.Second
@@ -76,12 +77,12 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 	}
 	c.Client = s3.NewFromConfig(cfg, func(o *s3.Options) {
 		o.UsePathStyle = usePathStyle(ctx, o.BaseEndpoint != nil)
-		// try and checksum do these, for all backends alike.
+		// remote.Try and remote.Checksum handle retries and verification for all backends.
 		o.Retryer = aws.NopRetryer{}
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
-		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired // many stores refuse its trailers
+		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired // many servers reject checksum trailers
 		o.APIOptions = append(o.APIOptions, signPortably)
-		if cfg.ResponseChecksumValidation != aws.ResponseChecksumValidationWhenRequired { // some stores refuse the header
+		if cfg.ResponseChecksumValidation != aws.ResponseChecksumValidationWhenRequired { // some servers reject the header
 			o.APIOptions = append(o.APIOptions, askForChecksums)
 		}
 		if requesterPays() {
@@ -94,8 +95,8 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 	return c, nil
 }
 
-// renew makes the next request read the configuration again, since the server has refused c.
-// It returns false if several recent attempts have found no credentials.
+// invalidate discards c after the server has rejected its credentials, so that the next request reloads the
+// configuration. If several recent attempts have found no credentials, it keeps c and returns false.
 func (s *s3Store) renew(c *connection) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,7 +110,7 @@ func (s *s3Store) renew(c *connection) bool {
 	return true
 }
 
-// secrets returns the credentials that a server's message may repeat.
+// secrets returns the credentials that must be redacted from server error messages, which may echo them.
 func (c *connection) secrets(ctx context.Context) []string {
 	if !c.session {
 		return nil // the secret key is never sent
@@ -118,7 +119,8 @@ func (c *connection) secrets(ctx context.Context) []string {
 	return []string{keys.SessionToken}
 }
 
-// credentialError returns an error of the SDK without the secrets that it may quote.
+// redactCredentialError replaces a credential_process error, which may quote secrets, with a generic message. It
+// returns other errors unchanged.
 func credentialError(err error) error {
 	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok {
 		return errors.New("the AWS profile's credential_process failed or printed malformed credentials; " +
@@ -127,12 +129,13 @@ func credentialError(err error) error {
 	return err
 }
 
-// requesterPays reports whether the user agrees to pay for requests.
+// requesterPays reports whether the user has opted in to Requester Pays charges with AWS_REQUEST_PAYER.
 func requesterPays() bool {
 	return slices.Contains([]string{"requester", "true", "1"}, strings.ToLower(os.Getenv("AWS_REQUEST_PAYER")))
 }
 
-// askForChecksums makes the server send the checksum of an object with it.
+// enableChecksumMode adds middleware that asks the server to include the object's checksum in GetObject and
+// HeadObject responses.
 func askForChecksums(stack *middleware.Stack) error {
 	if id := stack.ID(); id != "GetObject" && id != "HeadObject" {
 		return nil
@@ -140,8 +143,9 @@ func askForChecksums(stack *middleware.Stack) error {
 	return smithyhttp.SetHeaderValue("X-Amz-Checksum-Mode", "ENABLED")(stack)
 }
 
-// signPortably keeps Accept-Encoding out of the signature, since Google Cloud Storage rewrites
-// it before it checks. It also removes the parameter x-id, which S3 doesn't need, and some stores refuse.
+// addCompatMiddleware adjusts requests for S3-compatible servers. It excludes Accept-Encoding from the signature,
+// because Google Cloud Storage rewrites that header before verifying it. It also removes the x-id query parameter,
+// which S3 doesn't need and some servers reject.
 func signPortably(stack *middleware.Stack) error {
 	hide := editRequest("HideFromSignature", func(r *smithyhttp.Request) {
 		r.Header.Del("Accept-Encoding")
@@ -153,7 +157,7 @@ func signPortably(stack *middleware.Stack) error {
 	return errors.Join(stack.Finalize.Insert(hide, "Signing", middleware.Before), stack.Finalize.Insert(restore, "Signing", middleware.After))
 }
 
-// acceptEncoding returns an option that replaces the Accept-Encoding of signPortably.
+// acceptEncoding returns an SDK option that sets the Accept-Encoding header after the request has been signed.
 func acceptEncoding(encoding string) func(*middleware.Stack) error {
 	set := editRequest("AcceptEncoding", func(r *smithyhttp.Request) { r.Header.Set("Accept-Encoding", encoding) })
 	return func(stack *middleware.Stack) error { return stack.Finalize.Add(set, middleware.After) }

@@ -23,20 +23,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// S3 has two versions of its listing. In the second, a truncated page has a token for the next one.
-// Stores that know only the first version answer our request as if it were one of those, without a
-// token. So page.next begins with the parameter that continues the listing, and a colon.
+// Query parameters that continue a listing. ListObjectsV2 normally returns a continuation token, but servers that
+// only support ListObjects (V1) respond in the V1 format, without one. Page.Next therefore has the form
+// "parameter:value".
 const (
 	byToken      = "continuation-token"
-	byStartAfter = "start-after" // a key, in the second version
-	byMarker     = "marker"      // a key, in the first version
+	byStartAfter = "start-after" // takes a key; ListObjectsV2
+	byMarker     = "marker"      // takes a key; ListObjects (V1)
 )
 
-// s3Position is the start of a page. The zero value is the start of the listing.
+// s3Position holds the query parameter and value that select a page of a listing. The zero value selects the first
+// page.
 type s3Position struct{ by, value string }
 
-// s3Listing is a page in either version. The SDK's own parser knows one version at a time, and takes
-// an empty answer or any other XML for an empty bucket.
+// s3Listing is a ListObjects or ListObjectsV2 response. The SDK's parser is not used, because it handles only one
+// version at a time, and mistakes an empty body or unrelated XML for an empty bucket.
 type s3Listing struct {
 	XMLName               xml.Name
 	IsTruncated           *bool
@@ -55,7 +56,8 @@ func (s *s3Store) Page(ctx context.Context, bucket, prefix, delimiter, token str
 	var at s3Position
 	at.by, at.value, _ = strings.Cut(token, ":")
 	listed, err := s.listAt(ctx, bucket, prefix, delimiter, at)
-	if at.by == byStartAfter && (remote.Rejected(err) || err == nil && listed.endsBy(at.value)) { // the store doesn't know that parameter
+	// The server doesn't support start-after.
+	if at.by == byStartAfter && (remote.Rejected(err) || err == nil && listed.endsBy(at.value)) {
 		at.by = byMarker
 		listed, err = s.listAt(ctx, bucket, prefix, delimiter, at)
 	}
@@ -65,7 +67,7 @@ func (s *s3Store) Page(ctx context.Context, bucket, prefix, delimiter, token str
 	found := remote.Page{Dirs: listed.Prefixes}
 	for _, o := range listed.Contents {
 		tag := strings.Trim(o.ETag, `"`)
-		if tag == "" { // as remote.TagOf; versitygw has none for files that it hasn't written
+		if tag == "" { // fall back as remote.TagOf does; versitygw has no ETag for files that it didn't write
 			modified, _ := smithytime.ParseDateTime(o.LastModified)
 			tag = modified.UTC().Format(http.TimeFormat)
 		}
@@ -78,10 +80,11 @@ func (s *s3Store) Page(ctx context.Context, bucket, prefix, delimiter, token str
 	return found, err
 }
 
-// listAt requests and parses a page.
+// fetchPage requests and parses the listing page that starts at pos.
 func (s *s3Store) listAt(ctx context.Context, bucket, prefix, delimiter string, at s3Position) (*s3Listing, error) {
 	var listed s3Listing
-	// Stores differ in how they encode keys, so ask for that only if a key has a character that XML forbids.
+	// Servers differ in how they encode keys, so request URL encoding only if a key has a character that is invalid
+	// in XML.
 	for _, encoding := range []types.EncodingType{"", types.EncodingTypeUrl} {
 		var body []byte
 		err := s.call(ctx, "read", bucket, func(c *s3.Client, region func(*s3.Options)) (err error) {
@@ -115,7 +118,7 @@ func (s *s3Store) listAt(ctx context.Context, bucket, prefix, delimiter string, 
 	return nil, remote.NoListing("AWS_ENDPOINT_URL")
 }
 
-// optional returns nil for "", so that the SDK leaves out the parameter.
+// nilIfEmpty returns a pointer to value, or nil if value is empty so that the SDK omits the parameter.
 func optional(value string) *string {
 	if value == "" {
 		return nil
@@ -123,8 +126,8 @@ func optional(value string) *string {
 	return &value
 }
 
-// keepBody returns an option that moves the body of a successful answer to *body. It leaves an error
-// to the SDK, also if that has the status 200.
+// captureBody returns an SDK option that stores the body of a successful response in *body instead of parsing it. The
+// SDK still parses error responses, including those with status 200.
 func keepBody(body *[]byte) func(*middleware.Stack) error {
 	keep := middleware.DeserializeMiddlewareFunc("KeepBody",
 		func(ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler) (middleware.DeserializeOutput, middleware.Metadata, error) {
@@ -143,7 +146,7 @@ func keepBody(body *[]byte) func(*middleware.Stack) error {
 	return func(stack *middleware.Stack) error { return stack.Deserialize.Add(keep, middleware.After) }
 }
 
-// rootElement returns the name of the first element of XML, or "".
+// rootElement returns the name of an XML document's root element, or "" if there is none.
 func rootElement(text []byte) string {
 	decoder := xml.NewDecoder(bytes.NewReader(text))
 	for {
@@ -157,13 +160,13 @@ func rootElement(text []byte) string {
 	}
 }
 
-// parse replaces l with the page in an answer, and decodes its keys.
+// parse resets l and fills it from an XML response body, unescaping any URL-encoded keys.
 func (l *s3Listing) parse(body []byte) error {
 	*l = s3Listing{}
 	if err := xml.Unmarshal(body, l); err != nil {
 		return err
 	}
-	if l.XMLName.Local != "ListBucketResult" && l.IsTruncated == nil { // some stores have another name for it
+	if l.XMLName.Local != "ListBucketResult" && l.IsTruncated == nil { // some servers use a different root element
 		return errors.New("the response is not a bucket listing")
 	}
 	keys := []*string{&l.NextMarker}
@@ -190,7 +193,8 @@ func (l *s3Listing) parse(body []byte) error {
 	return nil
 }
 
-// truncated reports whether more pages may follow.
+// hasMorePages reports whether more pages may follow. If the server omitted IsTruncated, a full page or a
+// continuation marker counts as truncated.
 func (l *s3Listing) truncated() bool {
 	if l.IsTruncated != nil {
 		return *l.IsTruncated
@@ -208,18 +212,18 @@ func (l *s3Listing) keys() (keys []string) {
 	return keys
 }
 
-// last returns the greatest key or prefix, or "" if the page is empty.
+// maxKey returns the greatest key or prefix on the page, or "" if the page is empty.
 func (l *s3Listing) last() string {
 	return slices.Max(slices.Concat(l.keys(), l.Prefixes, []string{""}))
 }
 
-// endsBy reports whether the page has entries, and none of them follows key.
+// endsAtOrBefore reports whether the page is nonempty and none of its entries sorts after key.
 func (l *s3Listing) endsBy(key string) bool {
 	last := l.last()
 	return last != "" && last <= key
 }
 
-// next returns the position after a truncated page that began at at.
+// nextPosition returns the position of the page that follows l, a truncated page that was requested at pos.
 func (l *s3Listing) next(at s3Position) (s3Position, error) {
 	switch last := l.last(); {
 	case l.NextContinuationToken != "":
@@ -228,7 +232,7 @@ func (l *s3Listing) next(at s3Position) (s3Position, error) {
 		return s3Position{byMarker, l.NextMarker}, nil
 	case last == "":
 		return at, remote.Incomplete("a truncated listing page is empty and has no continuation token")
-	case !slices.IsSorted(l.keys()): // the missing keys needn't follow the last one
+	case !slices.IsSorted(l.keys()): // the remaining keys might not sort after this page
 		return at, remote.Incomplete("a truncated listing page is not sorted and has no continuation token")
 	case at.by == byMarker:
 		return s3Position{byMarker, last}, nil

@@ -1,7 +1,7 @@
 //go:build !nocloud
 
-// Package s3 is the [remote.Store] of s3:// URLs: Amazon S3, and the servers that have its API.
-// The AWS SDK finds the credentials and signs the requests.
+// Package s3 implements [remote.Store] for s3:// URLs, on Amazon S3 and S3-compatible servers. It uses the AWS SDK to
+// find credentials and sign requests.
 package s3
 
 import (
@@ -25,35 +25,36 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// s3Store is an object store that speaks S3.
+// s3Store implements remote.Store for Amazon S3 and S3-compatible servers.
 type s3Store struct {
 	http *awshttp.BuildableClient
 
-	connecting remote.Mutex // is held while credentials are fetched
-	signed     bool         // whether there have been credentials
-	misses     int          // how often none were found; it changes only while current is nil
+	connecting remote.Mutex // held while credentials are fetched
+	signed     bool         // whether credentials were ever found
+	misses     int          // number of lookups that found no credentials; changes only while current is nil
 
 	mu      sync.Mutex
-	current *connection       // nil until it is used
-	regions map[string]string // of the buckets that are not in the usual one
+	current *connection       // created on demand by connect
+	regions map[string]string // maps bucket to region, for buckets outside the configured region
 }
 
-// New returns a store that connects as client does. The client's transport must be an *http.Transport.
+// New returns a store that uses the connection settings of client, whose transport must be an *http.Transport.
 func New(client *http.Client) remote.Store {
-	// The SDK applies AWS_CA_BUNDLE only to its own kind of client.
+	// The SDK applies AWS_CA_BUNDLE only to a BuildableClient.
 	shared := client.Transport.(*http.Transport)
 	own := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
 		t.MaxIdleConnsPerHost, t.Protocols = shared.MaxIdleConnsPerHost, shared.Protocols
 		t.DialContext, t.Proxy = shared.DialContext, shared.Proxy
-		t.TLSClientConfig.NextProtos = nil // the SDK has put h2 there, and servers would choose it
+		t.TLSClientConfig.NextProtos = nil // the SDK advertises HTTP/2 here, and servers would choose it
 	})
 	return &s3Store{http: own, regions: map[string]string{}}
 }
 
-// codeConflict says that another write to the same key was under way.
+// codeConflict is the S3 error code for a conflict with a concurrent write to the same key.
 const codeConflict = "ConditionalRequestConflict"
 
-// call makes a request in the region of the bucket. verb says what it does to an object.
+// call runs do with a client and an option that selects the bucket's region. If the server reports a different
+// region, call retries there once. verb is "read", "write" or "delete", and is used in error messages.
 func (s *s3Store) call(ctx context.Context, verb, bucket string, do func(c *s3.Client, region func(*s3.Options)) error) error {
 	c, err := s.connect(ctx)
 	if err != nil {
@@ -74,13 +75,14 @@ func (s *s3Store) call(ctx context.Context, verb, bucket string, do func(c *s3.C
 	return s.explain(ctx, c, err, verb, bucket)
 }
 
-// explain says what an error of the SDK means. If other credentials may help, it renews c.
+// convertError converts an SDK error into a user-facing error that remote.Try can classify. If new credentials might
+// help, it also invalidates the connection c.
 func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, bucket string) error {
 	if sent, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
 		return remote.Unanswered(sent.Err)
 	}
 	resp, ok := errors.AsType[*smithyhttp.ResponseError](err)
-	if !ok || resp.HTTPStatusCode() < 300 { // the answer broke off
+	if !ok || resp.HTTPStatusCode() < 300 { // not an error response; the body may have been cut short
 		return credentialError(err)
 	}
 	status := resp.HTTPStatusCode()
@@ -89,11 +91,11 @@ func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, b
 	if api, ok := errors.AsType[smithy.APIError](resp.Err); ok {
 		code = api.ErrorCode()
 		r.Code = code
-		if api.ErrorMessage() != http.StatusText(status) { // as for HEAD, whose answer has no body
+		if api.ErrorMessage() != http.StatusText(status) { // they are equal for HEAD, whose response has no body
 			r.Text += fmt.Sprintf(": %s: %s", code, remote.WithoutSecrets(api.ErrorMessage(), c.secrets(ctx)...))
 		}
 	}
-	r.Again = remote.Broken(err) // without its code, a missing bucket looks like a missing object
+	r.Again = remote.Broken(err) // without the error code in the body, a missing bucket looks like a missing object
 	switch {
 	case code == "NoSuchBucket":
 		r.NoBucket = true
@@ -102,12 +104,12 @@ func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, b
 		r.Again = true
 	case code == codeConflict:
 		op, _ := errors.AsType[*smithy.OperationError](err)
-		r.Again = op == nil || op.Operation() != "CompleteMultipartUpload" // see put
+		r.Again = op == nil || op.Operation() != "CompleteMultipartUpload" // Put restarts the whole upload instead
 	case status == http.StatusInsufficientStorage, strings.HasSuffix(code, "QuotaExceeded"):
 		r.Text = remote.AdviceFull + r.Text
 	case status == http.StatusMethodNotAllowed && verb != "read":
 		r.Text = remote.AdviceReadOnly + r.Text
-	case code == "InvalidObjectState": // it is in an archive, which the message says
+	case code == "InvalidObjectState": // the object is archived, as the server's message explains
 	case status == http.StatusMovedPermanently || code == "AuthorizationHeaderMalformed":
 		r.Text = "wrong region; set AWS_REGION to the region of the bucket " + bucket + ": " + r.Text
 	case errors.Is(r, fs.ErrPermission) && c.nobody != nil:
@@ -115,7 +117,8 @@ func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, b
 		r.Text = fmt.Sprintf("access denied: no credentials found: %v; "+
 			"set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", c.nobody)
 	case strings.Contains(code, "Expired"), code == "TokenRefreshRequired",
-		c.session && (code == "BadRequest" || code == "InvalidToken" || code == "InvalidAccessKeyId"): // the answer to HEAD has only a status
+		// A HEAD response only yields BadRequest.
+		c.session && (code == "BadRequest" || code == "InvalidToken" || code == "InvalidAccessKeyId"):
 		r.Renew = s.renew(c)
 		r.Text = "the credentials may have expired; renew them, or use a profile or role that refreshes automatically: " + r.Text
 	case c.Options().UsePathStyle && refusesPathStyle(code):

@@ -21,11 +21,12 @@ import (
 
 const maxS3Parts = 10_000
 
-// s3Write is one call of put. Its checksum is Content-MD5, which all stores that speak S3 know.
+// s3Write holds the state of one call to Put. Uploads are verified with Content-MD5, which all S3-compatible servers
+// support.
 type s3Write struct {
 	*s3Store
 	bucket, key string
-	over        *remote.File
+	over        *remote.File // the version to replace, or nil to create a new object
 
 	ifMatch, ifNoneMatch *string
 }
@@ -43,7 +44,7 @@ func (s *s3Store) Put(ctx context.Context, bucket, key string, content *io.Secti
 		} else {
 			err = w.putParts(ctx, parts)
 		}
-		// After a conflict with another write, S3 wants a new upload.
+		// After a conflict with another write, S3 requires a new upload.
 		if r, ok := errors.AsType[*remote.Refusal](err); !ok || r.Code != codeConflict || round == remote.FewTries {
 			return err
 		}
@@ -52,7 +53,8 @@ func (s *s3Store) Put(ctx context.Context, bucket, key string, content *io.Secti
 
 func (w *s3Write) url() string { return "s3://" + w.bucket + "/" + w.key }
 
-// look tests the condition of the write, since some stores ignore it, and sets its headers.
+// checkPrecondition verifies with a HEAD request that the object is absent or, when replacing it, unchanged. This is
+// needed because some servers ignore conditional headers. It also sets w.ifMatch or w.ifNoneMatch for the write.
 func (w *s3Write) look(ctx context.Context) error {
 	var header http.Header
 	err := remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
@@ -65,8 +67,8 @@ func (w *s3Write) look(ctx context.Context) error {
 		header = resp.Header
 		return resp.Body.Close()
 	})
-	// Without the right to list, HEAD is denied for a missing object. If something else is wrong, the
-	// answer to the write says more.
+	// Without list permission, HEAD is denied for a missing object. For any other problem, the write itself returns a
+	// more informative error.
 	denied := remote.Rejected(err)
 	switch {
 	case err != nil && !denied:
@@ -85,7 +87,7 @@ func (w *s3Write) look(ctx context.Context) error {
 
 type s3Request = func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error
 
-// send makes a request, with retries.
+// send runs the request do, retrying on transient errors.
 func (w *s3Write) send(ctx context.Context, do s3Request) error {
 	return remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
 		return w.call(ctx, "write", w.bucket, func(c *s3.Client, region func(*s3.Options)) error {
@@ -94,8 +96,8 @@ func (w *s3Write) send(ctx context.Context, do s3Request) error {
 	})
 }
 
-// commit sends the request that makes the object appear. If the store doesn't implement conditions,
-// it looks once more, and sends the request without them.
+// commit runs do, the conditional request that creates or replaces the object. If the server doesn't support
+// conditional writes, commit checks the precondition again and resends the request unconditionally.
 func (w *s3Write) commit(ctx context.Context, do s3Request) error {
 	err := w.send(ctx, do)
 	r, refused := errors.AsType[*remote.Refusal](err)
@@ -154,7 +156,8 @@ func (w *s3Write) putParts(ctx context.Context, parts []*io.SectionReader) (err 
 		return err
 	}
 	return w.commit(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
-		remote.Allow(ctx, min(time.Duration(len(parts))*time.Second, remote.MaxRequestedWait)) // some stores copy all parts now
+		// some servers copy all parts at this point
+		remote.Allow(ctx, min(time.Duration(len(parts))*time.Second, remote.MaxRequestedWait))
 		out, err := c.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
 			Bucket: &w.bucket, Key: &w.key, IfMatch: w.ifMatch, IfNoneMatch: w.ifNoneMatch,
 			UploadId: id, MultipartUpload: &types.CompletedMultipartUpload{Parts: sent},
@@ -185,7 +188,8 @@ func (w *s3Write) putPart(ctx context.Context, id *string, number int32, part *i
 	return sent, err
 }
 
-// abort removes the parts of an upload, which cost money and appear in no listing.
+// abort cancels a multipart upload. Otherwise its parts would incur storage costs without appearing in object
+// listings.
 func (w *s3Write) abort(ctx context.Context, id *string) {
 	ctx, cancel := remote.CleaningUp(ctx)
 	defer cancel()

@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/gcs"
 )
 
-// No test that imports this package can reach the user's account, or the real chain of credentials with its
-// metadata and login servers.
+// init prevents tests that import this package from using the user's Azure account or the real credential chain,
+// which contacts metadata and login servers.
 func init() {
 	azure.Chain = func() (azcore.TokenCredential, error) { panic("the test must call useChain") }
 	for _, variable := range os.Environ() {
@@ -24,7 +24,7 @@ func init() {
 	}
 }
 
-// No test can reach Google, the metadata server or the user's credentials.
+// init prevents tests from contacting Google or its metadata server, and from using the user's Google credentials.
 func init() {
 	gcs.Endpoint = ""
 	gcs.Metadata = func() (*oauth2.Token, error) { panic("tests must not contact the metadata server") }

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// WantError checks that an error has all the texts.
+// WantError fails the test unless the message of err contains every string in texts.
 func WantError(t *testing.T, err error, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
@@ -22,16 +22,16 @@ func WantError(t *testing.T, err error, texts ...string) {
 	}
 }
 
-// HubSet is the URL of the data set that package hubtest serves.
+// HubDatasetURL is the URL of the dataset that package hubtest serves.
 const HubSet = "hf://datasets/user/set"
 
-// Warned returns a context with a cache, and its warnings.
+// CaptureWarnings returns a context with a temporary cache directory, and a builder that collects its warnings.
 func Warned(t *testing.T) (context.Context, *strings.Builder) {
 	var all strings.Builder
 	return source.With(t.Context(), t.TempDir(), func(s string) { all.WriteString(s + "\n") }), &all
 }
 
-// Streamed reads a whole file with source.OpenSequential.
+// ReadSequential reads all of f with source.OpenSequential.
 func Streamed(ctx context.Context, f source.File) ([]byte, error) {
 	r, err := source.OpenSequential(ctx, f)
 	if err != nil {
@@ -41,10 +41,10 @@ func Streamed(ctx context.Context, f source.File) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-const LargeSize = 2*source.RangeSize + 1000 // bytes, of three parts
+const LargeSize = 2*source.RangeSize + 1000 // a file size that takes three range requests
 
-// BucketOf returns a bucket whose object x has a size, and the object. Tests share both, because
-// the checksums of a large object take longer than reading it.
+// SharedBucket returns a bucket with an object "x" of the given size, and that object's content. Both are shared
+// between tests, because computing the checksums of a large object takes longer than reading it.
 func BucketOf(size int) (*testserver.Bucket, []byte) {
 	if sharedContents[size] == nil {
 		sharedBuckets[size], sharedContents[size] = NewBucket(), Content("x", size)
@@ -55,7 +55,7 @@ func BucketOf(size int) (*testserver.Bucket, []byte) {
 
 var sharedBuckets, sharedContents = map[int]*testserver.Bucket{}, map[int][]byte{}
 
-// List returns the only file that a path stands for.
+// List returns the file that matches path. It fails the test unless there is exactly one.
 func List(t *testing.T, path string) source.File {
 	t.Helper()
 	files, err := source.List(t.Context(), path)
@@ -65,12 +65,13 @@ func List(t *testing.T, path string) source.File {
 	return files[0]
 }
 
-// Unless refuses the requests that ok doesn't accept.
+// RejectUnless returns a fault that responds with the given status and error code to requests for which ok returns
+// false.
 func Unless(status int, code string, ok func(*http.Request) bool) testserver.Fault {
 	return testserver.If(func(r *http.Request) bool { return !ok(r) }, testserver.Status(status, code))
 }
 
-// DamageRequest flips a bit of a request's body.
+// CorruptRequest flips one bit in the body of r.
 func DamageRequest(r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	body[0] ^= 1

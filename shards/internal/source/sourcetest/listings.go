@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// NamesBelow returns the names of files without root, with spaces between them.
+// RelativeNames returns the names of files relative to root, separated by spaces.
 func NamesBelow(root string, files []source.File) string {
 	var names []string
 	for _, f := range files {
@@ -19,8 +19,8 @@ func NamesBelow(root string, files []source.File) string {
 	return strings.Join(names, " ")
 }
 
-// TestUncleanKeys is the conformance suite for keys that no file system could have. Each of the keys
-// lies below a folder of its own, beside a.bin.
+// TestUncleanKeys checks that listings warn about and skip keys that are not normalized paths, such as a//b. It
+// writes each key to a separate directory under root, along with a regular object a.bin.
 func TestUncleanKeys(t *testing.T, root string, keys ...string) {
 	for i, key := range keys {
 		dir := fmt.Sprintf("%sunclean%d/", root, i)
@@ -56,7 +56,7 @@ func TestUncleanKeys(t *testing.T, root string, keys ...string) {
 	}
 }
 
-// Joined formats each key, and joins the results.
+// FormatAndJoin formats each key with format, and joins the results with separator.
 func Joined(format string, keys []string, separator string) string {
 	var entries []string
 	for _, key := range keys {

@@ -12,17 +12,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// Store is a server with the bucket bkt, by S3 and HTTP. It is in memory, connections
-// included, so that tests can use testing/synctest.
+// Store is a test server that serves the bucket "bkt" over S3 and plain HTTP. Its data and connections are in memory,
+// so that tests can use testing/synctest.
 type Store struct {
 	*testserver.Server
 	*testserver.Bucket
 }
 
-// NewBucket returns the empty bucket bkt, whose listings have two entries in a page.
+// NewBucket returns an empty bucket named "bkt" that lists two entries per page.
 func NewBucket() *testserver.Bucket { return &testserver.Bucket{Name: "bkt", PageSize: 2} }
 
-// NewStore starts a store, to which package source connects until the test ends.
+// NewStore starts a Store, and routes the requests of package source to it until the test ends.
 func NewStore(t *testing.T) Store {
 	b := NewBucket()
 	s, _ := Serve(t, b)
@@ -31,7 +31,7 @@ func NewStore(t *testing.T) Store {
 
 type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// Serve starts http://store.test in memory, and connects package source to it until the test ends.
+// Serve serves h in memory at http://store.test, and routes the requests of package source to it until the test ends.
 func Serve(t *testing.T, h http.Handler) (*testserver.Server, dialer) {
 	ctx, cancel := context.WithCancel(context.Background())
 	l := pipes{make(chan net.Conn), ctx, cancel}
@@ -40,7 +40,7 @@ func Serve(t *testing.T, h http.Handler) (*testserver.Server, dialer) {
 	return s, l.dial
 }
 
-// Connect lets package source use a server of S3 until the test ends.
+// Connect configures package source to use the given S3 endpoint and dialer until the test ends.
 func Connect(t *testing.T, endpoint string, dial dialer) {
 	network, backends := remote.Network, source.Backends
 	remote.Network = remote.NewNetwork(dial)
@@ -50,9 +50,9 @@ func Connect(t *testing.T, endpoint string, dial dialer) {
 	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://"+silent) // never the real service, even if the SDK ignores dial
 }
 
-const silent = "127.0.0.1:9" // an address that never answers in pipes
+const silent = "127.0.0.1:9" // pipeListener.dial blocks on this address until the listener is closed
 
-// pipes is a network without the system's.
+// pipeListener is an in-memory net.Listener whose connections are created with net.Pipe.
 type pipes struct {
 	conns chan net.Conn
 	open  context.Context

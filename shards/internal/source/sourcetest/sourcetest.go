@@ -1,6 +1,5 @@
-// Package sourcetest has the conformance suite that all kinds of storage pass: [TestBackend] for reads,
-// and [TestWrites], [TestRace] and [TestUncleanKeys] for object stores. Its servers are in memory, so
-// tests can use testing/synctest.
+// Package sourcetest provides the conformance suite for storage backends: [TestBackend] for reads, and [TestWrites],
+// [TestRace] and [TestUncleanKeys] for object stores. Its servers run in memory, so tests can use testing/synctest.
 package sourcetest
 
 import (
@@ -19,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// Content returns n bytes that depend on the name.
+// Content returns n pseudorandom bytes, using name as the seed.
 func Content(name string, n int) []byte {
 	seed := [32]byte{}
 	copy(seed[:], name)
@@ -28,8 +27,8 @@ func Content(name string, n int) []byte {
 	return b
 }
 
-// TestBackend is the conformance suite of a backend. put writes a file below root, which
-// ends in a slash.
+// TestBackend runs the listing and reading tests against a backend. put must write a file under root, which ends in a
+// slash. canList indicates whether the backend can list directories.
 func TestBackend(t *testing.T, root string, lists bool, put func(name string, content []byte)) {
 	large := 1<<20 + 7
 	if testing.Short() {
@@ -44,11 +43,11 @@ func TestBackend(t *testing.T, root string, lists bool, put func(name string, co
 		put(name, Content(name, size))
 	}
 	ctx := t.Context()
-	checked := map[string]bool{} // several paths lead to each file
+	checked := map[string]bool{} // several test paths match each file
 	for _, c := range []struct {
 		path  string
-		want  []string // nil: there are none
-		needs bool     // that the backend can be listed
+		want  []string // nil if no files match
+		needs bool     // whether the case requires directory listing
 	}{
 		{"part-08.bin", []string{"part-08.bin"}, false},
 		{"part-{08..10}.bin", []string{"part-08.bin", "part-09.bin", "part-10.bin"}, false},
@@ -113,7 +112,8 @@ func TestBackend(t *testing.T, root string, lists bool, put func(name string, co
 	testChanged(t, root, put)
 }
 
-// Read reads a file in all ways.
+// CheckReads checks that sequential and concurrent random reads of f return want, and that reads fail after
+// cancellation.
 func Read(t *testing.T, f source.File, want []byte) {
 	t.Helper()
 	s, err := source.OpenSequential(t.Context(), f)
@@ -151,7 +151,7 @@ func Read(t *testing.T, f source.File, want []byte) {
 	}
 }
 
-// A file that changes is never read as a mixture.
+// testChanged checks that reading a file that changed after it was listed either fails or returns the old content.
 func testChanged(t *testing.T, root string, put func(name string, content []byte)) {
 	put("changes", Content("old", 100))
 	files, err := source.List(t.Context(), root+"changes")

@@ -18,12 +18,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// SectionOf returns b as the content of a write.
+// SectionOf wraps b in an io.SectionReader, as source.Create and source.Replace require.
 func SectionOf(b []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b)))
 }
 
-// Putter returns a function that creates or replaces an object below root.
+// Putter returns a function that creates or replaces an object under root.
 func Putter(t *testing.T, root string) func(name string, content []byte) {
 	ctx := patient(t)
 	return func(name string, content []byte) {
@@ -38,30 +38,32 @@ func Putter(t *testing.T, root string) func(name string, content []byte) {
 	}
 }
 
-// patient returns a context in which no number of passing faults makes a request fail.
+// retryingContext returns a context in which requests are retried through an outage, even if the host has never
+// responded.
 func patient(t *testing.T) context.Context {
 	return source.WithTimeout(t.Context(), remote.DefaultTimeout)
 }
 
-// EveryThird spoils every third answer. isListing recognizes the requests for listings.
+// FailEveryThird returns a fault that fails or corrupts every third response. isListing identifies listing requests.
 func EveryThird(isListing func(*http.Request) bool) testserver.Fault {
 	busy, broken := testserver.Status(503, "SlowDown"), testserver.Status(500, "InternalError")
 	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		faults := []testserver.Fault{broken, testserver.Cut(10), busy, testserver.Damage(i / 12 % 3)} // the same damage twice looks like a stale checksum
+		// repeated identical corruption looks like a stale checksum
+		faults := []testserver.Fault{broken, testserver.Cut(10), busy, testserver.Damage(i / 12 % 3)}
 		switch {
 		case (i+1)%3 != 0:
 			return w
 		case r.Method != http.MethodGet && r.Method != http.MethodHead:
 			faults = []testserver.Fault{broken, testserver.LoseAnswer(), busy}
 		case r.Header.Get("Range") != "" || isListing(r) || strings.HasPrefix(r.URL.Path, "/typo"):
-			faults = faults[:3] // nothing shows that a range, a listing or an error is damaged
+			faults = faults[:3] // corruption is undetectable in ranges, listings and errors
 		}
 		return faults[(i+1)/3%len(faults)](i, w, r)
 	}
 }
 
-// TestWrites is the conformance suite of writes. root ends in a slash. Lower remote.Network.UploadPart to
-// the least that the store takes.
+// TestWrites runs the write conformance tests under root, which ends in a slash. Callers should first lower
+// remote.Network.UploadPartSize to the smallest size that the object store accepts.
 func TestWrites(t *testing.T, root string) {
 	root += "written/"
 	ctx := patient(t)
@@ -119,7 +121,8 @@ func TestWrites(t *testing.T, root string) {
 	TestMissingBucket(t, root)
 }
 
-// TestRace lets several writers create one object. Not all emulators test a condition and write at once.
+// TestRace checks that only one of several concurrent writers can create the object at url. It requires atomic
+// conditional writes, which not all emulators provide.
 func TestRace(t *testing.T, url string, size int) {
 	errs := make([]error, 4)
 	var writers sync.WaitGroup

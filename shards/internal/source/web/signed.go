@@ -10,16 +10,16 @@ import (
 )
 
 var (
-	// signing matches the parameters that sign URLs of S3, Google Cloud, CloudFront and others.
+	// signatureParam matches the query parameters that sign URLs for S3, Google Cloud, CloudFront and other services.
 	signing = lazy.Regexp(`(?i)^(x-(amz|goog|oss)-[^=]*|([^=]*[-_])?(sig|signature|token|expires)|policy|key-?pair-?id|keyname|awsaccesskeyid|googleaccessid|api[-_]?key|auth|authorization|hmac|jwt|exp)=`)
-	// azure matches the other parameters of a shared access signature, which has sig.
+	// azureSASParam matches the query parameters that accompany sig in an Azure shared access signature.
 	azure = lazy.Regexp(`^s(v|s|rt?|pr?|t|e|ip?|dd|k(oid|tid|t|e|s|v))=`)
-	// fileName matches a last parameter that names the file, as in download?file=a.csv.
+	// fileNameParam matches a final query parameter that names the file, as in download?file=a.csv.
 	fileName = lazy.Regexp(`(?i)[?&]((files?|filename|name|path)=[\w./-]+\.\w+)$`)
 )
 
-// Name returns the name of the file at a URL. It has no secrets, and ends as the file's
-// name does, since that may tell the format.
+// Name returns the URL address without its secrets. It keeps a final query parameter that names the file if this is
+// needed to preserve the file extension, which may identify the format.
 func Name(address string) string {
 	name := redact.Path(address)
 	if m := fileName().FindStringSubmatch(address); m != nil && name != address && path.Ext(name) != path.Ext(m[1]) {
@@ -28,7 +28,8 @@ func Name(address string) string {
 	return name
 }
 
-// Selectors returns the parameters of a URL that may choose a file, such as id=7.
+// Selectors returns the query parameters of address that may identify the file, such as id=7, rather than authorize
+// the request.
 func Selectors(address string) []string {
 	address, _, _ = strings.Cut(address, "#")
 	base, query, _ := strings.Cut(address, "?")
@@ -37,7 +38,7 @@ func Selectors(address string) []string {
 	named := !slices.Contains([]string{"", ".php", ".aspx", ".cgi"}, path.Ext(base))
 	return slices.DeleteFunc(all, func(p string) bool {
 		if strings.HasPrefix(p, "token=") {
-			return named // in download?token=1, only the token says which file it is
+			return named // in download?token=1, only the token identifies the file
 		}
 		return signing().MatchString(p) || shared && azure().MatchString(p)
 	})

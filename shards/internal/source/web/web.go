@@ -1,5 +1,5 @@
-// Package web requests the files of http:// and https:// URLs. Such a URL may be signed, so the package
-// also separates the name of a file from its secrets (signed.go).
+// Package web downloads files from http:// and https:// URLs. Because these URLs may be signed, it also separates a
+// file's name from the secrets in its URL (signed.go).
 package web
 
 import (
@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// Server is the [remote.Server] of all http:// and https:// URLs.
+// Server implements [remote.Server] for http:// and https:// URLs.
 type Server struct{ Client *http.Client }
 
 // IsURL reports whether a name begins with http:// or https://.
@@ -41,11 +41,11 @@ func (w *Server) Request(ctx context.Context, method string, f remote.File, off,
 	})
 }
 
-// CheckURL returns an error, with advice, unless address can be the URL of one file.
+// CheckURL returns an error, with advice, unless address is a valid URL for a single file.
 func CheckURL(address string) error {
 	name := Name(address)
 	u, err := url.Parse(address)
-	if err != nil { // it may quote the password
+	if err != nil { // omit err, which may quote the password
 		return fmt.Errorf("%s is not a valid URL; check the port, and escape special characters, "+
 			"such as %%2F for / and %%25 for %%", name)
 	} else if u.Host == "" {

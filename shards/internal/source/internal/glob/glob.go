@@ -1,5 +1,5 @@
-// Package glob matches paths against patterns such as train/**/*.csv. All kinds of storage use it, so
-// they select and hide the same files.
+// Package glob matches paths against patterns such as train/**/*.csv. All storage backends use it, so they select and
+// hide the same files. An "element" is one slash-separated component of a path or pattern.
 package glob
 
 import (
@@ -9,20 +9,20 @@ import (
 	"strings"
 )
 
-// Pattern selects files whose names begin with base. If it matches a directory, it selects
-// all files below that.
+// Pattern is a parsed glob pattern that selects files under the directory Base. If it matches a directory, it selects
+// all files under that directory.
 type Pattern struct {
-	Base  string   // empty, or ends in a slash
-	Elems []string // a pattern for each element of the path after base; nil matches base itself
+	Base  string   // literal prefix; either empty or ending in a slash
+	Elems []string // one pattern per path element after Base; nil matches Base itself
 }
 
-// Wildcards has the characters that make a name a pattern.
+// Wildcards lists the characters that make a name a glob pattern.
 const Wildcards = `*?[`
 
-// IsPattern reports whether a name has a wildcard.
+// IsPattern reports whether name contains a wildcard.
 func IsPattern(name string) bool { return strings.ContainsAny(name, Wildcards) }
 
-// Parse returns the pattern of a name, which must have a wildcard.
+// Parse parses name as a glob pattern. name must contain a wildcard.
 func Parse(name string) (Pattern, error) {
 	if _, err := path.Match(name, ""); err != nil {
 		return Pattern{}, fmt.Errorf("invalid glob pattern %s: %w; use \\[ to match a literal [", name, err)
@@ -31,11 +31,11 @@ func Parse(name string) (Pattern, error) {
 	return Pattern{name[:slash], elements(strings.TrimSuffix(name[slash:], "/"))}, nil
 }
 
-// anyDepth is the element that matches any number of directories.
+// anyDepth is the pattern element that matches any number of directories.
 const anyDepth = "**"
 
-// elements splits a pattern at its slashes. **.csv means **/*.csv. The last element is never
-// anyDepth: * selects the same files there.
+// splitElements splits a pattern at slashes, treating **.csv as **/*.csv. A trailing ** is replaced with *, which
+// selects the same files.
 func elements(text string) (elems []string) {
 	for elem := range strings.SplitSeq(text, "/") {
 		if elem != anyDepth && strings.HasPrefix(elem, anyDepth) {
@@ -49,7 +49,7 @@ func elements(text string) (elems []string) {
 	return elems
 }
 
-// Matcher returns a function that reports whether a pattern matches the whole path of a file.
+// Matcher returns a function that reports whether pattern matches an entire relative file path.
 func Matcher(text string) func(rel string) bool {
 	if path.Base(text) == anyDepth {
 		text += "/*"
@@ -64,7 +64,8 @@ func Matcher(text string) func(rel string) bool {
 	}
 }
 
-// Head returns what all names begin with after p.base.
+// LiteralPrefix returns the text between p.Base and the first wildcard or escape, with which every matching relative
+// path begins.
 func (p Pattern) Head() string {
 	if p.Elems == nil {
 		return ""
@@ -72,35 +73,34 @@ func (p Pattern) Head() string {
 	return p.Elems[0][:strings.IndexAny(p.Elems[0]+"*", Wildcards+`\`)]
 }
 
-// Root returns what p matches: a directory above the file that lies at rel below p.base, or
-// the file itself.
+// Root returns the path through which p selects the file p.Base+rel: either an ancestor directory or the file itself.
 func (p Pattern) Root(rel string) string {
 	end, _ := p.match(rel)
 	return strings.TrimSuffix(p.Base+rel[:max(0, end)], "/")
 }
 
-// Selects reports whether p selects a file that lies at rel below p.base.
+// Selects reports whether p selects the file p.Base+rel.
 func (p Pattern) Selects(rel string) bool {
 	end, _ := p.match(rel)
 	return end >= 0
 }
 
-// Reaches reports whether p may select files in the directory rel below p.base.
+// MaySelectUnder reports whether p may select files under the directory p.Base+rel.
 func (p Pattern) Reaches(rel string) bool {
 	_, reaches := p.match(rel)
 	return reaches
 }
 
-// match returns the length of the shortest prefix of rel that p matches, or -1 if p doesn't
-// select rel. It also reports whether p may select files below rel.
+// match returns the length of the shortest prefix of rel that p matches, or -1 if p doesn't select rel. It also
+// reports whether p may select files under rel.
 func (p Pattern) match(rel string) (end int, reaches bool) {
 	at, done, n := []int{0}, len(p.Elems) == 0, -1
 	for name := range strings.SplitSeq(rel, "/") {
-		if name == "" { // object stores may have such directories
+		if name == "" { // object keys may have empty elements
 			return -1, false
 		}
 		n += 1 + len(name)
-		file := n == len(rel) && path.Ext(name) != "" // such as _MG_1.jpg of a camera
+		file := n == len(rel) && path.Ext(name) != "" // don't hide camera images such as _MG_1.jpg
 		hidden := name[0] == '.' || name[0] == '_' && !file
 		if !done {
 			at = p.step(at, name, hidden)
@@ -115,8 +115,9 @@ func (p Pattern) match(rel string) (end int, reaches bool) {
 	return end, true
 }
 
-// step matches one name of a path. at has the elements that may match it, and the result those
-// that may match the next name.
+// step advances the matcher over the path element name. states holds the indexes in p.Elems that may match name, and
+// next holds those that may match the following element. If hidden is set, a wildcard cannot match the first
+// character of name.
 func (p Pattern) step(at []int, name string, hidden bool) (next []int) {
 	tried := -1
 	for _, i := range at {
@@ -135,8 +136,8 @@ func (p Pattern) step(at []int, name string, hidden bool) (next []int) {
 	return next
 }
 
-// Hides reports whether rel lies in a directory that p leaves out, but ListAll reports. The name
-// of a directory ends in a slash.
+// Hides reports whether rel is in a directory that p skips, but whose files source.ListAll returns as hidden. If rel
+// is itself a directory, it must end in a slash.
 func (p Pattern) Hides(rel string) bool {
 	for begin := 0; ; {
 		name, _, ok := strings.Cut(rel[begin:], "/")
@@ -154,10 +155,12 @@ func (p Pattern) Hides(rel string) bool {
 	}
 }
 
-// IsUncleanElement reports whether no file system could have a file with this name.
+// IsUncleanElement reports whether name is empty, "." or "..". These elements can occur in object keys, but cannot
+// name a file.
 func IsUncleanElement(name string) bool { return name == "" || name == "." || name == ".." }
 
-// Misses reports whether p would select the key rel below p.base if it were clean.
+// SelectsIfCleaned reports whether rel contains an empty, "." or ".." element, and p would select it after
+// normalization.
 func (p Pattern) Misses(rel string) bool {
 	names := strings.Split(rel, "/")
 	if !slices.ContainsFunc(names, IsUncleanElement) {

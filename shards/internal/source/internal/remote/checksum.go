@@ -16,19 +16,20 @@ import (
 	"github.com/minio/crc64nvme"
 )
 
-// Checksum computes a checksum, and knows what it has to be.
+// Checksum hashes downloaded data, and compares the result with the value in a response header.
 type Checksum struct {
 	hash.Hash
 	header string
-	want   string // in base64
+	want   string // the expected checksum, in base64
 }
 
-// HeaderCRC32C is set by stores whose own header has another form.
+// HeaderCRC32C is a synthetic response header for a base64 CRC-32C. A Store sets it if its server uses a different
+// format.
 const HeaderCRC32C = "Crc32c"
 
 const headerMD5 = "Content-MD5"
 
-// checksums are the headers of S3 and HTTP, the fastest first.
+// checksums lists the supported checksum headers and their hash functions, fastest first.
 var checksums = []struct {
 	header string
 	hash   func() hash.Hash
@@ -41,16 +42,16 @@ var checksums = []struct {
 	{headerMD5, md5.New},
 }
 
-// ChecksumOf returns the checksum of the whole file in the header of a response,
-// or nil.
+// ChecksumOf returns a verifier for the whole-file checksum in the response headers h, or nil if there is no usable
+// checksum.
 func ChecksumOf(h http.Header) *Checksum {
 	for _, c := range checksums {
 		want := h.Get(c.header)
 		if want == "" || isIgnored(c.header) {
 			continue
 		}
-		// Some programs store hexadecimal digits. A checksum of the checksums of parts ends in - and
-		// their number, or only has this type.
+		// Skip checksums that cannot be verified. Some programs store hex instead of base64. The composite checksum
+		// of a multipart upload either ends in "-" and the part count, or is marked only by its type header.
 		hash := c.hash()
 		sum, err := base64.StdEncoding.DecodeString(want)
 		composite := strings.HasPrefix(c.header, "X-Amz-") && h.Get("X-Amz-Checksum-Type") == "COMPOSITE"
@@ -61,7 +62,7 @@ func ChecksumOf(h http.Header) *Checksum {
 	return nil
 }
 
-// isIgnored reports whether the user has turned off the checksum in a header.
+// isIgnored reports whether the user has disabled the given checksum header with SHARDFEED_IGNORE_CHECKSUMS.
 func isIgnored(header string) bool {
 	for name := range strings.SplitSeq(os.Getenv("SHARDFEED_IGNORE_CHECKSUMS"), ",") {
 		if strings.EqualFold(strings.TrimSpace(name), header) {
@@ -71,7 +72,7 @@ func isIgnored(header string) bool {
 	return false
 }
 
-// Check returns an error unless the bytes so far have the stored checksum.
+// Check returns an error unless the data written so far matches the expected checksum.
 func (c *Checksum) Check() error {
 	if got := EncodeSum(c); got != c.want {
 		return &checksumMismatch{header: c.header, got: got, want: c.want, downloads: 1}
@@ -79,21 +80,23 @@ func (c *Checksum) Check() error {
 	return nil
 }
 
-// checksumMismatch is the error for a download that doesn't have the stored checksum.
+// checksumMismatch is the error for a download that does not match the server's checksum.
 type checksumMismatch struct {
 	header, got, want string
-	downloads         int // in a row that had these bytes; Try counts them
+	downloads         int // number of consecutive downloads with the same wrong checksum
 }
 
-// follows counts the downloads of an earlier error, if they had the same bytes.
+// countRepeat continues the download count of the earlier mismatch if both downloads had the same checksum. earlier
+// may be nil.
 func (m *checksumMismatch) follows(earlier *checksumMismatch) {
 	if earlier != nil && earlier.got == m.got {
 		m.downloads = earlier.downloads + 1
 	}
 }
 
-// settled reports whether another download would fail the same way. Any program can set Content-MD5, and Azure keeps
-// it when a blob changes. Stores compute the other checksums themselves, so those get one more try.
+// isPermanent reports whether the same mismatch has occurred often enough to stop retrying. Content-MD5 gets one
+// attempt fewer than server-computed checksums, because it may be stale: any client can set it, and Azure keeps it
+// when a blob changes.
 func (m *checksumMismatch) settled() bool {
 	return m.downloads > 2 || m.downloads == 2 && m.header == headerMD5
 }
@@ -116,17 +119,17 @@ func (m *checksumMismatch) Error() string {
 // EncodeSum returns the sum of h in base64.
 func EncodeSum(h hash.Hash) string { return base64.StdEncoding.EncodeToString(h.Sum(nil)) }
 
-// HashOf returns the hash of content that is to be written, in base64.
+// HashOf hashes the content of an upload with h, and returns the sum in base64.
 func HashOf(h hash.Hash, content *io.SectionReader) (string, error) {
 	n, err := io.Copy(h, io.NewSectionReader(content, 0, content.Size()))
 	if err == nil && n < content.Size() {
 		err = io.ErrUnexpectedEOF
 	}
-	if err != nil { // Try doesn't repeat a PathError
+	if err != nil { // return a PathError, which Try doesn't retry
 		return "", &fs.PathError{Op: "read", Path: "the local copy", Err: err}
 	}
 	return EncodeSum(h), nil
 }
 
-// Castagnoli is the table of CRC-32C.
+// Castagnoli is the CRC-32C table.
 var Castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -18,21 +18,21 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/scheme"
 )
 
-// failureKind says what a failed request means for the next try.
+// failureKind classifies a failed request, to decide whether and how to retry it.
 type failureKind int
 
 const (
-	permanent  failureKind = iota // another try would fail too, as for a missing file
-	throttled                     // the server limits the rate of requests, and may say how long to wait
+	permanent  failureKind = iota // a retry would fail too, as for a missing file
+	throttled                     // the server is rate-limiting requests, and may specify a delay
 	serverDown                    // the server or the network is down
-	doubtful                      // a refusal that is usually permanent: see Doubted
+	doubtful                      // usually permanent, but worth a few retries; see MarkMaybeSpurious
 	transient                     // anything else, such as a wrong checksum or an expired token
 )
 
-// classify returns the kind of a request's error. late says that the request has missed its deadline,
-// and reachable that its host has answered before. With fallback, the caller has a stored answer.
+// classify returns the kind of failure that err represents. timedOut indicates that the attempt missed its deadline,
+// reachable that the host has responded before, and hasFallback that the caller can use a cached result instead.
 func classify(err error, late, reachable, fallback bool) failureKind {
-	dnsOutage := reachable && errors.Is(err, ErrNoHost) // the name can't be a typing error
+	dnsOutage := reachable && errors.Is(err, ErrNoHost) // the host has responded before, so its name is not a typo
 	r, refused := errors.AsType[*Refusal](err)
 	switch {
 	case !temporary(err) && !dnsOutage, late && fallback:
@@ -49,17 +49,18 @@ func classify(err error, late, reachable, fallback bool) failureKind {
 	return transient
 }
 
-// These errors mark failures of the network.
+// Sentinel errors for network failures.
 var (
 	ErrNoAnswer = errors.New("no response from the server")
 	ErrNoHost   = errors.New("no such host")
 	ErrBroken   = errors.New("the connection was interrupted")
 )
 
-// limitReached matches a quota without remaining requests, as in "api";r=0;t=55.
+// exhaustedQuotaPattern matches an exhausted quota in a RateLimit header, such as "api";r=0;t=55. It captures the
+// number of seconds until the quota resets.
 var limitReached = lazy.Regexp(`;r=0;(?:[^,]*;)?t=(\d+)|;t=(\d+);(?:[^,]*;)?r=0\b`)
 
-// RetryAfter returns how long a server wants its client to wait, or 0.
+// RetryAfter returns the delay requested by the Retry-After or RateLimit header of resp, or 0 if there is none.
 func RetryAfter(resp *http.Response) time.Duration {
 	after := resp.Header.Get("Retry-After")
 	seconds, _ := strconv.Atoi(after)
@@ -76,15 +77,15 @@ func RetryAfter(resp *http.Response) time.Duration {
 	return time.Duration(max(0, min(seconds, int(MaxRequestedWait.Seconds())))) * time.Second
 }
 
-// Refusal is the error of a server that refuses a request.
+// StatusError describes an error response from a server.
 type Refusal struct {
 	Status int
-	Code   string        // the server's name for the error, such as EntryNotFound
-	Text   string        // why, and what to do
-	After  time.Duration // when the server wants to be asked again
-	Renew  bool          // whether the next try has new credentials
-	doubt  bool          // whether the same request may succeed: see Doubted
-	Again  bool          // whether the server asks for the same request again, as after a damaged upload
+	Code   string        // the server's error code, such as EntryNotFound
+	Text   string        // the error message, including any advice
+	After  time.Duration // the retry delay that the server requested, or 0
+	Renew  bool          // whether a retry will use refreshed credentials
+	doubt  bool          // whether a retry may succeed despite the status; see MarkMaybeSpurious
+	Again  bool          // whether the request should be resent, as after a corrupted upload
 
 	NoBucket bool // whether the whole bucket is missing
 }
@@ -92,7 +93,7 @@ type Refusal struct {
 // Error returns r.Text.
 func (r *Refusal) Error() string { return r.Text }
 
-// Answered returns the start of the error for an HTTP status.
+// StatusMessage returns the beginning of the error message for an HTTP status code.
 func Answered(status int) string {
 	text := fmt.Sprintf("the server returned %d %s", status, http.StatusText(status))
 	if status == http.StatusRequestedRangeNotSatisfiable {
@@ -101,20 +102,20 @@ func Answered(status int) string {
 	return text
 }
 
-// Is makes errors.Is work for the errors of package fs.
+// Is maps HTTP status codes to fs.ErrNotExist, fs.ErrPermission and ErrChanged, for use by errors.Is.
 func (r *Refusal) Is(target error) bool {
 	switch r.Status {
 	case http.StatusNotFound, http.StatusGone:
 		return target == fs.ErrNotExist
 	case http.StatusUnauthorized, http.StatusForbidden:
 		return target == fs.ErrPermission
-	case http.StatusRequestedRangeNotSatisfiable: // it has become shorter
+	case http.StatusRequestedRangeNotSatisfiable: // the file has become shorter
 		return target == ErrChanged
 	}
 	return false
 }
 
-// temporary reports whether another try may succeed.
+// isRetryable reports whether a request that failed with err may succeed if it is retried.
 func temporary(err error) bool {
 	if r, ok := errors.AsType[*Refusal](err); ok {
 		return r.Renew || r.doubt || r.Again || r.Unavailable()
@@ -128,8 +129,8 @@ func temporary(err error) bool {
 		!errors.Is(err, ErrChanged) && !errors.Is(err, ErrTaken) && !errors.Is(err, ErrNoRanges) && !errors.Is(err, ErrBadRedirect)
 }
 
-// Doubted marks a refusal to send a file that was listed, so that Try asks a few more times.
-// Proxies and stores send a stray 400, 401 or 403 while they change keys or drop a connection.
+// MarkMaybeSpurious marks a 400, 401 or 403 error as worth a few retries, and returns err. Use it for files that are
+// known to exist. Proxies and object stores sometimes return these codes while they rotate keys or drop a connection.
 func Doubted(err error) error {
 	if r, ok := errors.AsType[*Refusal](err); ok {
 		r.doubt = r.Status == http.StatusBadRequest || errors.Is(r, fs.ErrPermission)
@@ -137,19 +138,19 @@ func Doubted(err error) error {
 	return err
 }
 
-// Unavailable reports whether the server is busy or broken.
+// IsUnavailable reports whether the status indicates that the server is overloaded or failing.
 func (r *Refusal) Unavailable() bool {
 	return r.Status >= 500 && r.Status != http.StatusNotImplemented && r.Status != http.StatusInsufficientStorage ||
 		r.Status == http.StatusTooManyRequests || r.Status == http.StatusRequestTimeout
 }
 
-// Rejected reports whether the server works, and doesn't accept this request.
+// IsRejected reports whether err means that the server is working but rejected the request.
 func Rejected(err error) bool {
 	r, ok := errors.AsType[*Refusal](err)
 	return ok && !r.Unavailable()
 }
 
-// Unreachable reports whether the server or the network is down.
+// IsUnreachable reports whether err means that the server or the network is down.
 func Unreachable(err error) bool {
 	if r, ok := errors.AsType[*Refusal](err); ok {
 		return r.Unavailable()
@@ -157,29 +158,30 @@ func Unreachable(err error) bool {
 	return errors.Is(err, ErrNoAnswer) || errors.Is(err, ErrNoHost) || errors.Is(err, ErrOffline)
 }
 
-// BrokeOff returns the error for a response that ends early. It isn't io.ErrUnexpectedEOF, which
-// decoders take for a truncated file.
+// InterruptedError returns the error for a response that ended after received of total bytes. It does not wrap
+// io.ErrUnexpectedEOF, which decoders would interpret as a truncated file.
 func BrokeOff(done, all int64, err error) error {
 	return fmt.Errorf("%w after %d of %d bytes were downloaded: %v", ErrBroken, done, all, err)
 }
 
-// Broken reports whether a response has ended early.
+// IsInterrupted reports whether err means that a response ended prematurely.
 func Broken(err error) bool {
 	_, reset := errors.AsType[*net.OpError](err)
 	return reset || errors.Is(err, ErrBroken) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// partialProgress is the error of a try that has brought some bytes. The count of tries and the timeout
-// start again.
+// partialProgress wraps the error of an attempt that transferred data before it failed. It makes Try reset its
+// failure count and timeout.
 type partialProgress struct{ error }
 
-// PartialProgress marks the error of a try that has brought some bytes.
+// PartialProgress wraps err to tell Try that the failed attempt transferred some data.
 func PartialProgress(err error) error { return partialProgress{err} }
 
-// Unanswered says why there is no response to a request.
+// TransportError converts the error of a request that received no response into a user-facing error that Try can
+// classify.
 func Unanswered(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
-		err = u.Err // without the URL, which callers add
+		err = u.Err // drop the URL, which callers add
 	}
 	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsNotFound {
 		return fmt.Errorf("%w: %w", ErrNoHost, dns)
@@ -187,25 +189,27 @@ func Unanswered(err error) error {
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return fmt.Errorf("%w; if the server uses a private certificate authority, set SSL_CERT_FILE", err)
 	}
-	if errors.Is(err, ErrChanged) || errors.Is(err, ErrBadRedirect) { // from a redirect
+	if errors.Is(err, ErrChanged) || errors.Is(err, ErrBadRedirect) { // returned by a CheckRedirect function
 		return err
 	}
-	if strings.Contains(err.Error(), "Location header") { // it quotes the signed URL
+	if strings.Contains(err.Error(), "Location header") { // the message quotes the signed URL
 		return ErrBadRedirect
 	}
-	return fmt.Errorf("%w: %v", ErrNoAnswer, err) // it may be io.EOF, and the file isn't truncated
+	return fmt.Errorf("%w: %v", ErrNoAnswer, err) // don't wrap err: io.EOF would look like a truncated file
 }
 
-// ErrBadRedirect marks a redirect that can't be followed.
+// ErrBadRedirect indicates a redirect that cannot be followed.
 var ErrBadRedirect = errors.New("redirect loop or malformed redirect URL")
 
-// ErrOffline marks a request that wasn't sent, because the user has asked to work offline.
+// ErrOffline indicates that a request was not sent because the user has enabled offline mode.
 var ErrOffline = errors.New("the requested data is not in the cache")
 
-// ErrTaken means that the condition of a write doesn't hold.
+// ErrPreconditionFailed indicates that a conditional write failed: an object to be created already exists, or an
+// object to be replaced has changed.
 var ErrTaken = errors.New("an object with this name already exists")
 
-// NotMissing returns an error that doesn't wrap fs.ErrNotExist, so it can't mean a missing object.
+// MaskNotExist returns an error with the same message as err that does not wrap fs.ErrNotExist, so that callers don't
+// mistake it for a missing object.
 func NotMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fault.MarkUnreadable(errors.New(err.Error()))
@@ -213,16 +217,16 @@ func NotMissing(err error) error {
 	return err
 }
 
-// IsMissing reports whether an error says that the bucket exists, and the object doesn't.
+// IsMissing reports whether err means that an object is missing, as opposed to its whole bucket.
 func IsMissing(err error) bool {
 	r, refused := errors.AsType[*Refusal](err)
 	return errors.Is(err, fs.ErrNotExist) && !(refused && r.NoBucket)
 }
 
-// ErrNoRanges means that the server has ignored the header Range.
+// ErrNoRanges indicates that the server ignored the Range header.
 var ErrNoRanges = errors.New("the server does not support range requests")
 
-// checkAddress returns the error for a URL whose host doesn't exist, with what to check.
+// unknownHostError wraps the DNS error err with advice on which settings to check for url.
 func checkAddress(url string, err error) error {
 	if s, exact := scheme.Of(url); exact && s.Endpoint != "" {
 		return fmt.Errorf("cannot find the storage host: %w; check the URL and %s", err, s.Endpoint)
@@ -230,10 +234,10 @@ func checkAddress(url string, err error) error {
 	return fmt.Errorf("%w; check the URL", err)
 }
 
-// ErrChanged marks a file whose size or tag differs from the listing.
+// ErrChanged indicates that a file's size or version tag has changed since it was listed.
 var ErrChanged = errors.New("file has changed since it was listed")
 
-// NoFiles returns the error for a path that stands for no files.
+// NoFilesError returns an error stating that no files match path. It wraps fs.ErrNotExist.
 func NoFiles(path string) error {
 	return fmt.Errorf("%s: no files found: %w", path, fs.ErrNotExist)
 }

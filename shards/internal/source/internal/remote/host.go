@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// Host is what is known of a server or a bucket.
+// Host tracks the availability and capabilities of a server or bucket.
 type Host struct {
 	name     string
-	answered atomic.Bool // whether a request has succeeded, so that its address is right
-	Ranges   atomic.Bool // whether it has obeyed the last Range
+	answered atomic.Bool // whether any request has succeeded, which proves that the address is correct
+	Ranges   atomic.Bool // whether the server honored the most recent Range header
 
 	mu     sync.Mutex
 	warned time.Time
-	down   bool // whether the last warning says so
+	down   bool // whether an outage was reported and no request has succeeded since
 }
 
-// HostOf returns the host of a URL without secrets.
+// HostOf returns the session's Host for the URL name, which must not contain secrets.
 func HostOf(ctx context.Context, name string) *Host {
 	parts := strings.SplitN(name, "/", 4)
 	name = strings.Join(parts[:min(3, len(parts))], "/")
@@ -27,13 +27,14 @@ func HostOf(ctx context.Context, name string) *Host {
 	return h.(*Host)
 }
 
-// AssumeReachable lets requests with a context of With wait out an outage of the host of url, as if
-// that had answered before.
+// AssumeReachable marks the host of url as having responded before, so that requests in the session of ctx wait out
+// an outage instead of failing quickly.
 func AssumeReachable(ctx context.Context, url string) {
 	HostOf(ctx, url).answered.Store(true)
 }
 
-// fails warns of a request that has failed for some time, twice a minute for all requests.
+// warnUnavailable warns that the host is down once downtime reaches 3 seconds. It warns at most once every 30 seconds
+// per host.
 func (h *Host) fails(ctx context.Context, down time.Duration, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -44,7 +45,8 @@ func (h *Host) fails(ctx context.Context, down time.Duration, err error) {
 	}
 }
 
-// works notes that a request has succeeded.
+// recordSuccess marks the host as reachable. If an outage was reported, it tells the user that the host has
+// recovered.
 func (h *Host) works(ctx context.Context) {
 	h.answered.Store(true)
 	h.mu.Lock()

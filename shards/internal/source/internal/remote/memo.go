@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Memo keeps the results of slow calls by key. It doesn't keep errors.
+// Memo caches the results of slow calls by key. Errors are not cached.
 type Memo[V any] struct{ entries sync.Map }
 
 type memoEntry[V any] struct {
@@ -13,8 +13,8 @@ type memoEntry[V any] struct {
 	value *V
 }
 
-// Get returns the value for a key. It calls fetch if there is none, or if the value is stale.
-// Other calls with this key wait for that.
+// Get returns the cached value for key. It calls fetch if there is none, or if the cached pointer equals stale.
+// Concurrent calls with the same key wait for that fetch.
 func (m *Memo[V]) Get(ctx context.Context, key string, stale *V, fetch func() (*V, error)) (*V, error) {
 	stored, _ := m.entries.LoadOrStore(key, new(memoEntry[V]))
 	s := stored.(*memoEntry[V])

@@ -11,28 +11,29 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
 )
 
-// RangesAtOnce is how many requests one reader sends at once.
+// MaxParallelRanges is the number of large range requests that one reader sends concurrently.
 const RangesAtOnce = 4
 
-// Network has the connections and the limits that all requests of the process share. Tests replace it.
+// Network holds the HTTP client and the concurrency limits shared by all requests in the process. Tests replace it.
 var Network = NewNetwork(nil)
 
 type connections struct {
 	Client     *http.Client
-	UploadPart int64 // bytes; larger objects are written in parts
+	UploadPart int64 // in bytes; larger objects are uploaded in multiple parts
 
-	// Each request that is under way has a value in one of these.
-	Requests chan struct{}                  // of the process
-	reserved *inflight.Local[chan struct{}] // of its pipeline
+	// Each request in flight holds a slot in one of these two semaphores.
+	Requests chan struct{}                  // shared by the whole process
+	reserved *inflight.Local[chan struct{}] // reserved for each pipeline
 
-	Cores *inflight.Local[chan struct{}] // see awaitCore in package source
+	Cores *inflight.Local[chan struct{}] // per-pipeline semaphore that limits concurrent decoding
 }
 
-// ReservedRequests is how many requests a pipeline can send even if the stalled requests of others
-// have used up maxRequests.
+// ReservedRequests is the number of concurrent requests that a pipeline can always send, even if stalled requests
+// from other pipelines have exhausted the process-wide limit.
 const ReservedRequests = RangesAtOnce
 
-// maxRequests returns how many requests a process sends at once. Each takes a descriptor.
+// maxRequests returns the process-wide limit on concurrent requests. It depends on the open file limit, because each
+// request uses a file descriptor.
 func maxRequests() int { return min(max(storage.MaxOpen()/8, 16), 1024) }
 
 // NewNetwork returns a value for Network that connects with dial if it isn't nil.
@@ -47,7 +48,7 @@ func NewNetwork(dial func(ctx context.Context, network, address string) (net.Con
 		MaxIdleConnsPerHost:   64,
 		Protocols:             new(http.Protocols),
 	}
-	t.Protocols.SetHTTP1(true) // HTTP/2 would send the parallel parts through one connection
+	t.Protocols.SetHTTP1(true) // HTTP/2 would multiplex parallel requests over a single connection
 	if dial != nil {
 		t.DialContext, t.Proxy = dial, nil
 	}

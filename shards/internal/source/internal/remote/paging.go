@@ -6,30 +6,30 @@ import (
 	"net/http"
 )
 
-// maxIdlePages is how many pages in a row may bring nothing new. Stores send empty pages while they
-// pass over deleted objects, so only very many of them mean that a listing has no end.
+// maxEmptyPages is the number of consecutive pages without a new entry after which a listing is assumed to be
+// endless. It is large because object stores return empty pages while they skip deleted objects.
 const maxIdlePages = 2000
 
-// Paging follows the pages of one listing. A server may repeat some entries, and needn't sort them.
-// But it must get on, since a listing that starts again may never show its last entries.
+// PageTracker detects duplicates and loops in a paginated listing. A server may repeat entries or return them
+// unsorted, but it must make progress: a listing that restarts may never reach its last entries.
 type Paging struct {
-	names  map[string]bool // of the entries so far
+	names  map[string]bool // entries seen so far
 	tokens map[string]bool
-	idle   int // pages in a row without a new entry
+	idle   int // consecutive pages without a new entry
 
-	// Of the current page:
-	advanced bool // whether it has a new entry
-	repeated bool // whether it has a file of an earlier page
+	// State of the current page:
+	advanced bool // whether the page contains a new entry
+	repeated bool // whether the page contains a file that was already seen
 }
 
-// NewPaging starts a listing.
+// NewPageTracker returns a PageTracker for a new listing.
 func NewPaging() *Paging { return &Paging{names: map[string]bool{}, tokens: map[string]bool{}} }
 
-// Add notes an entry of the current page, and reports whether it is new. A directory may be in
-// several pages, since its files are.
+// Add records an entry of the current page, and reports whether it is new. A directory may legitimately appear on
+// several pages, because its files can span them.
 func (p *Paging) Add(name string, isDir bool) bool {
 	if isDir {
-		name += "\x00" // an object may have the same name
+		name += "\x00" // distinguish the directory from an object with the same name
 	}
 	if p.names[name] {
 		p.repeated = p.repeated || !isDir
@@ -40,7 +40,8 @@ func (p *Paging) Add(name string, isDir bool) bool {
 	return true
 }
 
-// Turn ends the current page. next is the token or URL of the next one, or "" after the last.
+// EndPage finishes the current page, and returns an error if the listing is not making progress. next is the token or
+// URL of the next page, or "" after the last page.
 func (p *Paging) Turn(next string) error {
 	if p.tokens[next] || p.repeated && !p.advanced {
 		return Incomplete("the server returned the same page twice")
@@ -57,17 +58,17 @@ func (p *Paging) Turn(next string) error {
 	return nil
 }
 
-// ErrIncomplete marks a listing that can't be followed to its end.
+// ErrIncomplete indicates that a listing could not be read to its end.
 var ErrIncomplete = errors.New("the file listing is incomplete")
 
-// Incomplete returns an ErrIncomplete with a reason and advice.
+// IncompleteError wraps ErrIncomplete with a reason and advice.
 func Incomplete(why string) error {
 	return fmt.Errorf("%w: %s; check the server and any proxy, or specify the files explicitly, as in train-{000..099}.tar",
 		ErrIncomplete, why)
 }
 
-// NoListing returns the error for an answer that has the status 200, and isn't a whole page. It
-// doesn't quote the answer, which may repeat the request with its signature.
+// InvalidListingError returns the error for a response with status 200 that is not a valid listing page. It advises
+// the user to check the named setting. It doesn't quote the response, which may echo the request's signature.
 func NoListing(check string) error {
 	text := "the server returned an invalid or truncated file listing; check " + check + " and any proxy"
 	return &Refusal{Status: http.StatusOK, Text: text, doubt: true}

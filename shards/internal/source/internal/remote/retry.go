@@ -14,28 +14,28 @@ import (
 	"github.com/shardfeed/shardfeed/internal/waiting/stall"
 )
 
-// The limits of requests and their retries.
+// Timeouts and retry limits for requests.
 const (
-	// A request must be answered within Deadline, and then bring LeastProgress bytes in each further one.
+	// An attempt is canceled if Deadline passes before it has transferred another MinProgressBytes.
 	Deadline      = 30 * time.Second
 	LeastProgress = 16 << 10
 
 	minWait        = 100 * time.Millisecond
 	MaxWait        = 10 * time.Second
-	Tries          = 14              // about a minute of waiting
-	FewTries       = 4               // for a request whose address may be mistyped
-	DefaultTimeout = 5 * time.Minute // for an outage, unless WithTimeout sets another time
+	Tries          = 14              // attempts that add up to about a minute of backoff
+	FewTries       = 4               // attempts for a request whose address may be mistyped
+	DefaultTimeout = 5 * time.Minute // how long to retry during an outage; see WithTimeout
 
-	// A server may say how long to wait. The Hub's rate limits last 5 minutes.
+	// Limits on the length and number of server-requested delays. The Hub's rate limits last 5 minutes.
 	MaxRequestedWait  = 10 * time.Minute
 	maxRequestedWaits = 12
 )
 
-// retryPolicy says how long requests wait for a server that fails. It travels in the context, because
-// the formats between the user's options and a request know nothing of it.
+// retryPolicy determines how long requests to a failing server are retried. It is passed in the context, so that the
+// format readers in between don't need to know about it.
 type retryPolicy struct {
-	userTimeout time.Duration // 0 unless the user has chosen one
-	fallback    bool          // whether the caller has a stored listing, and so needn't wait out an outage
+	userTimeout time.Duration // the timeout that the user configured, or 0 for the default
+	fallback    bool          // whether the caller can use a cached listing instead of waiting out an outage
 }
 
 type policyKey struct{}
@@ -45,15 +45,16 @@ func policyOf(ctx context.Context) retryPolicy {
 	return p
 }
 
-// WithTimeout returns a context in which requests wait out an outage for the given time. 0 means
-// 5 minutes.
+// WithTimeout returns a context in which requests are retried for up to timeout during an outage. Zero means 5
+// minutes.
 func WithTimeout(ctx context.Context, timeout time.Duration) context.Context {
 	p := policyOf(ctx)
 	p.userTimeout = timeout
 	return context.WithValue(ctx, policyKey{}, p)
 }
 
-// WithFallback returns a context whose requests give up soon if the server is down.
+// WithFallback returns a context in which requests fail quickly if the server is down, for callers that have a cached
+// result.
 func WithFallback(ctx context.Context) context.Context {
 	p := policyOf(ctx)
 	p.fallback = true
@@ -62,7 +63,7 @@ func WithFallback(ctx context.Context) context.Context {
 
 func (p retryPolicy) hasUserTimeout() bool { return p.userTimeout > 0 }
 
-// timeout returns how long requests wait out an outage.
+// timeout returns how long to keep retrying during an outage.
 func (p retryPolicy) timeout() time.Duration {
 	if p.hasUserTimeout() {
 		return p.userTimeout
@@ -70,26 +71,25 @@ func (p retryPolicy) timeout() time.Duration {
 	return DefaultTimeout
 }
 
-// deadlineOf returns how long one request may go without progress.
+// attemptTimeout returns how long a single attempt may go without progress before it is canceled.
 func deadlineOf(ctx context.Context) time.Duration {
 	p := policyOf(ctx)
 	timeout := p.timeout()
 	if limit, ok := stall.Limit(ctx); ok && p.fallback {
-		timeout = limit // then the stored listing is used
+		timeout = limit // after that, the cached listing is used
 	}
 	return min(max(timeout, time.Second), Deadline)
 }
 
-// timedOut returns the error for an outage that outlasts the timeout. It names the option, but it is
-// the store's fault.
+// timeoutError wraps err to report that an outage lasted longer than timeout. Although the message mentions
+// Options.Timeout, this is a storage failure rather than a configuration error.
 func timedOut(err error, timeout time.Duration) error {
 	const option = "Options.Timeout"
 	return fmt.Errorf("%w; stopped retrying after the timeout of %v (set by %s)", err, timeout, option)
 }
 
-// Try calls do, which sends a request for the URL name, until it succeeds or retrying is of no use.
-// After each failure, classify names its kind, and a backoff chooses the wait or gives up. n is
-// Tries, or FewTries if the address may be mistyped.
+// Try calls do, which sends a request for the URL name, and retries it with backoff until it succeeds, fails
+// permanently or reaches the retry limits. maxFailures must be Tries, or FewTries if the address may be mistyped.
 func Try(ctx context.Context, name string, n int, do func(ctx context.Context) error) (err error) {
 	defer func() { err = fault.MarkUnreadable(err) }()
 	b := backoff{retryPolicy: policyOf(ctx), host: HostOf(ctx, name), maxFailures: n}
@@ -128,41 +128,44 @@ func Try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 	}
 }
 
-// explainFailure returns the error of a request in words for the user.
+// explainFailure makes timeout and unknown-host errors for the URL name clearer to the user. It returns other errors
+// unchanged.
 func explainFailure(ctx context.Context, name string, err error, late bool) error {
 	switch {
 	case late:
 		return fmt.Errorf("%w: request timed out after %v", ErrNoAnswer, deadlineOf(ctx))
-	case errors.Is(err, ErrNoHost) && !isNested(ctx): // else the outer Try adds the advice
+	case errors.Is(err, ErrNoHost) && !isNested(ctx): // in a nested call, the outer Try adds the advice
 		return checkAddress(name, err)
 	}
 	return err
 }
 
-// backoff chooses the waits between the tries of one request. They double from minWait to MaxWait,
-// and are random, so that many processes don't come back at once.
+// backoff computes the delays between the attempts of one request. Delays double from minWait to MaxWait, with jitter
+// so that many processes don't retry at the same moment.
 type backoff struct {
 	retryPolicy
 	host        *Host
-	maxFailures int // Tries or FewTries
+	maxFailures int // limit on failed attempts: either Tries or FewTries
 
-	since          time.Time     // when the time that counts against the timeout began
-	wait           time.Duration // the upper bound of the next pause
-	failures       int           // those that count against maxFailures
-	requestedWaits int           // how often the server has said how long to wait
+	since          time.Time     // start of the period measured against the timeout
+	wait           time.Duration // upper bound of the next delay
+	failures       int           // failed attempts counted toward maxFailures
+	requestedWaits int           // number of responses that specified a retry delay
 }
 
-// reset starts the count and the clock again.
+// reset restarts the timeout, and resets the delay and the failure count.
 func (b *backoff) reset() {
 	b.since = time.Now()
 	b.wait = minWait
 	b.failures = 0
 }
 
-// waitsOutOutage reports whether an outage ends the request only at the timeout.
+// retriesUntilTimeout reports whether retries during an outage are limited by the timeout rather than by the number
+// of attempts.
 func (b *backoff) waitsOutOutage() bool { return b.maxFailures == Tries }
 
-// next returns how long to pause after a failure, or the error with which to give up.
+// next returns the delay before retrying an attempt that failed with err, or a non-nil fatal error if the caller
+// should give up. timedOut indicates that the attempt missed its deadline.
 func (b *backoff) next(ctx context.Context, err error, late bool) (pause time.Duration, fatal error) {
 	reachable := b.host.answered.Load() && !b.fallback
 	kind := classify(err, late, reachable, b.fallback)
@@ -170,7 +173,7 @@ func (b *backoff) next(ctx context.Context, err error, late bool) (pause time.Du
 		return 0, err
 	}
 	if kind == throttled || reachable || b.hasUserTimeout() && !b.fallback {
-		b.maxFailures = Tries // the address is right, or the user wants to wait anyway
+		b.maxFailures = Tries // the address is correct, or the user wants to wait anyway
 	}
 	if r, _ := errors.AsType[*Refusal](err); kind == throttled && r.After > 0 {
 		return b.requestedWait(ctx, err, r)
@@ -192,7 +195,7 @@ func (b *backoff) next(ctx context.Context, err error, late bool) (pause time.Du
 	return pause, nil
 }
 
-// exhausted reports whether a request has failed too often, or for too long.
+// isExhausted reports whether the request has used up its attempts or its time for retries.
 func (b *backoff) exhausted(kind failureKind, late bool, elapsed time.Duration) bool {
 	if kind == doubtful {
 		return b.failures >= FewTries
@@ -200,8 +203,8 @@ func (b *backoff) exhausted(kind failureKind, late bool, elapsed time.Duration) 
 	return b.failures >= b.maxFailures || late && elapsed > 2*Deadline || b.hasUserTimeout() && elapsed >= b.timeout()
 }
 
-// requestedWait is next for a refusal that says how long to wait. Long waits of this kind don't count
-// against the default timeout, since a rate limit may last longer than it.
+// honorRetryAfter returns the delay before retrying a response that specified a retry time, or a non-nil fatal error
+// if the caller should give up. Long delays don't count toward the default timeout, which a rate limit may outlast.
 func (b *backoff) requestedWait(ctx context.Context, err error, r *Refusal) (pause time.Duration, fatal error) {
 	elapsed := time.Since(b.since)
 	b.requestedWaits++
@@ -220,10 +223,10 @@ func (b *backoff) requestedWait(ctx context.Context, err error, r *Refusal) (pau
 	return pause, nil
 }
 
-// waitReport tells the progress display and package stall what a call of Try waits for.
+// waitReporter reports why a request is waiting to the progress display and the stall detector.
 type waitReport struct {
 	name    string
-	stalled *stall.Wait // nil in a nested call, whose success doesn't advance the outer request
+	stalled *stall.Wait // nil for a nested request, whose success is not progress for the outer one
 	retried bool
 }
 
@@ -238,8 +241,8 @@ func newWaitReport(ctx context.Context, name string, fallback bool) *waitReport 
 	return w
 }
 
-// retry reports that the request will be repeated after err. mayLast is false if the caller will soon
-// fall back to a stored listing.
+// reportRetry reports that the request will be retried after err. mayStall is false if the caller will soon fall back
+// to a cached listing, in which case the stall detector is not notified.
 func (w *waitReport) retry(ctx context.Context, err error, mayLast bool) {
 	w.retried = true
 	if repeated, ok := ctx.Value(RepeatedKey{}).(*atomic.Bool); ok {
@@ -259,14 +262,15 @@ func (w *waitReport) end(ctx context.Context) {
 	w.stalled.End()
 }
 
-// deadlineKey is the key of the *time.Timer that cancels the running try.
+// deadlineKey is the context key for the *time.Timer that cancels the current attempt.
 type deadlineKey struct{}
 
-// isNested reports whether ctx belongs to a try, which needs a further request to do its own.
+// isNested reports whether ctx belongs to an attempt that Try is already running, so that a new request would be
+// nested inside it.
 func isNested(ctx context.Context) bool { return ctx.Value(deadlineKey{}) != nil }
 
-// once is one try. It calls do with a deadline, and reports whether that has passed. It first waits
-// until the process has fewer than maxRequests under way, or one of the pipeline's ReservedRequests is free.
+// runAttempt calls do once with a deadline, and reports whether the attempt timed out. Unless it is nested in another
+// attempt, it first waits for a request slot from the process-wide pool or the pipeline's reserve.
 func once(ctx context.Context, do func(ctx context.Context) error) (late bool, err error) {
 	if !isNested(ctx) {
 		requests := Network.Requests
@@ -288,7 +292,8 @@ func once(ctx context.Context, do func(ctx context.Context) error) (late bool, e
 	return ctx.Err() != nil, err
 }
 
-// Watched returns a body that counts its bytes, and moves the deadline of once while they arrive.
+// WatchBody wraps body to count the bytes read from it, and to extend the current attempt's deadline while data keeps
+// flowing. ctx must come from Try.
 func Watched(ctx context.Context, body io.Reader) io.Reader {
 	return &watchedBody{body: body, counter: CounterOf(ctx), stalled: stall.NewWait(ctx), timer: ctx.Value(deadlineKey{}).(*time.Timer), deadline: deadlineOf(ctx)}
 }
@@ -299,7 +304,7 @@ type watchedBody struct {
 	stalled  *stall.Wait
 	timer    *time.Timer
 	deadline time.Duration
-	bytes    int // since the timer was set
+	bytes    int // bytes read since the timer was last reset
 }
 
 func (w *watchedBody) Read(b []byte) (int, error) {
@@ -315,5 +320,5 @@ func (w *watchedBody) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// RepeatedKey is the key of an *atomic.Bool that try sets when it repeats a request.
+// RetriedKey is the context key for an *atomic.Bool that Try sets when it retries a request.
 type RepeatedKey struct{}

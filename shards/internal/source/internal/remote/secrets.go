@@ -8,13 +8,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
-// TextOf returns the trimmed content of a file, or "" if it can't be read.
+// ReadText returns the content of file without surrounding whitespace, or "" if it cannot be read.
 func TextOf(file string) string {
 	text, _ := os.ReadFile(file)
 	return strings.TrimSpace(string(text))
 }
 
-// Redirect keeps the secrets of a request from the server that it is redirected to.
+// CheckRedirect is an http.Client redirect policy that keeps credentials from leaking to other servers, and limits
+// the number of redirects.
 func Redirect(req *http.Request, via []*http.Request) error {
 	req.Header.Del("Referer")
 	from, to := via[0].URL, req.URL
@@ -29,7 +30,7 @@ func Redirect(req *http.Request, via []*http.Request) error {
 
 const maxRedirects = 10
 
-// WithoutSecrets returns a server's message without signed URLs and some secrets, which it may repeat.
+// RedactSecrets removes the given secrets and any URL signatures from a server's message, which may echo them.
 func WithoutSecrets(message string, secrets ...string) string {
 	for _, s := range secrets {
 		if s != "" {

@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// PartsAtOnce is how many parts of one object are sent at once. They are read as they are sent.
+// MaxParallelParts is the number of parts of one object that are uploaded concurrently. Parts are streamed, not
+// buffered.
 const PartsAtOnce = 4
 
-// PartsOf splits content into at most limit parts of the same size, apart from the last. The size is a
-// multiple of remote.Network.UploadPart. There is at least one part.
+// SplitParts splits content into at least one and at most limit parts. All parts but the last have the same size,
+// which is a multiple of Network.UploadPartSize.
 func PartsOf(content *io.SectionReader, limit int64) []*io.SectionReader {
 	unit := Network.UploadPart
 	size := unit * ((content.Size()-1)/(unit*limit) + 1)
@@ -23,7 +24,8 @@ func PartsOf(content *io.SectionReader, limit int64) []*io.SectionReader {
 	return parts
 }
 
-// Sending returns the body for one try. It moves the deadline of once while it is read.
+// NewUploadBody returns a request body for one attempt to upload content. Reading from it extends the attempt's
+// deadline.
 func Sending(ctx context.Context, content *io.SectionReader) io.ReadSeeker {
 	body := io.NewSectionReader(content, 0, content.Size())
 	return struct {
@@ -32,17 +34,18 @@ func Sending(ctx context.Context, content *io.SectionReader) io.ReadSeeker {
 	}{Watched(uncounted(ctx), body), body}
 }
 
-// uncounted returns a context whose bytes don't count as downloaded data.
+// withoutByteCounter returns a context in which transferred bytes are not counted as downloaded data.
 func uncounted(ctx context.Context) context.Context {
 	return context.WithValue(ctx, counterKey{}, nil)
 }
 
-// Allow gives the server more time than usual to answer the request of this try.
+// ExtendDeadline restarts the current attempt's deadline with extra time added. ctx must come from Try.
 func Allow(ctx context.Context, more time.Duration) {
 	ctx.Value(deadlineKey{}).(*time.Timer).Reset(deadlineOf(ctx) + more)
 }
 
-// CleaningUp returns a context for removing what a failed upload has left, even if ctx has ended.
+// CleanupContext returns a short-lived context for cleaning up after a failed upload. It is usable even if ctx is
+// done.
 func CleaningUp(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 }
@@ -61,8 +64,8 @@ func NewUpload(ctx context.Context, method, url string, content *io.SectionReade
 	return req, nil
 }
 
-// Exchange sends a request to a store. The caller closes the body of the response, which has a status
-// of 2xx. For any other status, it returns a *Refusal that explain has completed.
+// Exchange sends req to an object store, and returns the response if it has a 2xx status. The caller must close the
+// body. For any other status, it returns a *StatusError, after calling annotate to add details.
 func Exchange(c *http.Client, req *http.Request, explain func(r *Refusal, h http.Header, body []byte)) (*http.Response, error) {
 	resp, err := c.Do(req)
 	if err != nil {
@@ -72,14 +75,14 @@ func Exchange(c *http.Client, req *http.Request, explain func(r *Refusal, h http
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // the status says enough without it
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // if this fails, the status code is enough
 	r := &Refusal{Status: resp.StatusCode, Text: Answered(resp.StatusCode), After: RetryAfter(resp)}
 	explain(r, resp.Header, body)
 	return nil, r
 }
 
-// ReadAnswer reads and closes a body that isn't a file, such as a page of a listing. ctx must come
-// from Try.
+// ReadBody reads and closes the body of an API response, such as a listing page, without counting it as downloaded
+// data. ctx must come from Try.
 func ReadAnswer(ctx context.Context, resp *http.Response) ([]byte, error) {
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(Watched(uncounted(ctx), resp.Body), MaxGet))
@@ -89,13 +92,13 @@ func ReadAnswer(ctx context.Context, resp *http.Response) ([]byte, error) {
 	return body, nil
 }
 
-// The advice of all stores.
+// Error message prefixes shared by all object stores.
 const (
 	AdviceFull     = "the object storage is full or over quota; free some space, or choose a different location: "
 	AdviceReadOnly = "the object storage is read-only; choose a different location: "
 )
 
-// AdviceDenied returns the advice for credentials that lack the right to read, write or delete.
+// AdviceDenied returns the error message prefix for a missing permission. verb is "read", "write" or "delete".
 func AdviceDenied(verb string) string {
 	return "access denied: the credentials do not have " + verb + " permission: "
 }

@@ -7,17 +7,17 @@ import (
 	"strings"
 )
 
-// File has the facts about a listed file that a request needs.
+// File holds the metadata needed to request a listed file.
 type File struct {
-	Name        string // its URL, without password or signature
+	Name        string // the URL, without password or signature
 	Size        int64
-	Tag         string // changes when the content changes
-	Address     string // the URL of a file on a web server, with its secrets
-	Commit      string // of a file on the Hub
-	AcceptsGzip bool   // whether to ask for the stored bytes of a gzipped object
+	Tag         string // version tag, which changes with the content
+	Address     string // full URL, including secrets, for a file on a web server
+	Commit      string // Git commit, for a file on the Hugging Face Hub
+	AcceptsGzip bool   // whether to request a gzipped object without decompression
 }
 
-// AcceptedEncoding returns the header Accept-Encoding for a request.
+// AcceptedEncoding returns the value of the Accept-Encoding header for requests for f.
 func (f File) AcceptedEncoding() string {
 	if f.AcceptsGzip {
 		return "gzip"
@@ -30,26 +30,25 @@ func IsGzipped(resp *http.Response) bool {
 	return strings.Contains(strings.ToLower(resp.Header.Get("Content-Encoding")), "gzip")
 }
 
-// Server is a kind of server that has files.
+// Server downloads files from one kind of remote storage.
 type Server interface {
-	// Request sends a GET or HEAD request for a file, or for the bytes from off
-	// to end if end isn't 0. The caller closes the body of the response, which
-	// has status 200 or 206. If the server refuses, the error is a *Refusal.
+	// Request sends a GET or HEAD request for the bytes [off, end) of f, or for the whole file if end is 0. The
+	// response has status 200 or 206, and the caller must close its body. Error responses are returned as a
+	// *StatusError.
 	Request(ctx context.Context, method string, f File, off, end int64) (*http.Response, error)
 }
 
-// HeaderFor returns the header of a request for the bytes of a file from off to end, or
-// for all if end is 0.
+// HeaderFor returns the headers that request the bytes [off, end) of f, or the whole file if end is 0.
 func HeaderFor(f File, off, end int64) http.Header {
-	h := http.Header{"Accept-Encoding": {f.AcceptedEncoding()}} // if it is set, Go decompresses nothing
+	h := http.Header{"Accept-Encoding": {f.AcceptedEncoding()}} // this also disables Go's transparent decompression
 	if end > 0 {
 		h.Set("Range", fmt.Sprintf("bytes=%d-%d", off, end-1))
 	}
 	return h
 }
 
-// Send sends a request. If the server refuses, advice returns the end of the error: what
-// to do.
+// Send sends req, and returns the response if its status is 200 or 206. For any other status, it returns a
+// *StatusError whose message ends with the result of advice.
 func Send(c *http.Client, req *http.Request, advice func(*http.Response) string) (*http.Response, error) {
 	resp, err := c.Do(req)
 	if err != nil {
@@ -62,7 +61,7 @@ func Send(c *http.Client, req *http.Request, advice func(*http.Response) string)
 	return nil, &Refusal{Status: resp.StatusCode, Code: resp.Header.Get("X-Error-Code"), Text: Answered(resp.StatusCode) + advice(resp), After: RetryAfter(resp)}
 }
 
-// TagOf returns what changes when the content changes.
+// TagOf returns the version tag in the response headers h: the unquoted ETag, or Last-Modified if there is no ETag.
 func TagOf(h http.Header) string {
 	if tag := strings.Trim(h.Get("ETag"), `"`); tag != "" {
 		return tag

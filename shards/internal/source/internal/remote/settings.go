@@ -7,24 +7,24 @@ import (
 	"time"
 )
 
-// settings are what the requests of a data set share.
+// session holds the state shared by all requests for one dataset.
 type settings struct {
 	warn  func(string)
-	hosts sync.Map // of *Host, by name
+	hosts sync.Map // maps "scheme://host" to *Host
 
 	mu    sync.Mutex
-	quiet time.Time // the end of the wait that was reported last
+	quiet time.Time // rate limit warnings are suppressed until this time
 }
 
 type settingsKey struct{}
 
-// With returns a context whose requests remember which hosts have answered. They call warn with
-// messages for the user, unless it is nil.
+// With returns a context with a new session, which tracks the hosts that have responded. Warnings for the user are
+// passed to warn, unless it is nil.
 func With(ctx context.Context, warn func(string)) context.Context {
 	return context.WithValue(ctx, settingsKey{}, &settings{warn: warn})
 }
 
-// WithSettingsOf returns ctx with the hosts and the hook of another context of With.
+// WithSessionOf returns a copy of ctx that shares the known hosts and the warning callback of other.
 func WithSettingsOf(ctx, other context.Context) context.Context {
 	return context.WithValue(ctx, settingsKey{}, settingsOf(other))
 }
@@ -36,14 +36,15 @@ func settingsOf(ctx context.Context) *settings {
 	return &settings{}
 }
 
-// Warnf sends a message to the hook of With, if there is one.
+// Warnf formats a warning and passes it to the callback registered by With, if any.
 func Warnf(ctx context.Context, format string, args ...any) {
 	if s := settingsOf(ctx); s.warn != nil {
 		s.warn(fmt.Sprintf(format, args...))
 	}
 }
 
-// warnWait reports the wait that a server asks for, once for all requests that wait together.
+// warnRateLimit warns about the delay that a server has requested. Requests that wait at the same time share one
+// warning.
 func warnWait(ctx context.Context, r *Refusal) {
 	s := settingsOf(ctx)
 	s.mu.Lock()

@@ -7,52 +7,53 @@ import (
 	"strings"
 )
 
-// MaxGet is the size of the largest object or answer that is read into memory, in bytes.
+// MaxBodySize is the size in bytes of the largest object or API response that is read into memory.
 const MaxGet = 1 << 30
 
-// Store is the API of one kind of object store. Each method is one try, without retries, except
-// Put. Errors of the server are *Refusal.
+// Store is a client for one kind of object store. Except for Put, its methods don't retry. Error responses are
+// returned as a *StatusError.
 type Store interface {
 	Server
 
-	// Page lists the objects of a bucket whose keys begin with prefix. token is "" or Page.Next.
-	// delimiter is "" or "/".
+	// Page returns one page of the objects in bucket whose keys begin with prefix. token is "" for the first page,
+	// and Page.Next afterwards. delimiter is "" or "/".
 	Page(ctx context.Context, bucket, prefix, delimiter, token string) (Page, error)
 
-	// Put stores an object, in parts if it is large, with a checksum that the server verifies. It
-	// calls Try for each request. With over == nil the object must not exist; otherwise it must
-	// still be that file. If not, the error wraps ErrTaken.
+	// Put uploads an object, in parts if it is large, with a checksum that the server verifies. It retries each
+	// request with Try. If previous is nil, the object must not exist; otherwise it must still have the version tag
+	// of previous. If that condition fails, the error wraps ErrPreconditionFailed.
 	Put(ctx context.Context, bucket, key string, content *io.SectionReader, over *File) error
 
-	// Remove deletes an object. If there is none, it may return a refusal with the status 404.
+	// Remove deletes an object. If the object does not exist, it may return a *StatusError with status 404.
 	Remove(ctx context.Context, bucket, key string) error
 
-	// Identity is what selects the server and the account, without secrets.
+	// Identity returns a string that identifies the configured endpoint and account. It contains no secrets.
 	Identity() string
 }
 
-// Page is a part of a listing.
+// Page is one page of an object listing.
 type Page struct {
 	Objects []Object
-	Dirs    []string // whole prefixes, which end in the delimiter
-	Next    string   // "" in the last page
+	Dirs    []string // common key prefixes, in full and ending in the delimiter
+	Next    string   // token for the next page, or "" on the last page
 }
 
-// Object is an entry of a listing.
+// Object describes one object in a listing.
 type Object struct {
 	Key  string
 	Size int64
-	Tag  string // equals TagOf(the header of a GET)
+	Tag  string // version tag, equal to TagOf for a GET response
 }
 
-// SplitURL returns the bucket and the key of a URL in an object store.
+// SplitURL splits an object store URL into its bucket and key.
 func SplitURL(url string) (bucket, key string) {
 	_, rest, _ := strings.Cut(url, "://")
 	bucket, key, _ = strings.Cut(rest, "/")
 	return bucket, key
 }
 
-// Fresh checks a page of the listing of prefix, and returns it without the entries of earlier pages.
+// Deduplicate returns p without the entries that tracker has already seen. It fails if an entry does not begin with
+// prefix, or if the listing is not making progress.
 func (p Page) Fresh(prefix string, progress *Paging) (Page, error) {
 	outside := func(key string) error {
 		return Incomplete(fmt.Sprintf("the server listed key %q, which does not have the requested prefix %q", key, prefix))
@@ -81,8 +82,8 @@ func (p Page) Fresh(prefix string, progress *Paging) (Page, error) {
 	return kept, progress.Turn(p.Next)
 }
 
-// MayHaveRows reports whether an object is neither empty nor the marker of a folder, in which some
-// programs write one byte.
+// MayHaveRows reports whether o is neither empty nor a directory marker. Some programs write one-byte directory
+// markers.
 func (o Object) MayHaveRows() bool {
 	return o.Size > 1 || o.Size == 1 && !strings.HasSuffix(o.Key, "/")
 }

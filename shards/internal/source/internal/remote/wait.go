@@ -6,12 +6,13 @@ import (
 
 type waitKey struct{}
 
-// OnWait returns a context whose work tells f why it waits, and "" when it goes on.
+// OnWait returns a context in which operations call f with a reason when they start waiting, and with "" when they
+// resume.
 func OnWait(ctx context.Context, f func(why string)) context.Context {
 	return context.WithValue(ctx, waitKey{}, f)
 }
 
-// ReportWait calls the function of OnWait, if there is one.
+// ReportWait passes why to the callback registered with OnWait, if any.
 func ReportWait(ctx context.Context, why string) {
 	if f, ok := ctx.Value(waitKey{}).(func(string)); ok {
 		f(why)
