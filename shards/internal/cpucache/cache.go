@@ -1,2 +1,3 @@
-// Package cpucache controls what the CPU caches hold, on architectures that allow it.
+// Package cpucache provides memory prefetching and copying that bypasses the CPU caches, on architectures that
+// support them.
 package cpucache

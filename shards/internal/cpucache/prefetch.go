@@ -2,8 +2,8 @@
 
 package cpucache
 
-// Prefetch starts loading b into the CPU caches and returns at once. b may lie
-// in a file mapping whose pages are gone: then Prefetch does nothing.
+// Prefetch starts loading b into the CPU caches and returns immediately. It does nothing if b belongs to a
+// memory-mapped file whose pages are no longer available.
 //
 //go:noescape
 func Prefetch(b []byte)

@@ -24,7 +24,8 @@ var (
 		"open the dataset again, and if the error persists, run touch on the file so that the change is detected")
 )
 
-// errRewritten returns the error for a file that has changed. A server may drop a replaced file although it is open.
+// rewrittenError returns the error to report when the file has changed after it was opened. The advice is different
+// for remote mounts, because a server may discard a replaced file even while it is open.
 func (s *File) errRewritten() error {
 	if s.data().Mount.Remote {
 		return errRewrittenOnMount
@@ -32,9 +33,12 @@ func (s *File) errRewritten() error {
 	return errRewrittenOnDisk
 }
 
-// Retry calls read until it no longer fails on a dead mapping. A mapping keeps its handle of the file, and that dies if
-// the mount reconnects or is mounted again. Retry maps each such file again, once, if it has the same size and time.
-// read must name the file with Err or BatchErr, and the files must stay open meanwhile.
+// Retry calls read, and calls it again if it failed because of a stale memory mapping. A mapping holds a file handle,
+// which becomes invalid when the file system reconnects or is remounted. Retry remaps each affected file at most
+// once, provided that its size and modification time are unchanged.
+//
+// read must identify the failing file by wrapping its error with WrapError or WrapBatchError. The files must stay
+// open until Retry returns.
 func Retry(ctx context.Context, requests *inflight.Limiter, read func() error) error {
 	var tried []*File
 	for {
@@ -54,14 +58,14 @@ func Retry(ctx context.Context, requests *inflight.Limiter, read func() error) e
 	}
 }
 
-// Recheck checks whether the file at path has changed since it was mapped. If it was rewritten, Intact
-// is false from then on. If its storage fails, Intact is false until a later Recheck passes.
+// Recheck checks whether the file at path has changed since it was mapped. If the file was rewritten, Intact returns
+// false from then on. If its storage is failing, Intact returns false until a later Recheck succeeds.
 //
-// A mapping shows what is written to its file, so a rewrite in place would mix old rows with new ones. A file that was
-// deleted or replaced keeps its old rows. A mounted bucket may serve the new file in its place, though.
+// Writes to a file are visible through its mapping, so rewriting it in place would mix old and new rows. Deleting or
+// replacing the file normally leaves the mapping unchanged, but a mounted bucket may start serving the new file.
 func (s *File) Recheck(path string) {
 	if stale := s.stale.Load(); stale != nil && *stale == s.errRewritten() {
-		return // a good file under the same name doesn't repair the mapping
+		return // restoring a valid file under the same name does not repair the mapping
 	}
 	info, err := os.Stat(path)
 	if err == nil && s.file.differs(info) && (disk.VersionOf(info).Inode == s.Version().Inode || disk.Shared(filepath.Dir(path))) {
@@ -74,8 +78,8 @@ func (s *File) Recheck(path string) {
 	}
 }
 
-// WhyUnreadable returns the cause of a page fault at an address, or of a false Intact if that is 0. No row is to blame, so
-// none may be skipped.
+// FaultError returns an error that explains the memory fault at addr. If addr is 0, it explains why Intact returned
+// false. The error is marked as transient so that no row is skipped: the failure is not caused by a bad row.
 func (s *File) WhyUnreadable(addr uintptr) error {
 	if stale := s.stale.Load(); stale != nil {
 		return fault.MarkPassing(*stale)
@@ -87,7 +91,7 @@ func (s *File) WhyUnreadable(addr uintptr) error {
 	if !mmap.Contains(data, addr) {
 		return fault.MarkPassing(s.errRewritten())
 	}
-	f, err := os.Open(name) // a fault has no error number, and a read of the same byte has
+	f, err := os.Open(name) // a memory fault carries no errno, so read the same byte to get one
 	if err == nil {
 		defer f.Close()
 		_, err = f.ReadAt(make([]byte, 1), int64(addr-mmap.Address(data)))

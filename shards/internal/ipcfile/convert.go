@@ -13,29 +13,29 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// Converted describes values that aren't stored as batches have them: booleans,
-// which are bits in a file, packed columns, and nulls, which a value replaces.
+// Conversion describes how to read a column that cannot be copied into a batch byte for byte. Examples are booleans
+// (stored as bits), packed columns (interleaved row by row), and columns whose nulls must be replaced.
 type Converted struct {
 	bits   bool
-	first  int    // the first bit
-	stride int    // the size of packed rows, or 0
-	offset int    // of the column in a packed row
-	fill   []byte // replaces nulls
-	nulls  []mask // of values, or of lists of them
-	absent []mask // of the rows of a ragged column
+	first  int    // index of the first value's bit, if isBitmap is set
+	stride int    // size of a packed row in bytes, or 0 if the column is not packed
+	offset int    // byte offset of the column within a packed row
+	fill   []byte // the value that replaces nulls
+	nulls  []mask // bitmaps that mark null values and null lists
+	absent []mask // bitmaps that mark the null rows of a ragged column
 
-	inFolder bool     // see Values.InFolder
-	whole    AddRow   // see Values.AddWhole
-	nested   [][]byte // the buffers that whole reads
+	inFolder bool     // whether each row refers to a separate file; see Values.InFolder
+	whole    AddRow   // encodes one row of a nested column; see Values.AppendNested
+	nested   [][]byte // the Arrow buffers that appendRow reads
 }
 
-// mask is a validity bitmap: a bit is 0 if a value is null.
+// validityBitmap is an Arrow validity bitmap, in which a 0 bit marks a null.
 type mask struct {
 	bits   []byte
 	first  int
-	size   int  // how many of the column's numbers each bit stands for
-	inner  bool // whether it belongs to a field or to items, and not to the top-level column
-	ofRows bool // whether no list is around it
+	size   int  // number of scalar values that each bit covers
+	inner  bool // whether the bitmap belongs to a child array, not the top-level one
+	ofRows bool // whether there is one bit per row, because the array is not inside a list
 }
 
 func (m mask) null(i int) bool {
@@ -43,7 +43,7 @@ func (m mask) null(i int) bool {
 	return m.bits[i>>3]>>(i&7)&1 == 0
 }
 
-// convert returns v.Converted, which it makes if needed.
+// ensureConversion returns v.Conversion, allocating it if it is nil.
 func (v *Values) convert() *Converted {
 	if v.Converted == nil {
 		v.Converted = &Converted{}
@@ -51,7 +51,8 @@ func (v *Values) convert() *Converted {
 	return v.Converted
 }
 
-// emptyRow reports whether a row of a ragged column is null, or is read by AddWhole.
+// isEmptyRow reports whether row i of a ragged column must be treated as empty, either because it is null or because
+// the column is read separately with AppendNested.
 func (c *Converted) emptyRow(i int) bool {
 	for _, m := range c.absent {
 		if m.null(i) {
@@ -61,8 +62,8 @@ func (c *Converted) emptyRow(i int) bool {
 	return c.whole != nil
 }
 
-// Null reports whether a row is null. A row of a column that isn't ragged has the given
-// number of values.
+// IsNull reports whether the entire row is null. For a fixed-shape column, values is the number of scalar values per
+// row.
 func (v *Values) Null(row, values int) bool {
 	c := v.Converted
 	if c == nil {
@@ -76,8 +77,8 @@ func (v *Values) Null(row, values int) bool {
 	return c.emptyRow(row)
 }
 
-// NullWithin reports whether a row has nulls without being null itself. It has the given
-// number of values, or each of its items has if the column is ragged.
+// HasInnerNulls reports whether the row contains nulls without being null itself. values is the number of scalar
+// values per row, or per list item if the column is ragged.
 func (v *Values) NullWithin(row, values int) bool {
 	c := v.Converted
 	if c == nil || c.nulls == nil {
@@ -99,8 +100,8 @@ func (v *Values) NullWithin(row, values int) bool {
 	return false
 }
 
-// NullsIn returns the nulls within a row, or nil if there are none. The arguments are those of
-// NullWithin.
+// InnerNulls returns a function that locates the nulls inside the row, or nil if there are none. The arguments are
+// the same as for HasInnerNulls.
 func (v *Values) NullsIn(row, values int) value.Nulls {
 	if !v.NullWithin(row, values) {
 		return nil
@@ -113,13 +114,14 @@ func (v *Values) NullsIn(row, values int) value.Nulls {
 	}
 }
 
-// OnlyPath reports whether a null row of images is a struct without bytes, and not a null struct.
+// HasOnlyPath reports whether a null row of an image column is a valid {bytes, path} struct whose bytes field is
+// null, as opposed to a null struct.
 func (v *Values) OnlyPath(row int) bool {
 	return !slices.ContainsFunc(v.Converted.absent, func(m mask) bool { return !m.inner && m.null(row) })
 }
 
-// Stored returns the bytes in the file of the rows, or items, from begin to end.
-// Each has size bytes in a batch.
+// StoredBytes returns the unconverted file bytes for rows [begin, end), or for that range of list items if the column
+// is ragged. size is the number of bytes that one row or item occupies in a batch.
 func (v *Values) Stored(begin, end, size int) []byte {
 	if c := v.Converted; c != nil && c.bits {
 		return v.Data[(c.first+begin*size)/8 : (c.first+end*size+7)/8]
@@ -134,8 +136,8 @@ func (v *Values) Stored(begin, end, size int) []byte {
 	return v.Data[begin*size : end*size]
 }
 
-// Copy copies the rows, or items, from begin to end as batches have them. Each has
-// size bytes there.
+// Copy copies rows [begin, end) to dst, converting them to the batch representation. For a ragged column, the range
+// counts list items. size is the number of bytes per row or item in dst.
 func (v *Values) Copy(dst []byte, begin, end, size int) {
 	dst = dst[:(end-begin)*size]
 	switch c := v.Converted; {
@@ -144,7 +146,7 @@ func (v *Values) Copy(dst []byte, begin, end, size int) {
 		for i := range dst {
 			dst[i] = v.Data[(at+i)>>3] >> ((at + i) & 7) & 1
 		}
-	case c != nil && c.stride > 0 && v.length > 0: // the items are the first of one row
+	case c != nil && c.stride > 0 && v.length > 0: // the range is a prefix of a single row
 		copy(dst, v.Data[begin/v.length*c.stride+c.offset:])
 	case c != nil && c.stride > 0:
 		for i := range end - begin {
@@ -156,8 +158,8 @@ func (v *Values) Copy(dst []byte, begin, end, size int) {
 	v.ReplaceNulls(dst, begin, size)
 }
 
-// ReplaceNulls replaces the nulls in a copy of rows, or items, from begin on. Each has
-// size bytes.
+// ReplaceNulls overwrites the nulls in dst with the fill value. dst holds a copy of the rows (or list items) starting
+// at index begin, each of which is size bytes long.
 func (v *Values) ReplaceNulls(dst []byte, begin, size int) {
 	c := v.Converted
 	if c == nil {
@@ -175,17 +177,17 @@ func (v *Values) ReplaceNulls(dst []byte, begin, size int) {
 	}
 }
 
-// NullError is the error for a null without a value to replace it.
+// NullError reports that a column contains nulls but has no fill value to replace them.
 type NullError struct {
-	Row     int // counted in the record batch, or -1 if it is unknown
+	Row     int // index of the first null row in the record batch, or -1 if unknown
 	Nulls   int64
-	Image   bool     // whether the column has image files
+	Image   bool     // whether the column contains encoded images
 	Archive bool     // whether the rows are samples of a tar archive
-	All     []string // all columns with such nulls, and how many each has
-	Misfit  error    // why a value that the user has given isn't used
+	All     []string // the name and null count of every affected column
+	Misfit  error    // the reason why the user's fill value cannot be used, if any
 }
 
-// Error gives the null's location and says how to handle it.
+// Error returns the location of the first null, and advice on handling it.
 func (e *NullError) Error() string {
 	where := ""
 	if e.Row >= 0 {
@@ -222,9 +224,9 @@ func (e *NullError) Error() string {
 // Unwrap returns ErrUnsupported.
 func (e *NullError) Unwrap() error { return ErrUnsupported }
 
-// nulls returns the validity bitmap of n values from first on. They belong to the
-// given number of rows, or to the items of v if that is ragged. If the column has no
-// Fill, a null is an error.
+// readValidity returns the validity bitmap in the given buffer of r, for the n values starting at index first. If the
+// column has no fill value, it instead returns a *NullError for the first row that contains a null. nullCount and the
+// list offsets in v are only used to build that error.
 func (c Column) nulls(r record, buffer int, first, n, missing int64, v *Values) (m mask, err error) {
 	bits, err := r.buffer(buffer, "validity")
 	if err != nil {
@@ -254,10 +256,11 @@ func (c Column) nulls(r record, buffer int, first, n, missing int64, v *Values) 
 			}
 		}
 	}
-	return mask{}, nil // the nulls belong to no row
+	return mask{}, nil // no row refers to the null values
 }
 
-// offsetsOf returns a function that returns offset i.
+// offsetReader returns a function that decodes entry i of an Arrow offsets buffer. width is the size of an entry in
+// bytes, either 4 or 8.
 func offsetsOf(offsets []byte, width int) func(i int64) int64 {
 	return func(i int64) int64 {
 		if width == 4 {
@@ -267,8 +270,8 @@ func offsetsOf(offsets []byte, width int) func(i int64) int64 {
 	}
 }
 
-// measure sets the size of n lists, from first on, if it is unknown. It fails if the
-// lists have another size.
+// checkListLengths returns an error unless the n lists starting at index first all have length l.size. If l.size is
+// still unknown, it is set from the first list. width is the size of one offset in bytes.
 func (l *level) measure(offsets []byte, width int, first, n int64) error {
 	if n > 0 {
 		mmap.WillNeed(offsets[int(first)*width : int(first+n+1)*width])
@@ -287,8 +290,8 @@ func (l *level) measure(offsets []byte, width int, first, n int64) error {
 	return nil
 }
 
-// tensors returns the first value of n lists that all have the given size. The
-// lists are those from first on.
+// tensorStart returns the index of the first value in the n lists starting at list index first. Each list is expected
+// to contain size values, but only the total length is checked.
 func tensors(offsets []byte, width int, first, n, size int64) (int64, error) {
 	if n == 0 {
 		return 0, nil
@@ -301,8 +304,8 @@ func tensors(offsets []byte, width int, first, n, size int64) (int64, error) {
 	return begin, nil
 }
 
-// setBits checks a column of booleans with length bits. The first
-// row begins at bit first.
+// useBitmap marks v as a bit-packed boolean column that starts at bit index first. It returns an error if v.Data
+// contains fewer than length bits.
 func (v *Values) setBits(first, length int64) error {
 	if length > 8*int64(len(v.Data)) {
 		return fmt.Errorf("malformed record batch: a buffer of %d bytes is too small for %d booleans", len(v.Data), length)

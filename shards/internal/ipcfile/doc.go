@@ -1,38 +1,42 @@
-// Package ipcfile reads Arrow IPC files and streams, and writes files.
+// Package ipcfile reads Arrow IPC files and streams, and writes Arrow IPC files.
 //
-// Arrow's own reader copies the data and trusts the file: a schema that contains
-// itself overflows the stack. [File] finds the values in a memory-mapped file,
-// without a copy, and checks every offset and count. Malformed input is an error.
+// The Arrow library's reader copies the data and trusts its input: for example, a self-referential schema overflows
+// the stack. [File] instead locates values in a memory-mapped file without copying them, and validates every offset
+// and count. Malformed input results in an error.
 //
-// # Finding the values of a column
+// A "batch" is a training batch (package batch), as opposed to an Arrow "record batch". A column is "ragged" if its
+// rows vary in length, and the elements of those rows are called "items".
 //
-// A file has a schema, and record batches. A record batch is metadata and a body, and its metadata
-// has two flat lists. There is a node for each array, with its length and its number of nulls, and
-// the position in the body of each buffer. Neither list names a column. Both follow the schema, a
-// field before its children, and the type of a field says how many buffers it has.
+// # Locating the values of a column
 //
-// Take the columns label, an int64, and tokens, a list of int32:
+// A file contains a schema and record batches. Each record batch consists of metadata and a body. The metadata holds
+// two flat lists: one node per array, with the array's length and null count, and the position of each buffer in the
+// body. Neither list contains column names. Both are in schema order, with each field before its children, and a
+// field's type determines its number of buffers.
+//
+// For example, with an int64 column "label" and a list<int32> column "tokens":
 //
 //	array            node  buffers
 //	label            0     0 validity, 1 values
 //	tokens           1     2 validity, 3 offsets
 //	items of tokens  2     4 validity, 5 values
 //
-// [Open] (file.go) finds the record batches and reads the schema. For each [Column], it counts the
-// nodes and buffers before it (schema.go). [File.Values] (record.go) then walks down the column's
-// types in one record batch, and returns [Values] that point into the mapping: for tokens, buffers
-// 3 and 5. The offsets of a row are checked when [Values.Row] reads them, so that opening a large
-// file touches few of its pages. Booleans and nulls differ from their form in a batch, and are
-// converted while they are copied (convert.go).
+// [Open] (file.go) locates the record batches and reads the schema. For each [Column], it counts the preceding nodes
+// and buffers (schema.go). [File.Values] (record.go) then descends through the column's nested types in one record
+// batch, and returns [Values] that point into the mapping: buffers 3 and 5 in the case of "tokens". A row's offsets
+// are not validated until [Values.Row] reads them, so that opening a large file touches few pages. Booleans and nulls
+// are represented differently in a batch, and are converted as they are copied (convert.go).
 //
-// Another process may truncate a mapped file, and reading the lost pages then faults. So the mapping
-// is read within [Guard], which turns the fault into an error. The rest of the last page reads as
-// zeros instead, which [File.Intact] notices.
+// If another process truncates a mapped file, reading the removed pages causes a memory fault. The mapping is
+// therefore read inside [Guard], which converts the fault to an error. The remainder of the last page reads as zeros
+// instead of faulting, which [File.Intact] detects.
 //
 // # Columns in the cache
 //
-// Files of the cache are valid Arrow, but may store a column in three special ways. Small columns
-// may lie side by side, so that a random row is one read (packed.go); this has nothing to do with
-// packing documents. A column may have only the positions of its bytes in another file (refs.go).
-// And a nested column may stay whole, in the encoding of package value (whole.go).
+// Cache files are valid Arrow files, but may contain three special kinds of columns:
+//
+//   - Packed columns are small columns that are interleaved row by row, so that a random row takes a single read
+//     (packed.go). This is unrelated to document packing.
+//   - A reference column stores only byte ranges within another file, called the original (refs.go).
+//   - A nested column may be kept whole, in the encoding of package value, instead of being flattened (whole.go).
 package ipcfile

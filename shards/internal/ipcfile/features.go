@@ -13,21 +13,21 @@ import (
 	flatbuffers "github.com/google/flatbuffers/go"
 )
 
-// features is what Python's datasets writes about its columns into a schema, as
-// JSON.
+// features holds the JSON column descriptions that the Hugging Face datasets library stores in Arrow schema metadata.
 type features struct {
-	text    []byte // in the mapping
+	text    []byte // the raw JSON; may point into the memory-mapped file
 	all     *parsedFeatures
-	columns map[string]Column // by name, once Hints has needed them
+	columns map[string]Column // columns by name; built on the first call to Hints
 }
 
-// parsedFeatures parses each object of the features only once, however many columns there are.
+// parsedFeatures caches parsed Hugging Face feature metadata, so that each JSON object is parsed only once regardless
+// of the number of columns.
 type parsedFeatures struct {
 	root    json.RawMessage
-	objects map[*byte]map[string]json.RawMessage // by the address of their text
+	objects map[*byte]map[string]json.RawMessage // parsed objects, keyed by the address of their JSON text
 }
 
-// members returns the members of an object, or nil for another value.
+// members returns the members of the JSON object in text, or nil if text is not an object. The result is cached.
 func (p *parsedFeatures) members(text json.RawMessage) map[string]json.RawMessage {
 	members, known := p.objects[&text[0]]
 	if !known && json.Unmarshal(text, &members) == nil {
@@ -36,18 +36,18 @@ func (p *parsedFeatures) members(text json.RawMessage) map[string]json.RawMessag
 	return members
 }
 
-// feature describes a column.
+// feature is the description of one column in Hugging Face datasets metadata.
 type feature struct {
 	Type  string   `json:"_type"`
-	Names []string `json:"names,omitempty"` // of classes
-	Shape []int    `json:"shape,omitempty"` // of tensors; null becomes 0
-	// Decode is false if the program wants the files of images as they are.
+	Names []string `json:"names,omitempty"` // class names of a ClassLabel column
+	Shape []int    `json:"shape,omitempty"` // tensor shape; a null dimension is decoded as 0
+	// Decode is false if images should be delivered as encoded bytes.
 	Decode *bool `json:"decode,omitempty"`
 
-	text json.RawMessage // all its members
+	text json.RawMessage // the complete JSON object
 }
 
-// kind returns what the files in a column are, or "" if the feature is something else.
+// kind returns the column kind (Image or Bytes) for a media feature, or "" for any other feature type.
 func (f feature) kind() Kind {
 	switch f.Type {
 	case "Image":
@@ -61,7 +61,8 @@ func (f feature) kind() Kind {
 	return ""
 }
 
-// describe returns the metadata of a schema in which datasets finds images and classes.
+// huggingFaceMetadata returns the schema metadata that lets Hugging Face datasets recognize the image and class label
+// columns in opts.
 func describe(opts Options) (arrow.Metadata, error) {
 	features := map[string]feature{}
 	for name, kind := range opts.Kinds {
@@ -78,7 +79,7 @@ func describe(opts Options) (arrow.Metadata, error) {
 	return arrow.MetadataFrom(pairs), err
 }
 
-// Describe returns the metadata of a schema with some features of datasets, by column.
+// EncodeFeatures encodes Hugging Face features, keyed by column name, as Arrow schema metadata.
 func Describe[Feature any](features map[string]Feature) (map[string]string, error) {
 	if len(features) == 0 {
 		return nil, nil
@@ -90,18 +91,19 @@ func Describe[Feature any](features map[string]Feature) (map[string]string, erro
 	return map[string]string{"huggingface": string(text)}, err
 }
 
-// Extension is the key in a field's metadata for the name of a type that extends Arrow's, and
-// ExtensionData for its parameters. JSONType is the name for text that is JSON.
+// Extension and ExtensionData are the field metadata keys for the name and the parameters of an Arrow extension type.
+// JSONType is the name of the JSON extension type.
 const (
 	Extension     = "ARROW:extension:name"
 	ExtensionData = "ARROW:extension:metadata"
 	JSONType      = "arrow.json"
 )
 
-// maxFeatures limits the JSON text. It suits 100,000 classes.
+// maxFeatureBytes is the size limit for Hugging Face metadata. It is large enough for 100,000 class names.
 const maxFeatures = 4 << 20
 
-// find returns the description of a column, or none if there is none.
+// find returns the Hugging Face feature for the named column, or the zero feature if the metadata does not describe
+// that column.
 func (f *features) find(column string) (found feature, err error) {
 	if f.all == nil && len(f.text) > 0 {
 		if len(f.text) > maxFeatures {
@@ -120,7 +122,7 @@ func (f *features) find(column string) (found feature, err error) {
 	}
 	at := f.all.root
 	for len(at) > 0 {
-		if list := []json.RawMessage(nil); at[0] == '[' { // an old form of lists
+		if list := []json.RawMessage(nil); at[0] == '[' { // the legacy notation for a list
 			if json.Unmarshal(at, &list) != nil || len(list) != 1 {
 				return found, nil
 			}
@@ -129,7 +131,7 @@ func (f *features) find(column string) (found feature, err error) {
 		}
 		members := f.all.members(at)
 		if kind := members["_type"]; len(kind) > 0 && kind[0] == '"' {
-			if of := members["feature"]; of != nil { // of lists
+			if of := members["feature"]; of != nil { // descend to the list's item type
 				at = of
 				continue
 			}
@@ -140,7 +142,7 @@ func (f *features) find(column string) (found feature, err error) {
 			}
 			return found, err
 		}
-		// The names of columns can contain dots: the longest one counts.
+		// Column names can contain dots, so use the longest prefix that matches.
 		name := column
 		for name != "" && members[name] == nil {
 			name = name[:max(0, strings.LastIndexByte(name, '.'))]
@@ -150,8 +152,8 @@ func (f *features) find(column string) (found feature, err error) {
 	return found, nil
 }
 
-// arrayShape returns the shape of a tensor that datasets has stored as nested lists,
-// with 0 for a size that varies. It returns nil for other fields.
+// arrayShape returns the shape of a Hugging Face tensor field (Array2D, Array3D and so on), with 0 for a variable
+// dimension. It returns nil for any other field.
 func arrayShape(field table) []int {
 	name := valueOf(field, metaOf, Extension)
 	if !bytes.HasPrefix(name, []byte("datasets.features.features.Array")) {
@@ -159,7 +161,7 @@ func arrayShape(field table) []int {
 	}
 	text := valueOf(field, metaOf, ExtensionData) // [[28, 28], "uint8"]
 	var parts []json.RawMessage
-	var sizes []int // null becomes 0
+	var sizes []int // a null dimension is decoded as 0
 	if len(text) > 1000 || json.Unmarshal(text, &parts) != nil || len(parts) == 0 || json.Unmarshal(parts[0], &sizes) != nil {
 		return nil
 	}
@@ -169,10 +171,11 @@ func arrayShape(field table) []int {
 	return sizes
 }
 
-// valueOf returns the value of a key in the custom metadata of a field or schema.
+// metadataValue looks up key in the custom metadata of t, which is an Arrow field or schema. slot is the FlatBuffers
+// slot that holds the metadata. It returns nil if the key is not found.
 func valueOf(t table, slot flatbuffers.VOffsetT, key string) []byte {
 	n, pair := t.tables(slot)
-	for i := range min(n, 100) { // a malicious file may have millions, for each column
+	for i := range min(n, 100) { // a malicious file could have millions of entries per column
 		if p := pair(i); string(p.bytes(4)) == key {
 			return p.bytes(6)
 		}
@@ -180,16 +183,17 @@ func valueOf(t table, slot flatbuffers.VOffsetT, key string) []byte {
 	return nil
 }
 
-// Feature is what datasets says about the values in a column or field.
+// Feature summarizes the Hugging Face datasets metadata for a column or struct field.
 type Feature struct {
 	Known       bool
 	Image, JSON bool
-	Fixed       bool            // whether they are tensors whose first dimension doesn't vary
-	Encoded     bool            // whether the program decodes them itself
-	Text        json.RawMessage // as the file has it
+	Fixed       bool            // whether the values are tensors with a fixed first dimension
+	Encoded     bool            // whether decoding is left to the user's program
+	Text        json.RawMessage // the JSON as stored in the file
 }
 
-// Feature returns the feature of a column. It may read the file: see Guard.
+// Feature returns the Hugging Face feature for the named column. It may read the mapped file, so call it inside
+// Guard.
 func (f *File) Feature(column string) (Feature, error) {
 	c, err := f.features.find(column)
 	return Feature{
@@ -198,7 +202,7 @@ func (f *File) Feature(column string) (Feature, error) {
 	}, err
 }
 
-// Classes returns the names of the classes in a column, if datasets has written them.
+// Classes returns the class names of the named column, if the file's Hugging Face metadata lists any.
 func (f *File) Classes(column string) (names []string, err error) {
 	err = Guard(func() error {
 		feature, err := f.features.find(column)
@@ -211,13 +215,15 @@ func (f *File) Classes(column string) (names []string, err error) {
 	return names, nil
 }
 
-// Views counts the arrays of views in a record batch, and in a dictionary.
+// Views holds the number of string view and binary view arrays per record batch and per dictionary batch.
 type Views struct{ Records, Dictionaries int }
 
-// Message returns the number of rows in a message of a stream, and the size of its data,
-// which follows. The number is 0 for a message without rows. Arrow's reader trusts what a
-// message says about the buffers of views. So Message fails if one has more buffers than
-// there are, and lowers views to the number that the message describes, if any.
+// InspectMessage parses the metadata of an Arrow stream message. It returns the row count (0 unless the message is a
+// record batch), the size of the body that follows, and whether the message is a dictionary batch.
+//
+// The Arrow library trusts the buffer counts that a message declares for view arrays, so InspectMessage returns an
+// error if one exceeds the total number of buffers. If the message declares these counts, it also lowers views to the
+// number of arrays that they cover.
 func Message(message []byte, views *Views) (rows, size int64, dictionary bool, err error) {
 	err = Guard(func() error {
 		meta, err := metadata(message)
@@ -249,8 +255,8 @@ func Message(message []byte, views *Views) (rows, size int64, dictionary bool, e
 	return rows, size, dictionary, err
 }
 
-// FirstMessage returns the offset of the first message after the schema, which the footer
-// of a file tells, or end if there is none.
+// FirstMessage returns the offset of the first message after the schema, according to the footer of an Arrow file. It
+// returns end if the footer lists no messages.
 func FirstMessage(footer []byte, end int64) (first int64, err error) {
 	first = end
 	err = Guard(func() error {
@@ -264,17 +270,17 @@ func FirstMessage(footer []byte, end int64) (first int64, err error) {
 	return first, err
 }
 
-// Hints say about a column what its type doesn't.
+// Hints holds information about a column that its Arrow type does not convey.
 type Hints struct {
-	Kind     Kind          // of the files in it, or ""
-	Classes  []string      // their names
-	Sizes    []int         // the lengths of its lists, from the outermost; 0 if a length varies
-	Duration time.Duration // the unit, if it has durations
+	Kind     Kind          // Image or Bytes for a media column, otherwise ""
+	Classes  []string      // class names
+	Sizes    []int         // list lengths, outermost first; 0 for a variable length
+	Duration time.Duration // the time unit, if the column contains durations
 }
 
-// ReadSchema reads the schema at the start of a stream, for a reader that doesn't check
-// schemas. The File has no data. If there is no schema, datasets is the description by
-// Python's datasets.
+// ReadSchema validates and parses the schema at the start of stream, for callers whose Arrow reader does not validate
+// schemas. The returned File has no data. datasets is the Hugging Face metadata to use if stream is empty or contains
+// none.
 func ReadSchema(stream, datasets []byte) (*File, error) {
 	f := &File{features: features{text: datasets}}
 	return f, Guard(func() error {
@@ -297,9 +303,9 @@ func ReadSchema(stream, datasets []byte) (*File, error) {
 	})
 }
 
-// checkFields fails if the fields of a schema or field are nested too deep, or if they and
-// their metadata have more bytes than left. Tables can share the same bytes, and Arrow's
-// reader copies them for each.
+// checkFields recursively validates the child fields of t, an Arrow schema or field. It subtracts their size,
+// including metadata, from *budget, and returns an error if the budget runs out or the nesting reaches depth. The
+// budget is needed because FlatBuffers tables can share bytes, which the Arrow library copies once per table.
 func checkFields(t table, fields, values flatbuffers.VOffsetT, depth int, left *int) error {
 	wrong := errors.New("the Arrow schema is corrupt or nested too deeply to read")
 	n, field := t.tables(fields)
@@ -321,8 +327,8 @@ func checkFields(t table, fields, values flatbuffers.VOffsetT, depth int, left *
 	return nil
 }
 
-// Hints returns what the schema and datasets say about a column, which may have any
-// type.
+// Hints returns the hints that the schema and the Hugging Face metadata provide for the named column, which may be of
+// any type.
 func (f *File) Hints(column string) (h Hints, err error) {
 	err = Guard(func() error {
 		feature, err := f.features.find(column)

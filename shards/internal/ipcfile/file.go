@@ -19,51 +19,51 @@ import (
 
 const magic = "ARROW1"
 
-// Streams consist of messages, which begin with a marker and the length of their
-// metadata. The last one has no metadata.
+// An Arrow stream is a sequence of messages, each of which starts with a marker and the length of its metadata. A
+// length of 0 ends the stream.
 const (
 	marker      = "\xff\xff\xff\xff"
 	endOfStream = marker + "\x00\x00\x00\x00"
 )
 
-// ErrUnsupported is the error for valid files that this package can't read:
-// columns of other types, nulls, compression.
+// ErrUnsupported indicates a valid file that this package cannot read, for example because of a column type, nulls or
+// compression.
 var ErrUnsupported = errors.New("unsupported")
 
-// ErrEncoding is an ErrUnsupported about data that can be decoded, but not read in place.
+// ErrEncoding indicates data that cannot be read in place, but can be decoded. It wraps ErrUnsupported.
 var ErrEncoding = fmt.Errorf("%w", ErrUnsupported)
 
 var errShrunk = fault.MarkPassing(errors.New("the file was truncated while it was being read, or the storage failed"))
 
-// File is a memory-mapped file. If the file is truncated, reading Data faults:
-// see Guard.
+// File is a memory-mapped Arrow file. Reading Data causes a memory fault if the file has been truncated; see Guard.
 type File struct {
 	Name string
 	Data []byte // valid until Close
-	// Referred is the size of the files of SetOriginal or SetFolder.
+	// ReferencedBytes is the total size of the files passed to SetOriginal or SetFolder.
 	Referred int64
-	// AllNames returns the columns of the data that the file has some of, for errors. It may be nil.
+	// AllNames, if not nil, returns all column names of the dataset, when this file stores only a subset. It is used
+	// in error messages.
 	AllNames func() []string
 
 	file       mapping
-	original   mapping               // zero if there is none
-	from       *source.File          // that original maps
+	original   mapping               // the file that reference columns point into, if any
+	from       *source.File          // name and version of the original file, or nil
 	folder     *source.Folder        // see SetFolder
-	end        string                // the last bytes of the file
+	end        string                // the expected last bytes of the file; see Intact
 	raw        *Raw                  // nil for Arrow files
-	stale      atomic.Pointer[error] // see Recheck
-	rawSchema  []byte                // the footer or the message that has the schema
+	stale      atomic.Pointer[error] // the error that Recheck found, if any
+	rawSchema  []byte                // the footer or message that contains the schema
 	features   features
 	fields     []field
-	index      []string // see Index
+	index      []string // names of the pandas index columns
 	paths      Paths
 	meanings   map[string]value.Meaning
-	forBatches map[string]value.Meaning // those with a unit or encodings
+	forBatches map[string]value.Meaning // the annotations that specify a time unit or encodings
 	oneLength  []string                 // see OneLength
 	tops       []topField
-	total      counts // of all columns, if unknown is nil
+	total      counts // totals for all columns; valid if unknownTypeErr is nil
 	batches    []batchLocation
-	// unknown says why the columns after a column of an unknown type can't be found.
+	// unknownTypeErr is set if a column has an unknown Arrow type, which makes it impossible to locate later columns.
 	unknown error
 
 	flatTensors []flatTensor // see ShapeWarning
@@ -72,14 +72,14 @@ type File struct {
 // batchLocation locates a record batch in the file. Arrow's footer calls this a Block.
 type batchLocation struct {
 	Offset int
-	Header []byte // the metadata at that offset
-	Body   int    // the size of the data that follows
+	Header []byte // the message metadata, which starts at Offset
+	Body   int    // size in bytes of the body, which follows Header
 }
 
-// Open maps a file and reads its footer and schema. If space isn't nil, the file
-// is mapped there. The caller closes the File.
+// Open memory-maps the named file and reads its footer and schema. If space is not nil, the file is mapped into it.
+// The caller must close the File.
 //
-// Open turns read-ahead off. The caller turns it on with ReadAhead.
+// Open disables kernel read-ahead. Call ReadAhead to enable it.
 func Open(ctx context.Context, name string, space *mmap.Space) (*File, error) {
 	s, err := mapNamed(ctx, name, space)
 	if err != nil {
@@ -88,7 +88,7 @@ func Open(ctx context.Context, name string, space *mmap.Space) (*File, error) {
 	return s.opened(func() error { return s.parseOrRecall(ctx) })
 }
 
-// mapNamed returns a File that isn't parsed yet.
+// mapByName memory-maps the named file without parsing it.
 func mapNamed(ctx context.Context, name string, space *mmap.Space) (*File, error) {
 	s := &File{Name: name}
 	requests := inflight.Of(ctx)
@@ -97,7 +97,7 @@ func mapNamed(ctx context.Context, name string, space *mmap.Space) (*File, error
 	return s, err
 }
 
-// OpenInMemory is Open for the file that Encode writes for some records. name is for errors.
+// OpenInMemory encodes records as an in-memory Arrow file, and opens that file. name is only used in error messages.
 func OpenInMemory(name string, fields []batch.Field, opts Options, records []Record) (*File, error) {
 	m, err := mmap.Fill(encodedSize(fields, records), func(to io.Writer) error { return Encode(to, name, fields, opts, records) })
 	if err != nil {
@@ -107,7 +107,8 @@ func OpenInMemory(name string, fields []batch.Field, opts Options, records []Rec
 	return s.opened(func() error { return s.parse(func(...[]byte) error { return nil }, func(int) {}) })
 }
 
-// opened calls parse, and returns the file. It closes the file if that fails.
+// finishOpen disables read-ahead, runs parse and returns s. If parse fails or panics, it closes the file and returns
+// an error.
 func (s *File) opened(parse func() error) (*File, error) {
 	mmap.ReadAhead(s.Data, false)
 	if err := Guard(parse); err != nil {
@@ -122,36 +123,36 @@ func (s *File) opened(parse func() error) (*File, error) {
 // Close unmaps the file. It may be called twice.
 func (s *File) Close() error { return errors.Join(s.file.Close(), s.original.Close()) }
 
-// Contains reports whether addr is the address of a byte of the file or its original.
+// Contains reports whether addr points into the mapping of this file, or of the original file that it references.
 func (s *File) Contains(addr uintptr) bool {
 	return mmap.Contains(s.Data, addr) || mmap.Contains(s.original.Bytes(), addr)
 }
 
-// Load maps the file again if its Space has unmapped it: see mmap.File.Load.
+// Load remaps the file if its mmap.Space has unmapped it. See mmap.File.Load.
 func (s *File) Load() error { return s.file.Load() }
 
-// Version describes the file at the time when it was opened.
+// Version returns the version of the file at the time it was opened.
 func (s *File) Version() disk.Version { return s.file.Version() }
 
 // Batches returns the number of record batches.
 func (s *File) Batches() int { return len(s.batches) }
 
-// Err adds the file's name to err.
+// WrapError annotates err with the file name.
 func (s *File) Err(err error) error { return s.BatchErr(-1, err) }
 
-// BatchErr adds the file's name and the number of a record batch to err.
+// WrapBatchError annotates err with the file name and a record batch index.
 func (s *File) BatchErr(batch int, err error) error { return &Error{s.Name, batch, err, s} }
 
-// Error is an error in a file.
+// Error records an error and the file in which it occurred.
 type Error struct {
 	File  string
-	Batch int // the record batch, or -1
+	Batch int // index of the record batch, or -1
 	Err   error
 
-	from *File // for Retry; may be nil
+	from *File // the file that Retry should remap; may be nil
 }
 
-// Error returns the file, the record batch and the cause.
+// Error returns a message with the file name, the record batch index and the cause.
 func (e *Error) Error() string {
 	if e.Batch < 0 {
 		return fmt.Sprintf("shards: %s: %v", e.File, e.Err)
@@ -162,9 +163,9 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Intact reports whether the file still ends as it did when it was opened. If a
-// file is truncated, the rest of its last page reads as zeros, without a fault.
-// It also reports what Recheck has found.
+// Intact reports whether the file still ends with the same bytes as when it was opened, and Recheck has found no
+// problem. The check is needed because the remainder of a truncated file's last page reads as zeros instead of
+// causing a fault.
 func (s *File) Intact() bool {
 	if remembered, mapped := s.lastHeader(); string(remembered) != string(mapped) {
 		return false
@@ -187,7 +188,7 @@ func Guard(f func() error) (err error) {
 	return f()
 }
 
-// touched keeps the compiler from removing the reads in Touch.
+// touchSink prevents the compiler from optimizing away the reads in Touch.
 var touched atomic.Uint32
 
 // Touch reads a byte of every page. It fails if the disk fails or if the file

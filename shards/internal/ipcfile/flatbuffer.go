@@ -6,9 +6,8 @@ import (
 	flatbuffers "github.com/google/flatbuffers/go"
 )
 
-// table is a flatbuffer table. A slot is an offset in its vtable, from 4 on, as
-// in the code that Arrow generates. The methods panic if the table points outside
-// its bytes: call them within Guard.
+// table wraps a FlatBuffers table. Its methods identify a field by its slot, which is the field's vtable offset (4,
+// 6, 8, ...) as in Arrow's generated code. They panic on out-of-range offsets, so call them inside Guard.
 type table struct{ flatbuffers.Table }
 
 func rootOf(b []byte) table {
@@ -25,7 +24,7 @@ func (t table) int32(slot flatbuffers.VOffsetT) int32 { return t.GetInt32Slot(sl
 
 func (t table) int64(slot flatbuffers.VOffsetT) int64 { return t.GetInt64Slot(slot, 0) }
 
-// bytes returns a string, as a slice of the table's bytes.
+// bytes returns the string field in slot without copying it, or nil if the field is absent.
 func (t table) bytes(slot flatbuffers.VOffsetT) []byte {
 	o := flatbuffers.UOffsetT(t.Offset(slot))
 	if o == 0 {
@@ -34,8 +33,7 @@ func (t table) bytes(slot flatbuffers.VOffsetT) []byte {
 	return t.ByteVector(o + t.Pos)
 }
 
-// table returns a table or a union's value. It returns an empty table if the
-// slot is empty.
+// table returns the nested table or union value in slot, or an empty table if the field is absent.
 func (t table) table(slot flatbuffers.VOffsetT) table {
 	o := flatbuffers.UOffsetT(t.Offset(slot))
 	if o == 0 {
@@ -44,8 +42,8 @@ func (t table) table(slot flatbuffers.VOffsetT) table {
 	return table{flatbuffers.Table{Bytes: t.Bytes, Pos: t.Indirect(o + t.Pos)}}
 }
 
-// vector returns the bytes of a vector whose elements have the size, or nil if
-// the slot is empty.
+// vector returns the raw bytes of the vector in slot, or nil if the field is absent. size is the element size in
+// bytes.
 func (t table) vector(slot flatbuffers.VOffsetT, size int) []byte {
 	o := flatbuffers.UOffsetT(t.Offset(slot))
 	if o == 0 {
@@ -58,9 +56,8 @@ func (t table) vector(slot flatbuffers.VOffsetT, size int) []byte {
 	return t.Bytes[start : start+n*int64(size)]
 }
 
-// tables returns the length of a vector of tables, and a function that returns
-// table i. It doesn't make a slice: in a malicious file many long vectors can
-// share the same bytes.
+// tables returns the length of the table vector in slot, and a function that returns element i. It avoids allocating
+// a slice, because a malicious file can contain many long vectors that share the same bytes.
 func (t table) tables(slot flatbuffers.VOffsetT) (n int, at func(i int) table) {
 	const size = flatbuffers.SizeUOffsetT
 	n = len(t.vector(slot, size)) / size

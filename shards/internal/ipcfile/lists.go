@@ -2,11 +2,12 @@ package ipcfile
 
 import "slices"
 
-// OneLength returns the columns whose lists have one length only by chance: see value.Meaning.Varies.
+// OneLength returns the names of the variable-length list columns whose lists all happen to have the same length. See
+// value.Meaning.Varies.
 func (f *File) OneLength() []string { return f.oneLength }
 
-// AsLists returns a column of a fixed shape as a ragged one, whose rows are the lists of its first
-// dimension. It returns other columns as they are.
+// AsLists converts a fixed-shape column to a ragged one by treating its first dimension as variable. Scalar and
+// ragged columns are returned unchanged.
 func (c Column) AsLists() Column {
 	if len(c.Field.Shape) == 0 || c.Field.Ragged() {
 		return c
@@ -16,8 +17,8 @@ func (c Column) AsLists() Column {
 	return c
 }
 
-// asLists makes the values of a fixed shape those of a ragged column whose rows have a length.
-// A row that is null becomes empty.
+// makeRagged reinterprets a fixed-shape column as a variable-length column in which every row contains length items.
+// Null rows become empty lists.
 func (v *Values) asLists(length int) {
 	v.length = length
 	c := v.Converted
@@ -32,7 +33,8 @@ func (v *Values) asLists(length int) {
 	c.nulls = slices.DeleteFunc(c.nulls, func(m mask) bool { return m.ofRows })
 }
 
-// checkItems fails if a list has a null that FillsOnlyRows forbids.
+// checkNullItems returns a *NullError if c.FillsOnlyRows is set and any list in v contains a null item. rows is the
+// number of rows in v.
 func (c Column) checkItems(v *Values, rows int) error {
 	if !c.FillsOnlyRows || v.Nulls == 0 {
 		return nil
@@ -46,5 +48,5 @@ func (c Column) checkItems(v *Values, rows int) error {
 	return nil
 }
 
-// ragged reports whether Row tells the items of a row.
+// isRagged reports whether v is read as a column of variable-length rows.
 func (v *Values) ragged() bool { return v.offsets != nil || v.length > 0 }

@@ -17,36 +17,35 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// mapping is a mapped file of the user or of the cache. Its bytes keep their address while it is open, but the file
-// behind them may be exchanged: for a new handle after a reconnect, or for a copy on the local disk.
-// The zero mapping has no file.
+// mapping is a memory-mapped data file or cache file. Its address stays fixed while it is open, but the backing file
+// can be swapped, either for a new handle after a reconnect or for a copy on local disk. The zero value maps nothing.
 type mapping struct {
 	*mmap.File
 	inflight.Mapped
-	path string // absolute, since the process may change its directory; set only on a mount
+	path string // absolute, in case the working directory changes; set only for remote mounts
 
-	readsAhead atomic.Bool // see File.ReadAhead
-	scattered  atomic.Bool // see File.Expect
+	readsAhead atomic.Bool // whether kernel read-ahead was requested
+	scattered  atomic.Bool // whether random access is expected, which disables read-ahead
 
-	lacksCopy    atomic.Bool // whether a copy should replace the file
+	lacksCopy    atomic.Bool // whether the file still has to be replaced with a local copy
 	isCopy       atomic.Bool
 	failedCopies atomic.Int64
-	nextCopy     atomic.Int64 // the time in Unix nanoseconds before which a failed copy isn't retried
+	nextCopy     atomic.Int64 // earliest time to retry a failed copy, in Unix nanoseconds
 }
 
-// The first retry of a failed copy comes at the next read. The delay before further ones doubles within these limits.
+// A failed copy is first retried on the next read. Further retries use exponential backoff between these limits.
 const (
 	minCopyDelay = time.Second
 	maxCopyDelay = 5 * time.Minute
 )
 
-// open maps a file. If space isn't nil, the file is mapped there.
+// open memory-maps the named file. If space is not nil, the file is mapped into that reserved address range.
 func (m *mapping) open(requests *inflight.Limiter, name string, space *mmap.Space) error {
 	f, info, err := openRegular(name)
 	if err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
-	defer f.Close() // the mapping stays
+	defer f.Close() // the mapping outlives the file descriptor
 	mapFile := mmap.Map
 	if space != nil {
 		mapFile = space.Map
@@ -58,7 +57,7 @@ func (m *mapping) open(requests *inflight.Limiter, name string, space *mmap.Spac
 	if m.Mount.Remote {
 		m.path = cachedir.Absolute(name)
 	}
-	m.lacksCopy.Store(m.Mount.Copy && space == nil) // a Space maps the original again
+	m.lacksCopy.Store(m.Mount.Copy && space == nil) // a Space would remap the original instead of the copy
 	return nil
 }
 
@@ -74,23 +73,25 @@ func openRegular(name string) (*os.File, fs.FileInfo, error) {
 	return f, info, err
 }
 
-// differs reports whether a file has another size or time than the one that was mapped.
+// hasChanged reports whether the size or modification time in info differs from when the file was mapped.
 func (m *mapping) differs(info fs.FileInfo) bool {
 	now, then := disk.VersionOf(info), m.Version()
 	return now.Size != then.Size || now.Modified != then.Modified
 }
 
-// advise tells the system whether to read ahead.
+// applyReadAhead enables kernel read-ahead for the mapping if it was requested and random access is not expected.
+// Otherwise it disables read-ahead.
 func (m *mapping) advise() { mmap.ReadAhead(m.Data, m.readsAhead.Load() && !m.scattered.Load()) }
 
-// reconnect maps the file again, if it is unchanged.
+// reconnect reopens and remaps the file to replace a stale file handle. It returns mmap.ErrChanged if the file has
+// been modified.
 func (m *mapping) reconnect() error {
 	f, _, err := openRegular(m.path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if info, err := f.Stat(); err != nil || m.differs(info) { // before the open, the mount may have answered from its cache
+	if info, err := f.Stat(); err != nil || m.differs(info) { // the stat before opening may have been cached
 		return cmp.Or(err, mmap.ErrChanged)
 	}
 	if m.isCopy.Load() {
@@ -100,7 +101,8 @@ func (m *mapping) reconnect() error {
 	return m.Remap(f)
 }
 
-// data returns the mapping that may lie on a mount. A file that has an original is in the cache itself.
+// dataMapping returns the mapping that may be on a remote mount. If s is a cache file that references a source file,
+// that is the source file's mapping. Otherwise it is the mapping of s itself.
 func (s *File) data() *mapping {
 	if s.from != nil {
 		return &s.original
@@ -108,7 +110,7 @@ func (s *File) data() *mapping {
 	return &s.file
 }
 
-// ReadAhead turns the system's read-ahead on or off.
+// ReadAhead enables or disables kernel read-ahead.
 func (s *File) ReadAhead(on bool) {
 	for _, m := range []*mapping{&s.file, &s.original} {
 		m.readsAhead.Store(on)
@@ -116,14 +118,15 @@ func (s *File) ReadAhead(on bool) {
 	}
 }
 
-// Expect says whether the next rows are scattered. On a FUSE mount, those are read without read-ahead: see inflight.Pages.
+// SetRandomAccess declares whether upcoming reads access rows in random order. On FUSE mounts other than buckets,
+// random reads disable read-ahead; see inflight.Pages.
 func (s *File) Expect(scattered bool) {
 	if m := s.data(); m.Mount.FUSE && !m.Mount.Bucket && m.scattered.Swap(scattered) != scattered {
 		m.advise()
 	}
 }
 
-// OnBucket returns the name of the file that has the rows, if they are read in place from a bucket mount, or else "".
+// BucketPath returns the name of the data file if it is read in place from a bucket mount, and "" otherwise.
 func (s *File) OnBucket() string {
 	if m := s.data(); m.Mount.Bucket && !m.isCopy.Load() {
 		return m.Name
@@ -131,14 +134,14 @@ func (s *File) OnBucket() string {
 	return ""
 }
 
-// LacksCopy reports whether UseCopy has work to do.
+// NeedsCopy reports whether UseCopy would now try to replace the file with a local copy.
 func (s *File) LacksCopy() bool {
 	m := s.data()
 	return m.lacksCopy.Load() && time.Now().UnixNano() >= m.nextCopy.Load()
 }
 
-// UseCopy maps a copy in place of a file on a bucket mount. If it gets none, the file is read in place until a later
-// call succeeds. copies may be nil.
+// UseCopy replaces the mapping of a file on a bucket mount with a local copy obtained from copies, which may be nil.
+// If no copy is available, the file is read in place until a later call succeeds.
 func (s *File) UseCopy(ctx context.Context, copies source.Stored) {
 	if copies == nil || !s.LacksCopy() {
 		return
@@ -157,7 +160,8 @@ func (s *File) UseCopy(ctx context.Context, copies source.Stored) {
 	}
 }
 
-// delayNextCopy notes that a copy has failed.
+// delayNextCopy records a failed attempt to copy the file to local disk, and applies exponential backoff to the next
+// attempt.
 func (m *mapping) delayNextCopy() {
 	if failures := m.failedCopies.Add(1); failures > 1 {
 		delay := min(minCopyDelay<<min(failures-2, 16), maxCopyDelay)

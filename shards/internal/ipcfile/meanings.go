@@ -9,20 +9,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// MeaningKey has a value.Meaning in the metadata of a field.
+// MeaningKey is the field metadata key that stores a value.Meaning, shardfeed's annotation of a column's logical
+// type.
 const MeaningKey = "shardfeed:kind"
 
-// Meanings returns the meanings that top-level fields have for rows, without units and encodings. The caller
-// must not change them.
+// Meanings returns the logical type annotations of the top-level fields, without their time units and encodings. The
+// caller must not modify the result.
 func (f *File) Meanings() map[string]value.Meaning { return f.meanings }
 
-// Unit returns the unit that our shards have recorded for a column of integers, or 0.
+// Unit returns the time unit that shardfeed recorded for an integer column when it wrote the file, or 0.
 func (f *File) Unit(column string) time.Duration { return f.forBatches[column].Unit }
 
-// Encodings returns those that our shards have recorded for a column, or nil.
+// Encodings returns the encodings that shardfeed recorded for the column when it wrote the file, or nil.
 func (f *File) Encodings(column string) traits.Encodings { return f.forBatches[column].Encodings }
 
-// readMeaning takes note of the meaning of a top-level field, and returns it.
+// readMeaning parses the logical type annotation (value.Meaning) of a top-level field and records it in f. It returns
+// the annotation without its time unit and encodings, which are recorded separately.
 func (f *File) readMeaning(field table) value.Meaning {
 	text := valueOf(field, metaOf, MeaningKey)
 	if text == nil {
@@ -45,7 +47,7 @@ func (f *File) readMeaning(field table) value.Meaning {
 	return m
 }
 
-// PlainColumns returns the top-level columns that are neither typed nor exact.
+// PlainColumns returns the names of the top-level columns whose value.Meaning has neither Typed nor Exact set.
 func (f *File) PlainColumns() (names []string) {
 	for _, top := range f.tops {
 		if m := f.meanings[top.name]; !m.Typed && !m.Exact {
@@ -55,7 +57,8 @@ func (f *File) PlainColumns() (names []string) {
 	return names
 }
 
-// Photos returns the top-level columns whose images are those of a class folder.
+// ClassFolderColumns returns the names of the top-level columns whose images came from a dataset with one folder per
+// class.
 func (f *File) Photos() (columns []string) {
 	for name, m := range f.meanings {
 		if m.Photo {
@@ -65,7 +68,8 @@ func (f *File) Photos() (columns []string) {
 	return columns
 }
 
-// withMeaning adds a meaning to the metadata of a field.
+// withMeaning returns the field metadata m extended with meaning, a serialized value.Meaning. It returns m unchanged
+// if meaning is empty.
 func withMeaning(m arrow.Metadata, meaning string) arrow.Metadata {
 	if meaning == "" {
 		return m

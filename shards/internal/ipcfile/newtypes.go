@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// WithOldTypes returns a schema message with only the types that Arrow v15 knows. Polars' int128
-// becomes a decimal. Others become bytes of the same width, and unsupported has their names,
-// by top-level field. ReadSchema must have checked the message.
+// WithOldTypes rewrites a schema message to use only types that Arrow v15 supports. Polars' int128 becomes a decimal.
+// Other new types become fixed-size binary of the same width, and their names are returned in unsupported, keyed by
+// top-level field index. The message must have been validated by ReadSchema.
 func WithOldTypes(message []byte) (old []byte, unsupported map[int]string, err error) {
 	order, unsupported := binary.LittleEndian, map[int]string{}
 	err = Guard(func() error {
@@ -17,7 +17,7 @@ func WithOldTypes(message []byte) (old []byte, unsupported map[int]string, err e
 			return err
 		}
 		old = slices.Clone(meta)
-		// replace appends the table of a type with one number, after its vtable.
+		// replace changes the type of field. It appends a vtable and a type table whose only parameter is number.
 		replace := func(field table, kind byte, number int32) {
 			at := int(field.Pos) + int(field.Offset(typeOf))
 			old[int(field.Pos)+int(field.Offset(kindOf))] = kind

@@ -1,7 +1,7 @@
 package ipcfile
 
-// MarkNulls sets null[i] if value i of a row is null, or lies in a null list. The other
-// arguments are those of NullWithin, which must be true. null may have any length.
+// MarkNulls sets null[i] if value i of the row is null or is inside a null list. null may have any length. The caller
+// must first check that HasInnerNulls(row, values) is true.
 func (v *Values) MarkNulls(row, values int, null []bool) {
 	begin, end := row, row+1
 	if v.ragged() {

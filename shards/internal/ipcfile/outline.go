@@ -7,18 +7,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// outline is all that opening an Arrow file reads of it. On a mount that takes a request for each record batch, and
-// in a stream one after the other. So the cache remembers it.
+// fileMetadata holds everything that Open reads from an Arrow file. It is cached for files on remote mounts, where
+// reading it takes one request per record batch. In the stream format, those requests cannot even run in parallel.
 type outline struct {
 	IsStream bool
-	Schema   []byte // see File.rawSchema
+	Schema   []byte // the footer or message that contains the schema
 	Batches  []batchLocation
 }
 
-// parseOrRecall is parse, unless the cache has the file's outline.
+// loadMetadata reads the file's schema and record batch locations. For a file on a remote mount, it uses cached
+// metadata if available, and caches the result otherwise.
 func (s *File) parseOrRecall(ctx context.Context) error {
 	willRead := func(places int) {
-		if places >= len(s.Data)/source.BucketAhead { // a bucket mount would fetch all of the file for that
+		if places >= len(s.Data)/source.BucketAhead { // a bucket mount would end up fetching the whole file
 			s.UseCopy(ctx, source.CopiesOf(ctx))
 		}
 	}
@@ -38,7 +39,7 @@ func (s *File) parseOrRecall(ctx context.Context) error {
 	if err := json.Unmarshal(text, &o); err != nil {
 		return err
 	}
-	s.batches = o.Batches // also after parse, since FUSE drops a file's pages when another rank opens it
+	s.batches = o.Batches // even after parsing, because FUSE drops a file's pages when another rank opens it
 	if s.rawSchema != nil {
 		return nil
 	}
@@ -50,8 +51,9 @@ func (s *File) parseOrRecall(ctx context.Context) error {
 	return s.setSchema(o.Schema, schemaOfFooter)
 }
 
-// lastHeader returns the start of the last header in the outline, and the bytes at its place in the file. They differ if
-// the file was replaced by one of another layout, with the same size and times. Without an outline, both are nil.
+// lastHeader returns the first bytes of the last record batch header, both from the cached metadata and from the
+// mapped file. A mismatch reveals that the file was replaced, even if its size and timestamps are the same. Both
+// results are nil if the file is local or has no record batches.
 func (s *File) lastHeader() (remembered, mapped []byte) {
 	if !s.file.Mount.Remote || len(s.batches) == 0 {
 		return nil, nil

@@ -13,34 +13,36 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/strips"
 )
 
-// A file can be packed. Then the values of its small columns lie side by side, a row in
-// one piece, in the last Arrow column of the file. In their own positions are structs
-// without fields, or lists of them, which say what is null. Metadata says what the columns were.
+// In a packed file, the values of small columns are interleaved row by row and stored in the last Arrow column. Each
+// packed column leaves a placeholder at its original position: an empty struct, or a list of empty structs. The
+// placeholder carries the column's validity bitmaps, and its metadata records the original type.
 
 const (
-	packedKey  = "shardfeed.packed" // in the metadata of fields
-	packedRows = "rows"             // its value for the column that has the values
-	packedSize = 64                 // of the largest columns that are packed, in bytes of a row
-	packedUnit = 8                  // rows are padded to a multiple
+	packedKey  = "shardfeed.packed" // the field metadata key
+	packedRows = "rows"             // metadata value that marks the column of packed rows
+	packedSize = 64                 // columns with more bytes per row are not packed
+	packedUnit = 8                  // packed rows are padded to a multiple of this size
 )
 
-// packed describes a packed column, as JSON.
+// packedColumn describes a small column that is interleaved with other columns in row-major order. It is stored as
+// JSON in the Arrow field metadata.
 type packed struct {
 	Type   batch.Type `json:"type"`
 	Shape  []int      `json:"shape,omitempty"`
 	Kind   Kind       `json:"kind"`
-	Offset int        `json:"offset"` // in a row, in bytes
+	Offset int        `json:"offset"` // byte offset of the column within each packed row
 }
 
 // Packing describes the layout of small columns in packed rows.
 type Packing struct {
-	Size int // of a row; 0 if no column is packed
+	Size int // bytes per packed row, or 0 if no column is packed
 
-	packed []*packed // for each column, nil if it isn't packed
-	groups [][]int   // the columns of each strip, and single ones, in the order of a row
+	packed []*packed // one entry per column; nil if the column is not packed
+	groups [][]int   // indexes of the columns that are copied together, ordered by offset
 }
 
-// NewPacking packs the small columns, unless there is only one.
+// NewPacking computes the packed layout for the small columns in fields. Nothing is packed unless there are at least
+// two.
 func NewPacking(fields []batch.Field, opts Options) Packing {
 	all, size := make([]*packed, len(fields)), 0
 	var groups [][]int
@@ -58,8 +60,8 @@ func NewPacking(fields []batch.Field, opts Options) Packing {
 	if len(order) < 2 {
 		return Packing{packed: make([]*packed, len(fields))}
 	}
-	// Large values come first, so that all are aligned. Columns of the same type lie
-	// together, so that a matrix of them is one copy.
+	// Sort by decreasing type size so that all values are aligned. Keep columns of the same type adjacent so that a
+	// matrix made from them takes a single copy.
 	slices.SortStableFunc(order, func(a, b int) int {
 		x, y := all[a].Type, all[b].Type
 		return cmp.Or(y.Size()-x.Size(), int(x)-int(y))
@@ -80,7 +82,7 @@ func NewPacking(fields []batch.Field, opts Options) Packing {
 	return Packing{(size + packedUnit - 1) / packedUnit * packedUnit, all, groups}
 }
 
-// Offset returns the offset of a column in a row, or -1 if it isn't packed.
+// Offset returns the byte offset of the column within a packed row, or -1 if the column is not packed.
 func (p *Packing) Offset(column int) int {
 	if p.packed[column] == nil {
 		return -1
@@ -90,11 +92,12 @@ func (p *Packing) Offset(column int) int {
 
 func (p *packed) field() batch.Field { return batch.Field{Type: p.Type, Shape: p.Shape} }
 
-// column returns the Arrow column that says what is null. It has the shape of the packed one.
+// placeholderField returns the Arrow field that represents the packed column in the schema. The field has the
+// column's shape and records its nulls, but stores no values.
 func (p *packed) column(name string) arrow.Field {
 	text, err := json.Marshal(p)
 	if err != nil {
-		panic(err) // the type is invalid, but batch.NewLayout has checked it
+		panic(err) // only an invalid type can fail, and batch.NewLayout has ruled that out
 	}
 	c := arrow.Field{Name: name, Type: arrow.StructOf(), Nullable: true, Metadata: arrow.NewMetadata([]string{packedKey}, []string{string(text)})}
 	for _, d := range slices.Backward(p.Shape) {
@@ -103,7 +106,8 @@ func (p *packed) column(name string) arrow.Field {
 	return c
 }
 
-// rowsField returns the field for rows of a size.
+// packedRowsField returns the Arrow field that stores the interleaved values of all packed columns. size is the
+// number of bytes per row.
 func rowsField(size int) arrow.Field {
 	return arrow.Field{
 		Name:     packedKey,
@@ -112,7 +116,8 @@ func rowsField(size int) arrow.Field {
 	}
 }
 
-// packRows returns the rows of the packed columns.
+// packRows interleaves the small columns row by row, as specified by w.packing, and returns them as a single column.
+// The result is valid until the next call.
 func (w *Writer) packRows(columns []batch.Column) batch.Column {
 	rows := columns[0].Rows
 	w.rows = slices.Grow(w.rows[:0], rows*w.packing.Size)[:rows*w.packing.Size]
@@ -120,7 +125,7 @@ func (w *Writer) packRows(columns []batch.Column) batch.Column {
 	return batch.Column{Rows: rows, Data: w.rows}
 }
 
-// Pack fills dst with rows of the packed columns. It doesn't write their padding.
+// Pack interleaves the packed columns into dst, row by row. It leaves the padding bytes unchanged.
 func (p *Packing) Pack(dst []byte, columns []batch.Column) {
 	rows := len(dst) / p.Size
 	const rowsAtOnce = 64 // so that the rows stay in the CPU cache
@@ -143,7 +148,8 @@ func (p *Packing) Pack(dst []byte, columns []batch.Column) {
 	}
 }
 
-// addPacked adds a packed column. text is its metadata.
+// addPacked validates a packed (row-interleaved) column and adds it to the file's columns. text is the column's JSON
+// metadata, and last is its innermost nesting level.
 func (s *schema) addPacked(p partialColumn, last level, text []byte) {
 	var in packed
 	if s.namesLeft -= len(text); s.namesLeft < 0 || len(text) > 1000 {
@@ -159,9 +165,8 @@ func (s *schema) addPacked(p partialColumn, last level, text []byte) {
 	s.append(p, Column{Field: in.field(), Kind: in.Kind, levels: append(slices.Clip(p.levels), last), offset: in.Offset}, nil)
 }
 
-// Packed returns the column that has the values of a packed column, and their offset in
-// each of its rows, in bytes. It returns nil for other columns, and for those of AsLists, whose rows
-// are copied one by one.
+// Packed returns the column that stores the packed rows, and the byte offset of c within each row. It returns nil if
+// c is not packed, or if c was converted by AsLists, because its rows are then copied individually.
 func (c Column) Packed() (rows *Column, offset int) {
 	if c.length > 0 {
 		return nil, 0
@@ -169,7 +174,8 @@ func (c Column) Packed() (rows *Column, offset int) {
 	return c.rows, c.offset
 }
 
-// findRows finds the rows of the packed columns. last is the last field of the schema.
+// linkPackedColumns links each packed column to the Arrow column that stores the interleaved values, and validates
+// its offset. That storage column is described by last, the final field of the schema, and is removed from f.fields.
 func (f *File) findRows(last table) {
 	var rows *Column
 	if string(valueOf(last, metaOf, packedKey)) == packedRows {
@@ -193,8 +199,8 @@ func (f *File) findRows(last table) {
 	}
 }
 
-// unpack finds the values of a packed column in a record batch. nulls is nil if it has
-// none.
+// packedValues locates the values of the packed column c in record batch r. nulls holds the column's validity
+// bitmaps, and is nil if the column has no nulls.
 func (c Column) unpack(r record, nulls []mask) (v Values, err error) {
 	if v, err = c.rows.values(r); err != nil {
 		return v, fmt.Errorf("failed to read packed rows: %w", err)

@@ -7,7 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
-// loader waits until some parts of a file are in memory. It asks for all of them at once.
+// pageLoader requests several byte ranges of a memory-mapped file at once, and blocks until all of them are in
+// memory.
 type loader func(parts ...[]byte) error
 
 func (s *File) loader(ctx context.Context) loader {
@@ -20,13 +21,15 @@ func (s *File) loader(ctx context.Context) loader {
 	}
 }
 
-// Announce adds a part of the file or of its original to the pages that will be read.
+// QueueRange adds data to the prefetch list in pages. data is a slice of this file, or of the original file that it
+// references.
 func (s *File) Announce(pages *inflight.Pages, part []byte) {
 	pages.Add(&s.file.Mapped, part)
 	pages.Add(&s.original.Mapped, part)
 }
 
-// AnnounceEnd announces the bytes that Intact reads, if opening may not have read them.
+// QueueTrailer adds the bytes that Intact reads to the prefetch list in pages. It only does so on remote mounts,
+// where Open may not have read them.
 func (s *File) AnnounceEnd(pages *inflight.Pages) {
 	if s.file.Mount.Remote {
 		s.Announce(pages, s.Data[len(s.Data)-len(s.end):])
@@ -35,11 +38,11 @@ func (s *File) AnnounceEnd(pages *inflight.Pages) {
 	}
 }
 
-// AnnounceRows announces what is read of the rows from first up to end besides their values: offsets, nulls and
-// nested arrays. The record batch has all rows.
+// QueueRowMetadata adds the offsets, validity bitmaps and nested arrays for rows [first, end) of v to the prefetch
+// list in pages. totalRows is the number of rows in the record batch.
 //
-// The items of nested rows can't be located until their offsets are read. So it assumes that rows are about
-// equally long, and adds a margin. A wrong guess only costs a page fault.
+// The items of nested rows cannot be located until their offsets are read, so QueueRowMetadata assumes that all rows
+// have about the same length, and adds a margin. A wrong guess only costs a page fault.
 func (s *File) AnnounceRows(pages *inflight.Pages, v *Values, first, end, all int) {
 	s.Announce(pages, v.Offsets(first, end))
 	if v.Converted == nil {

@@ -6,11 +6,11 @@ import (
 	"github.com/apache/arrow/go/v15/arrow"
 )
 
-// indexKey has a pandasIndex in the metadata of our schemas. Under the key "pandas", pyarrow
-// would expect more.
+// indexKey is the schema metadata key under which shardfeed stores a pandasIndex. The key "pandas" is not used,
+// because pyarrow would then expect complete pandas metadata.
 const indexKey = "shardfeed:index"
 
-// pandasIndex is a part of the metadata of pandas.
+// pandasIndex is the subset of the pandas schema metadata that lists a DataFrame's index columns.
 type pandasIndex[T any] struct {
 	Columns []T `json:"index_columns"`
 }
@@ -18,13 +18,13 @@ type pandasIndex[T any] struct {
 // Index returns the columns that were the index of a pandas DataFrame.
 func (f *File) Index() []string { return f.index }
 
-// SetIndex reads the metadata of pandas. Malformed metadata names no index.
+// SetIndex sets the index columns from JSON-encoded pandas metadata. Malformed metadata results in no index columns.
 func (f *File) SetIndex(pandas []byte) {
 	var index pandasIndex[any]
 	_ = json.Unmarshal(pandas, &index)
 	f.index = nil
 	for _, c := range index.Columns {
-		if name, ok := c.(string); ok { // a range isn't stored
+		if name, ok := c.(string); ok { // skip a RangeIndex, which is not stored as a column
 			f.index = append(f.index, name)
 		}
 	}
@@ -38,11 +38,11 @@ func (f *File) readIndex(schema table) {
 	}
 }
 
-// withIndex adds the columns of an index to the metadata of a schema.
+// withIndex returns the schema metadata m extended with the names of the pandas index columns, if there are any.
 func withIndex(m arrow.Metadata, columns []string) arrow.Metadata {
 	if len(columns) == 0 {
 		return m
 	}
-	text, _ := json.Marshal(pandasIndex[string]{columns}) // strings can't fail
+	text, _ := json.Marshal(pandasIndex[string]{columns}) // marshaling strings cannot fail
 	return arrow.NewMetadata(append(m.Keys(), indexKey), append(m.Values(), string(text)))
 }

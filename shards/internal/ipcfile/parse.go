@@ -10,13 +10,13 @@ import (
 	flatbuffers "github.com/google/flatbuffers/go"
 )
 
-// Is reports whether a file or stream begins with head.
+// HasMagic reports whether head looks like the start of an Arrow IPC file or stream.
 func Is(head []byte) bool {
 	return bytes.HasPrefix(head, []byte(magic)) || bytes.HasPrefix(head, []byte(marker))
 }
 
-// parse finds the columns and record batches of a file or stream. Before it reads at more places, it
-// calls willRead with their number.
+// parse reads the schema and locates the record batches of an Arrow file or stream. It uses load to prefetch byte
+// ranges. Before each round of reads, it calls willRead with the expected number of ranges.
 func (s *File) parse(load loader, willRead func(places int)) error {
 	willRead(2)
 	if err := load(s.Data[:min(1, len(s.Data))], s.Data[max(0, len(s.Data)-usualFooter):]); err != nil {
@@ -24,7 +24,7 @@ func (s *File) parse(load loader, willRead func(places int)) error {
 	}
 	if bytes.HasPrefix(s.Data, []byte(marker)) {
 		s.end = endOfStream
-		willRead(math.MaxInt) // nothing says how many messages it has
+		willRead(math.MaxInt) // a stream does not declare its number of messages
 		return s.parseStream(load)
 	}
 	s.end = magic
@@ -39,13 +39,14 @@ func (s *File) parse(load loader, willRead func(places int)) error {
 	return load(headers...)
 }
 
-// These sizes say how much is loaded before the true size is known.
+// The number of bytes to prefetch for a footer or a message header, whose actual size is not known in advance.
 const (
 	usualFooter = 16 << 10
 	usualHeader = 512
 )
 
-// parseStream reads the metadata of all messages. Each gives the offset of the next, so they must be read in order.
+// parseStream reads the metadata of every message in an Arrow stream. The messages must be read sequentially, because
+// each one determines the offset of the next.
 func (s *File) parseStream(load loader) error {
 	for at := 0; ; {
 		rest := s.Data[at:]
@@ -93,7 +94,8 @@ func (s *File) parseStream(load loader) error {
 	}
 }
 
-// parseFile reads the footer. A file ends with the footer, its length and the magic.
+// parseFile reads the schema and the record batch locations from the footer of an Arrow file. The file ends with the
+// footer, the footer's length and the magic string.
 func (s *File) parseFile() error {
 	const tail = 4 + len(magic)
 	n := len(s.Data)
@@ -120,13 +122,14 @@ func (s *File) parseFile() error {
 	return s.readBlocks(footer, int64(end))
 }
 
-// The fields of a message and of a footer that have the schema.
+// The FlatBuffers slots that hold the schema in Arrow's Message and Footer tables.
 const (
 	schemaOfMessage = 8
 	schemaOfFooter  = 6
 )
 
-// setSchema reads the schema in a field of a message or a footer.
+// setSchema parses the schema in data, which is a serialized Arrow message or footer. slot is the FlatBuffers slot
+// that holds the schema.
 func (s *File) setSchema(stored []byte, field flatbuffers.VOffsetT) error {
 	s.rawSchema = stored
 	schema := rootOf(stored).table(field)
@@ -136,8 +139,8 @@ func (s *File) setSchema(stored []byte, field flatbuffers.VOffsetT) error {
 	return s.readSchema(schema)
 }
 
-// readBlocks finds the record batches. They must not overlap, so a small file
-// can't claim to have many.
+// readBlocks reads the record batch locations from the footer, which starts at file offset end. The combined size of
+// the record batches must not exceed end, so that a small file cannot declare many overlapping ones.
 func (s *File) readBlocks(footer table, end int64) error {
 	// A block has an offset, the length of the metadata, 4 bytes of padding, and
 	// the length of the body.

@@ -8,17 +8,18 @@ import (
 	"github.com/apache/arrow/go/v15/arrow"
 )
 
-// pathsKey has Paths in the metadata of our schemas, whose columns are flat.
+// pathsKey is the schema metadata key under which shardfeed stores the Paths of flattened struct fields.
 const pathsKey = "shardfeed:paths"
 
-// Paths maps each column that is a field of a struct to its path. A path has the names from the
-// top-level column down to the field, and "" for each list between them.
+// Paths maps the name of each flattened struct field to its path. A path lists the names from the top-level column
+// down to the field, with "" for each list in between.
 type Paths map[string][]string
 
 // Paths returns the paths of the file's columns. The caller must not change them.
 func (f *File) Paths() Paths { return f.paths }
 
-// readPaths reads the paths that withPaths has stored, and drops malformed ones.
+// readPaths sets f.paths, the original paths of flattened struct fields, from the schema metadata. It ignores
+// malformed entries.
 func (f *File) readPaths(schema table) {
 	var stored Paths
 	_ = json.Unmarshal(valueOf(schema, schemaMeta, pathsKey), &stored)
@@ -28,7 +29,8 @@ func (f *File) readPaths(schema table) {
 	}
 }
 
-// Add adds the path of a column, without the lists at its end, if it leads to a field of that name.
+// Add records the path of column, without any trailing list levels. It ignores a path that does not lead to a struct
+// field whose dotted name is column.
 func (p Paths) Add(column string, path []string) {
 	for len(path) > 0 && path[len(path)-1] == "" {
 		path = path[:len(path)-1]
@@ -41,7 +43,7 @@ func (p Paths) Add(column string, path []string) {
 	}
 }
 
-// Fields returns the columns that are fields of a top-level column, in order.
+// Fields returns the names of the struct fields nested in the top-level column top, in schema order.
 func (f *File) Fields(top string) (columns []string) {
 	for _, c := range f.fields {
 		if path := f.paths[c.name]; path != nil && path[0] == top && !c.extra {
@@ -51,11 +53,11 @@ func (f *File) Fields(top string) (columns []string) {
 	return columns
 }
 
-// withPaths adds paths to the metadata of a schema.
+// withPaths returns the schema metadata m extended with the paths of flattened struct fields, if there are any.
 func withPaths(m arrow.Metadata, paths Paths) arrow.Metadata {
 	if len(paths) == 0 {
 		return m
 	}
-	text, _ := json.Marshal(paths) // strings can't fail
+	text, _ := json.Marshal(paths) // marshaling strings cannot fail
 	return arrow.NewMetadata(append(m.Keys(), pathsKey), append(m.Values(), string(text)))
 }

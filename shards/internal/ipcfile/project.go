@@ -10,11 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Choice has some fields of a schema or a struct by their index, each with a choice of its own
-// fields. Lists pass it on to their items. The nil Choice has all.
+// FieldMask selects fields of a schema or struct. It maps the index of each selected field to the mask for that
+// field's children. The mask of a list applies to its items. A nil FieldMask selects everything.
 type Choice map[int]Choice
 
-// Add adds the field at the end of a path.
+// Add selects the field identified by path, which contains one field index per nesting level.
 func (c Choice) Add(path []int) {
 	below, ok := c[path[0]]
 	if len(path) == 1 || ok && below == nil {
@@ -26,20 +26,21 @@ func (c Choice) Add(path []int) {
 	c[path[0]].Add(path[1:])
 }
 
-// Field returns the choice within a field, and whether that is chosen.
+// Field returns the mask for the children of field i, and reports whether field i is selected.
 func (c Choice) Field(i int) (Choice, bool) {
 	below, ok := c[i]
 	return below, ok || c == nil
 }
 
-// Projection rewrites the messages of a stream so that some fields have the type null, and need no
-// buffers. Fields with dictionaries keep their type.
+// Projection rewrites the messages of an Arrow stream so that unselected fields have the null type and need no
+// buffers. Fields that contain dictionaries keep their type.
 type Projection struct {
-	Schema  []byte      // the new message
-	dropped [][2]counts // before and after each such field
+	Schema  []byte      // the rewritten schema message
+	dropped [][2]counts // node and buffer counts before and after each dropped field
 }
 
-// Project returns the projection of a schema message, which ReadSchema has checked.
+// Project returns a Projection that keeps only the chosen fields. message is a schema message that ReadSchema has
+// validated.
 func Project(message []byte, chosen Choice) (*Projection, error) {
 	p := &Projection{Schema: slices.Clone(message)}
 	return p, Guard(func() error {
@@ -89,7 +90,7 @@ func Project(message []byte, chosen Choice) (*Projection, error) {
 	})
 }
 
-const nullKind = 1 // see kinds
+const nullKind = 1 // the ID of Arrow's null type; see arrowTypes
 
 func hasDictionary(field table) bool {
 	n, child := field.tables(children)
@@ -101,15 +102,15 @@ func hasDictionary(field table) bool {
 	return field.has(dictionary)
 }
 
-// shorten sets the length of a vector.
+// truncateVector sets the length of the vector in slot to n, modifying the buffer in place.
 func (t table) shorten(slot flatbuffers.VOffsetT, n int) {
 	if t.has(slot) {
 		t.MutateUint32(t.Vector(flatbuffers.UOffsetT(t.Offset(slot)))-4, uint32(n))
 	}
 }
 
-// Rewrite returns the new metadata of a message after the schema, and the spans of its old body
-// that make up the new one.
+// Rewrite applies the projection to old, the metadata of a message that follows the schema. It returns the new
+// metadata, and the byte ranges of the old body that make up the new body.
 func (p *Projection) Rewrite(old []byte) (message []byte, body []source.Span, err error) {
 	message = slices.Clone(old)
 	err = Guard(func() error {
@@ -118,7 +119,7 @@ func (p *Projection) Rewrite(old []byte) (message []byte, body []source.Span, er
 			return err
 		}
 		m := rootOf(meta)
-		oldSize := m.int64(10) // in a malformed message, the lists that are changed below may overlap it
+		oldSize := m.int64(10) // read first: in a malformed message, the vectors modified below may overlap it
 		if m.byte(6) != headerRecordBatch {
 			body = []source.Span{{End: oldSize}}
 			return nil
@@ -147,8 +148,8 @@ func (p *Projection) Rewrite(old []byte) (message []byte, body []source.Span, er
 	return message, body, err
 }
 
-// compact gives buffers new offsets, without large gaps between them. It returns their spans in
-// the old body, and the size of the new one.
+// compactBuffers rewrites the offsets in buffers, a record batch's buffer descriptors, to remove large gaps. It
+// returns the byte ranges to copy from the old body, which is oldSize bytes long, and the size of the new body.
 func compact(buffers []byte, old int64) (spans []source.Span, size int64, err error) {
 	const maxPadding = 256
 	order := binary.LittleEndian

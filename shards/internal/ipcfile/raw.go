@@ -11,15 +11,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Raw describes a file that has the rows of one column just as batches have them, such as a file of tokens.
+// Raw describes a non-Arrow file, such as a token file, that stores a single column in the same memory layout as a
+// batch.
 type Raw struct {
 	File   source.File
-	Field  batch.Field // of a fixed shape
-	Offset int         // of the first row
+	Field  batch.Field // must have a fixed shape
+	Offset int         // byte offset of the first row
 	Rows   int
 }
 
-// OpenRaw is Open for such a file. It appears as an Arrow file with one record batch.
+// OpenRaw is like Open, but opens the file described by raw. The result behaves like an Arrow file with one record
+// batch.
 func OpenRaw(ctx context.Context, raw Raw, space *mmap.Space) (*File, error) {
 	var empty bytes.Buffer
 	if err := Encode(&empty, raw.File.Name, []batch.Field{raw.Field}, Options{}, nil); err != nil {
@@ -46,7 +48,8 @@ func OpenRaw(ctx context.Context, raw Raw, space *mmap.Space) (*File, error) {
 	})
 }
 
-// lastBytes returns the end of the file, for Intact.
+// readTrailer returns a copy of the last bytes of the file, which Intact later uses to detect truncation. For a file
+// on a remote mount, the result is cached.
 func (s *File) lastBytes(ctx context.Context) ([]byte, error) {
 	read := func() ([]byte, error) {
 		end := s.Data[max(0, len(s.Data)-32):]

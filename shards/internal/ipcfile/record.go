@@ -10,26 +10,25 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-// Values are the values of a column in one record batch. They lie in the mapping.
+// Values holds one column of one record batch. Its slices point into the memory-mapped file.
 type Values struct {
 	Data []byte
-	// Converted says how to read a column whose bytes differ from those in a batch.
-	// It is nil if they are the same.
+	// Conversion describes how to convert Data to the batch representation. It is nil if Data can be copied as is.
 	Converted *Converted
-	Nulls     int // the number of nulls, of which those in lists belong to a row, too
+	Nulls     int // the number of nulls, including those inside lists
 
-	// For ragged columns: an offset for each row and one for the end, each of
-	// width bytes, and the number of items in Data. References have a width of refSize:
-	// two offsets for each row.
+	// In a ragged column, offsets holds the start of each row followed by the end of the last row, width is the size
+	// of one offset in bytes, and items is the number of items in Data. A reference column instead stores two offsets
+	// per row, and its width is refSize.
 	offsets []byte
 	width   int
 	items   uint64
 
-	length int // of all rows, instead of offsets: see Column.AsLists
+	length int // if not 0, the length of every row, used instead of offsets; see Column.AsLists
 }
 
-// Row returns the first item of row i of a ragged column, and the end of the row.
-// It returns false if the file has wrong offsets for it: Open doesn't check them.
+// Row returns the item range [begin, end) for row i of a ragged column. ok is false if the row's offsets are invalid,
+// which Open does not check.
 func (v *Values) Row(i int) (begin, end int, ok bool) {
 	if v.Converted != nil && v.Converted.emptyRow(i) {
 		return 0, 0, true
@@ -46,7 +45,7 @@ func (v *Values) Row(i int) (begin, end int, ok bool) {
 	return int(from), int(to), from <= to && to <= v.items
 }
 
-// Offset returns the first byte that Row reads. It is empty if the column has no offsets.
+// Offset returns the first byte that Row(i) reads, for prefetching. It returns nil if the column has no offsets.
 func (v *Values) Offset(i int) []byte {
 	if at := i * v.width; at < len(v.offsets) {
 		return v.offsets[at : at+1]
@@ -54,7 +53,7 @@ func (v *Values) Offset(i int) []byte {
 	return nil
 }
 
-// RowErr returns the error for a row with wrong offsets.
+// RowErr returns the error to report when row i has invalid offsets.
 func (v *Values) RowErr(i int) error {
 	begin, end, _ := v.Row(i)
 	return fmt.Errorf("malformed row %d: offsets %d to %d are out of range for %d items", i, uint(begin), uint(end), v.items)
@@ -71,12 +70,13 @@ func (v *Values) CheckRows(rows int) error {
 	return nil
 }
 
-// Offsets returns the bytes that Row reads for the rows from first up to end. Only a ragged column has any.
+// Offsets returns the part of the offsets buffer that Row reads for rows [first, end). It is empty unless the column
+// is ragged.
 func (v *Values) Offsets(first, end int) []byte {
 	return v.offsets[first*v.width : min((end+1)*v.width, len(v.offsets))]
 }
 
-// Values returns the values of the columns in record batch k, and the number of its rows.
+// Values locates the given columns in record batch k. It also returns the number of rows in that record batch.
 func (s *File) Values(k int, columns []Column) (values []Values, rows int, err error) {
 	values = make([]Values, 0, len(columns))
 	err = Guard(func() error {
@@ -106,7 +106,8 @@ func (s *File) Values(k int, columns []Column) (values []Values, rows int, err e
 	return values, rows, nil
 }
 
-// columnError is an error in a column. Its text changes with a NullError.
+// columnError annotates an error with a column name. Unlike fmt.Errorf, it formats its message lazily, so that later
+// updates to a wrapped NullError are included.
 type columnError struct {
 	name string
 	err  error
@@ -115,13 +116,13 @@ type columnError struct {
 func (e *columnError) Error() string { return fmt.Sprintf("column %q: %v", e.name, e.err) }
 func (e *columnError) Unwrap() error { return e.err }
 
-// record is the metadata of a record batch, and its body.
+// recordBatch holds the parsed metadata and the body of an Arrow record batch.
 type record struct {
 	rows     int64
 	version  int16
-	nodes    []byte // the length and the number of nulls of each
-	buffers  []byte // the offset in body and the length of each
-	variadic []byte // for each view, the number of additional buffers
+	nodes    []byte // the length and null count of each array, 16 bytes per entry
+	buffers  []byte // the offset and length of each buffer in body, 16 bytes per entry
+	variadic []byte // the number of extra buffers for each view array, 8 bytes per entry
 	body     []byte
 	file     *File
 }
@@ -151,7 +152,7 @@ func (s *File) record(b batchLocation) (r record, err error) {
 		return r, fmt.Errorf("malformed record batch: invalid row count %d", r.rows)
 	}
 	r.nodes, r.buffers, r.variadic = header.vector(6, 16), header.vector(8, 16), header.vector(12, 8)
-	// If the counts are wrong, columns would be read from the buffers of others.
+	// With incorrect counts, a column would be read from another column's buffers.
 	buffers, err := r.buffersOf(s.total)
 	if err == nil && s.unknown == nil && (len(r.nodes)/16 != s.total.nodes || len(r.buffers)/16 != buffers) {
 		err = fmt.Errorf("the Arrow data is corrupt: a record batch has %d arrays and %d buffers, but the schema requires %d and %d",
@@ -160,14 +161,15 @@ func (s *File) record(b batchLocation) (r record, err error) {
 	return r, err
 }
 
-// buffersOf returns how many buffers some columns have in this record batch.
+// countBuffers returns the number of buffers that the leading columns, summarized by columns, occupy in this record
+// batch. It includes the buffers that the schema alone does not determine, such as those of view arrays.
 func (r record) buffersOf(columns counts) (buffers int, err error) {
 	if columns.views > len(r.variadic)/8 {
 		return 0, fmt.Errorf("the Arrow data is corrupt: a record batch describes %d string view or binary view columns, expected %d",
 			len(r.variadic)/8, columns.views)
 	}
-	if buffers = columns.buffers; r.version < 4 { // the footer may have another version
-		buffers += columns.unions // they had a validity bitmap before V5
+	if buffers = columns.buffers; r.version < 4 { // use the message's version; the footer's may differ
+		buffers += columns.unions // unions had a validity bitmap before V5
 	}
 	for i := range columns.views {
 		n := binary.LittleEndian.Uint64(r.variadic[8*i:])
@@ -179,8 +181,8 @@ func (r record) buffersOf(columns counts) (buffers int, err error) {
 	return buffers, nil
 }
 
-// values finds a column in a record batch. It walks down the levels of the column's type, such as
-// struct, list and int32. Each level has a node, and its first buffer is a validity bitmap.
+// locateValues locates the column's data in record batch r. It descends through the nesting levels of the column's
+// type, such as struct, list and int32. Each level is an Arrow array whose first buffer is a validity bitmap.
 func (c Column) values(r record) (Values, error) {
 	if r.file.raw != nil {
 		return Values{Data: r.body}, nil
@@ -214,19 +216,20 @@ func (c Column) values(r record) (Values, error) {
 	return packed, err
 }
 
-// levelWalk is the state of Column.values between two levels.
+// levelWalker holds the state of Column.locateValues as it descends through the nesting levels of a column's type.
 type levelWalk struct {
 	found    Values
-	first, n int64  // the rows consist of n values of the current level, from first on
-	length   int64  // how many values the level's node must have, or unknownLength
-	nulls    []mask // of the levels so far
-	counted  bool   // whether found.items is known
+	first, n int64  // the rows cover n elements of the current level, starting at index first
+	length   int64  // expected array length at the current level, or unknownLength
+	nulls    []mask // validity bitmaps of the levels visited so far
+	counted  bool   // whether result.items has been set
 }
 
-// unknownLength is the length of a level below lists with offsets. Only its own node tells it.
+// unknownLength means that an array's length cannot be derived from its parent, which is a variable-length list.
 const unknownLength = -1
 
-// enter checks the node of level i, and notes its nulls. It returns the number of its first buffer.
+// enterLevel validates the array length at nesting level i of column c, and records the array's nulls. It returns the
+// index of the array's first buffer in r.
 func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
 	before := c.levels[i].before
 	buffer, err = r.buffersOf(before)
@@ -264,12 +267,13 @@ func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
 	return buffer, err
 }
 
-// isList reports whether the values of the level are lists.
+// isList reports whether l is one of Arrow's list, large list or fixed-size list types.
 func (l *level) isList() bool {
 	return l.kind == list || l.kind == largeList || l.kind == fixedSizeList
 }
 
-// hasOwnNulls reports whether a value of the current level is null although nothing around it is.
+// hasNewNulls reports whether bitmap, which belongs to the current nesting level, marks an element as null even
+// though none of the enclosing lists or structs is null.
 func (w *levelWalk) hasOwnNulls(level mask) bool {
 	for i := range int(w.n) {
 		if level.null(i) && !slices.ContainsFunc(w.nulls, func(outer mask) bool { return outer.null(i / outer.size) }) {
@@ -279,7 +283,8 @@ func (w *levelWalk) hasOwnNulls(level mask) bool {
 	return false
 }
 
-// countedBefore returns how many nulls of a field are in structs that are null themselves.
+// countInheritedNulls returns the number of rows in which both a struct field and an enclosing struct are null. field
+// is the struct field's validity bitmap.
 func (w *levelWalk) countedBefore(field mask) (n int) {
 	for row := range int(w.n) {
 		if field.null(row) && slices.ContainsFunc(w.nulls, func(outer mask) bool { return outer.null(row) }) {
@@ -289,7 +294,7 @@ func (w *levelWalk) countedBefore(field mask) (n int) {
 	return n
 }
 
-// fixedSizeLists steps down to the items of lists whose length is in the schema.
+// descendFixedSizeList advances w from the fixed-size list array l to the child array that holds its items.
 func (w *levelWalk) fixedSizeLists(l *level) error {
 	size := int64(l.size)
 	if w.length > math.MaxInt64/size {
@@ -301,7 +306,8 @@ func (w *levelWalk) fixedSizeLists(l *level) error {
 	return nil
 }
 
-// expand notes that each value of the current level has size items on the next.
+// expand scales the element count and the coverage of each validity bitmap by size, in order to descend into lists
+// that contain size items each.
 func (w *levelWalk) expand(size int) {
 	w.n *= int64(size)
 	for i := range w.nulls {
@@ -309,9 +315,9 @@ func (w *levelWalk) expand(size int) {
 	}
 }
 
-// lists steps down through a level with offsets: lists, text or bytes. If all lists must have one
-// length, they are a dimension of a tensor. Otherwise they make the column ragged. done is true for
-// text and bytes, which have no further level.
+// descendVariableLength processes a list, string or binary array, whose first buffer has the given index. Lists that
+// must all have the same length become a tensor dimension; otherwise the column has variable-length rows. done is
+// true for string and binary arrays, which have no child array.
 func (w *levelWalk) lists(c *Column, r *record, l *level, buffer int) (done bool, err error) {
 	width := 4
 	if l.kind == largeList || l.kind == largeBinary || l.kind == largeUTF8 {
@@ -344,8 +350,8 @@ func (w *levelWalk) lists(c *Column, r *record, l *level, buffer int) (done bool
 	return true, err
 }
 
-// tensorDimension steps down to the items of lists that all have one length. It checks each list if
-// the schema lacks that length or strict is set, and otherwise only their sum.
+// descendTensorDimension advances w to the items of lists that must all have the same length. It checks every list if
+// strict is set or the schema does not declare the length. Otherwise it only checks the total length.
 func (w *levelWalk) tensorDimension(l *level, offsets []byte, width int, strict bool) (err error) {
 	if l.measured || strict {
 		if err := l.measure(offsets, width, w.first, w.n); err != nil {
@@ -360,7 +366,8 @@ func (w *levelWalk) tensorDimension(l *level, offsets []byte, width int, strict 
 	return nil
 }
 
-// leaf finds the numbers or booleans of the innermost level.
+// readLeaf locates the numeric or boolean data at l, the innermost level of the column's type, and stores it in
+// w.result. buffer is the index of the level's first buffer.
 func (w *levelWalk) leaf(c *Column, r *record, l *level, buffer int) (err error) {
 	v := &w.found
 	v.Data, err = r.buffer(buffer+1, "values")
@@ -391,8 +398,8 @@ func (w *levelWalk) leaf(c *Column, r *record, l *level, buffer int) (err error)
 	return nil
 }
 
-// node returns the length of node i and its number of nulls. It fails if the length
-// isn't want, unless want is negative.
+// node returns the length and null count of array i in the record batch. If want is not negative, any other length is
+// an error.
 func (r record) node(i int, want int64) (length, nulls int64, err error) {
 	at := 16 * i
 	if at+16 > len(r.nodes) {
@@ -406,7 +413,7 @@ func (r record) node(i int, want int64) (length, nulls int64, err error) {
 	return length, nulls, nil
 }
 
-// buffer returns buffer i. Errors call its content what.
+// buffer returns the contents of buffer i in the record batch. description names the buffer in error messages.
 func (r record) buffer(i int, what string) ([]byte, error) {
 	at := 16 * i
 	if at+16 > len(r.buffers) {
@@ -420,15 +427,15 @@ func (r record) buffer(i int, what string) ([]byte, error) {
 	return r.body[offset : offset+length : offset+length], nil
 }
 
-// Some values of union MessageHeader in Arrow's Message.fbs.
+// Message types, from the MessageHeader union in Arrow's Message.fbs.
 const (
 	headerSchema      = 1
 	headerDictionary  = 2
 	headerRecordBatch = 3
 )
 
-// metadata returns the flatbuffer of the message at the start of b. A marker and
-// the length precede it. Before Arrow 0.15 there was no marker.
+// messageMetadata returns the FlatBuffers metadata of the Arrow message at the start of b. It skips the length prefix
+// and the continuation marker, which is absent in files written before Arrow 0.15.
 func metadata(b []byte) ([]byte, error) {
 	prefix := 4
 	if binary.LittleEndian.Uint32(b) == math.MaxUint32 {

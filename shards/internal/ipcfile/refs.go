@@ -10,26 +10,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// A column of bytes can have references instead of bytes. Then a row is int64[2]: where it
-// begins and ends in another file, the original. Metadata has the kind of the column.
-// If the rows are the files of a folder, a row begins at the number of its file, and has its length.
+// A binary column can store references instead of bytes. Each row is then an int64[2] with the start and end offsets
+// of the value in another file, called the original. The field metadata records the column's kind. If each value is a
+// separate file in a folder, the start is the file's index, and the end is the start plus the file's size.
 
 const (
-	refsKey = "shardfeed.refs" // in the metadata of fields
-	refSize = 16               // of a reference, in bytes
+	refsKey = "shardfeed.refs" // the field metadata key
+	refSize = 16               // size of one reference in bytes
 )
 
-// setRefs says that the column has references to values of a kind.
+// markAsRefs marks c as a reference column, whose rows are byte ranges in another file. It does nothing unless kind
+// is Image or Bytes and the column's stored type is int64[2].
 func (c *Column) setRefs(kind Kind) {
 	if (kind == Image || kind == Bytes) && len(c.levels) == 2 && c.levels[0].kind == fixedSizeList && c.levels[0].size == 2 && c.Field.Type == batch.Int64 {
 		c.Field.Type, c.Field.Shape, c.Kind, c.refs = batch.Uint8, []int{-1}, kind, true
 	}
 }
 
-// Refs reports whether the column has references: see SetOriginal.
+// HasRefs reports whether the column stores references to data in other files. See SetOriginal.
 func (c Column) Refs() bool { return c.refs }
 
-// SetOriginal maps the file that references refer to. Call it before Values.
+// SetOriginal maps the source file that reference columns point into. Call it before Values.
 func (s *File) SetOriginal(requests *inflight.Limiter, from source.File) error {
 	if from.Name == "" {
 		return s.Err(errors.New("this is a shardfeed cache file, which cannot be read on its own; " +
@@ -42,16 +43,17 @@ func (s *File) SetOriginal(requests *inflight.Limiter, from source.File) error {
 	return s.original.open(requests, from.Name, nil)
 }
 
-// SetFolder is SetOriginal for references to the files of a folder, which have size bytes.
+// SetFolder is like SetOriginal, but for columns that reference the files in a folder. size is the total size of
+// those files in bytes.
 func (s *File) SetFolder(folder *source.Folder, size int64) { s.folder, s.Referred = folder, size }
 
-// Folder returns the folder of SetFolder.
+// Folder returns the folder passed to SetFolder, or nil.
 func (s *File) Folder() *source.Folder { return s.folder }
 
-// InFolder reports whether the rows are files of File.Folder. Then there is no Data.
+// InFolder reports whether each row refers to a file in File.Folder. If so, v.Data is empty.
 func (v *Values) InFolder() bool { return v.Converted != nil && v.Converted.inFolder }
 
-// CheckOriginal fails if there is an original and it has changed since it was decoded.
+// CheckOriginal returns an error if the file passed to SetOriginal, if any, has changed since it was decoded.
 func (s *File) CheckOriginal() error {
 	if s.from == nil {
 		return nil
@@ -62,7 +64,8 @@ func (s *File) CheckOriginal() error {
 	return nil
 }
 
-// refer makes v, which has references, the values in the original or the folder of s.
+// resolveRefs converts v from a column of byte ranges to a variable-length column that reads the referenced data from
+// the source file or folder attached to s.
 func (v *Values) refer(s *File) {
 	original := s.original.Bytes()
 	v.offsets, v.width, v.Data, v.items = v.Data, refSize, original, uint64(len(original))

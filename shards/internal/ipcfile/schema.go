@@ -14,75 +14,78 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// field is a column of the file.
+// field is an entry in a file's flattened list of columns.
 type field struct {
 	name   string
-	column Column // if err is nil
-	err    error  // why the column can't be read
-	extra  bool   // whether it is read only by name
+	column Column // valid only if err is nil
+	err    error  // the reason why the column cannot be read, or nil
+	extra  bool   // whether the column is read only when requested by name
 }
 
-// Column describes a column, and says how to find it in a record batch.
+// Column describes a column's type and its location within a record batch.
 type Column struct {
 	Field batch.Field
 	Kind  Kind
-	Unit  time.Duration // of times, or 0
-	// Recorded says that Unit comes from one of our own shards. Earlier releases didn't store it.
+	Unit  time.Duration // the unit of a date, time or duration column, otherwise 0
+	// HasRecordedUnit reports whether Unit comes from a shard file written by shardfeed. Earlier releases did not
+	// store the unit.
 	Recorded  bool
 	Encodings traits.Encodings
 	// Fill is the value that replaces nulls. Without it, nulls are an error. Null
 	// rows of ragged columns become empty.
 	Fill []byte
-	// FillsOnlyRows makes a null within a list an error in spite of Fill.
+	// FillsOnlyRows restricts Fill to null rows, so that a null inside a list is still an error.
 	FillsOnlyRows bool
 	// Strict makes Values check the length of each list in a tensor, not only
 	// their total length.
 	Strict bool
 
 	levels []level
-	tree   *Tree // instead of levels: see File.SetTrees
-	refs   bool  // whether it has references
-	length int   // of its lists, if AsLists has made it ragged
+	tree   *Tree // if not nil, used instead of levels; see File.SetTrees
+	refs   bool  // whether the column references data in other files
+	length int   // the length of every row, if AsLists made the column ragged
 
-	// If the column is packed, rows has its values, at this offset.
+	// For a packed column, packedRows is the column that stores the values, and offset is their byte offset within
+	// each row.
 	rows   *Column
 	offset int
 }
 
-// Kind says what the values of a column mean.
+// Kind is the logical type of a column.
 type Kind string
 
 // The kinds of columns.
 const (
 	Number Kind = "number"
-	Bool   Kind = "bool"   // of type uint8, 0 or 1
-	Text   Kind = "string" // ragged, of type uint8
-	Bytes  Kind = "binary" // ragged, of type uint8
-	Image  Kind = "image"  // ragged, of type uint8: image files
-	JSON   Kind = "json"   // ragged, of type uint8: text that is JSON
-	Value  Kind = "value"  // ragged, of type uint8: see package value
+	Bool   Kind = "bool"   // uint8, either 0 or 1
+	Text   Kind = "string" // ragged uint8
+	Bytes  Kind = "binary" // ragged uint8
+	Image  Kind = "image"  // ragged uint8 containing encoded images
+	JSON   Kind = "json"   // ragged uint8 containing JSON text
+	Value  Kind = "value"  // ragged uint8 in the encoding of package value
 )
 
-// level is one of the nested types of a column, from the outermost to its values.
+// level describes one nesting level of a column's Arrow type. For example, list<int32> has two levels: the list and
+// the int32.
 type level struct {
-	kind   byte   // in union Type
-	size   int    // the length of its lists, or 0 if it varies
-	before counts // of the types before it
-	// measured is set for lists in lists whose length the schema doesn't say. They
-	// must all have the same length. Columns finds it.
+	kind   byte   // the Arrow type ID
+	size   int    // list length, or 0 if it is variable
+	before counts // the number of arrays and buffers that precede this level
+	// infersSize is set for inner lists whose length is not declared in the schema. They must all have the same
+	// length, which File.Columns infers from the data.
 	measured bool
 }
 
-// schema is what readSchema has read so far.
+// schemaParser holds the state of File.readSchema while it traverses an Arrow schema.
 type schema struct {
 	*File
 	counts
-	// Offsets in a malicious flatbuffer can form cycles, and fields can share their
-	// names. These limit fields, levels of columns, and bytes of names.
+	// The remaining budgets for fields, nesting levels and name bytes. They bound the work done on a malicious
+	// schema, in which offsets can form cycles and many fields can share one name.
 	fieldsLeft, levelsLeft, namesLeft int
 }
 
-// checkOrder fails if the values have another byte order than this machine.
+// checkByteOrder returns an error if the schema's byte order differs from this machine's.
 func checkOrder(schema table) error {
 	if big := schema.int16(4) != 0; big != (binary.NativeEndian.Uint16([]byte{0, 1}) == 1) {
 		return fmt.Errorf("%w: the file's byte order does not match this machine's byte order", ErrEncoding)
@@ -90,7 +93,7 @@ func checkOrder(schema table) error {
 	return nil
 }
 
-// readSchema reads the columns. A struct has a column for each of its fields.
+// readSchema parses the Arrow schema t into f's column list. Structs are flattened into one column per field.
 func (f *File) readSchema(t table) error {
 	size := len(t.Bytes) // a field takes at least 24 bytes
 	s := schema{File: f, fieldsLeft: size / 24, levelsLeft: size / 4, namesLeft: 4 * size}
@@ -117,11 +120,11 @@ func (f *File) readSchema(t table) error {
 		f.findRows(fieldAt(n - 1))
 	}
 	f.total = s.counts
-	f.features.all = nil // it can be large, and few need it again
+	f.features.all = nil // the parsed metadata can be large, and is rarely needed again
 	return nil
 }
 
-// ForgetSchema frees the description of the columns. Values that were returned stay valid.
+// ReleaseSchema frees the parsed schema. Values that were returned earlier remain valid.
 func (f *File) ForgetSchema() {
 	f.fields, f.tops, f.paths, f.index, f.meanings, f.forBatches = nil, nil, nil, nil, nil, nil
 	f.oneLength = nil
@@ -129,19 +132,19 @@ func (f *File) ForgetSchema() {
 	f.rawSchema = nil
 }
 
-// partialColumn is a column whose outer types have been read.
+// partialColumn accumulates the description of a column while the schema parser descends through its nested types.
 type partialColumn struct {
 	name   string
-	path   []string // see Paths
+	path   []string // field names from the top level down; see Paths
 	shape  []int
 	levels []level
-	sizes  []int // of the next lists, from the metadata; 0 if a size varies
+	sizes  []int // declared lengths of the remaining list levels; 0 means variable
 	extra  bool
-	typed  bool  // see value.Meaning
-	err    error // why it can't be read
+	typed  bool  // whether value.Meaning.Typed is set on this field or a parent
+	err    error // the reason why the column cannot be read, or nil
 }
 
-// add adds a field and its children. p describes the types around it.
+// addField adds the columns for the Arrow field t and its children. p describes the enclosing lists and structs.
 func (s *schema) add(t table, p partialColumn) error {
 	name := t.bytes(nameOf)
 	inList := len(p.levels) > 0 && p.levels[len(p.levels)-1].kind != structOf
@@ -151,7 +154,7 @@ func (s *schema) add(t table, p partialColumn) error {
 	switch {
 	case len(p.levels) == 0:
 		p.name = string(name)
-	case !inList: // the items of a list also have a name, but it is meaningless
+	case !inList: // a list's item field also has a name, but it is irrelevant
 		p.name += "." + string(name)
 	default:
 		name = nil
@@ -226,7 +229,7 @@ func (s *schema) add(t table, p partialColumn) error {
 		return s.add(child(0), p)
 	}
 	s.addValues(t, p, next)
-	for i := range n { // of types that can't be read
+	for i := range n { // only unreadable types still have children here
 		if err := s.skip(child(i), len(p.levels)+1); err != nil {
 			return fmt.Errorf("column %q: %w", p.name, err)
 		}
@@ -234,7 +237,8 @@ func (s *schema) add(t table, p partialColumn) error {
 	return nil
 }
 
-// addValues adds a column whose values have the type of field t, at the last level.
+// addLeaf completes the column p with its innermost type, and adds it to the file's columns. t and last are the Arrow
+// field and the nesting level of that type.
 func (s *schema) addValues(t table, p partialColumn, last level) {
 	kind, column := last.kind, Column{levels: append(slices.Clip(p.levels), last)}
 	column.Field.Shape = p.shape
@@ -250,7 +254,7 @@ func (s *schema) addValues(t table, p partialColumn, last level) {
 		} else if valueOf(t, metaOf, valueKey) != nil {
 			column.Kind = Value
 		}
-		if len(p.shape) > 0 { // lists of text
+		if len(p.shape) > 0 { // lists of strings or binary values are not supported
 			typ = 0
 		}
 		column.Field.Shape = []int{-1}
@@ -276,14 +280,15 @@ func (s *schema) addValues(t table, p partialColumn, last level) {
 	s.append(p, column, err)
 }
 
-// fail says why the column can't be read, unless that is known.
+// setError records err as the reason why the column cannot be read, unless an earlier error was recorded.
 func (p *partialColumn) fail(err error) {
 	if p.err == nil {
 		p.err = err
 	}
 }
 
-// append appends a column. err says why it can't be read.
+// appendColumn adds c to the file's columns, using the name and path in p. A non-nil err marks the column as
+// unreadable.
 func (s *schema) append(p partialColumn, c Column, err error) {
 	p.fail(err)
 	p.fail(s.unknown)
@@ -295,8 +300,8 @@ func (s *schema) append(p partialColumn, c Column, err error) {
 	s.fields = append(s.fields, field{p.name, c, p.err, p.extra})
 }
 
-// addStruct adds the fields of a struct. The files of images and sounds are structs
-// of bytes and a path. They become one column with the bytes.
+// addStruct adds columns for the n fields of a struct, which child returns by index. A {bytes, path} struct is
+// exposed as a single column of bytes if Hugging Face metadata marks it as a media file, or if asBytes is set.
 func (s *schema) addStruct(p partialColumn, n int, child func(i int) table, asBytes bool) error {
 	if n == 0 {
 		s.append(p, Column{}, unsupported(p.levels[:len(p.levels)-1], "the column is a struct without fields"))
@@ -329,7 +334,7 @@ func (s *schema) addStruct(p partialColumn, n int, child func(i int) table, asBy
 	return nil
 }
 
-// Columns returns the columns with the names, or all columns if there are no names.
+// Columns returns the named columns, or all columns if names is empty.
 func (f *File) Columns(names []string) ([]Column, error) {
 	byName, ambiguous := map[string]field{}, map[string]bool{}
 	var all, good []string
@@ -387,7 +392,7 @@ func (f *File) Columns(names []string) ([]Column, error) {
 	return columns, nil
 }
 
-// Names returns the names of all columns, also of those that can't be read.
+// Names returns the names of all columns that are not hidden, including unreadable ones.
 func (f *File) Names() (names []string) {
 	for _, c := range f.fields {
 		if !c.extra {
@@ -397,7 +402,8 @@ func (f *File) Names() (names []string) {
 	return names
 }
 
-// NotInPlace returns the columns that have to be decoded, or whose shape only their rows tell.
+// ColumnsToDecode returns the set of columns that cannot be read in place, or whose shape must be inferred from their
+// data.
 func (f *File) NotInPlace() map[string]bool {
 	names := map[string]bool{}
 	for _, c := range f.fields {
@@ -408,24 +414,25 @@ func (f *File) NotInPlace() map[string]bool {
 	return names
 }
 
-// Has reports whether the file has a column, of any type.
+// Has reports whether the file contains the named column, even if its type is unsupported.
 func (f *File) Has(column string) bool {
 	return slices.ContainsFunc(f.fields, func(c field) bool { return c.name == column })
 }
 
-// measured reports whether the column has lists whose length the schema doesn't say.
+// needsShapeInference reports whether the column contains nested lists whose length is not declared in the schema.
 func (c Column) measured() bool {
 	return slices.ContainsFunc(c.levels, func(l level) bool { return l.measured })
 }
 
-// measure finds the length of lists in lists, from the first ones in the file.
+// inferShape completes the shape of c by taking the undeclared lengths of its nested lists from the first lists in
+// the file.
 func (f *File) measure(c *Column) error {
 	c.levels = slices.Clone(c.levels)
-	c.Fill = make([]byte, c.Field.Type.Size()) // nulls aren't an error yet
+	c.Fill = make([]byte, c.Field.Type.Size()) // tolerate nulls during inference
 	unknown := func(l level) bool { return l.measured && l.size == 0 }
 	for k := 0; k < len(f.batches) && slices.ContainsFunc(c.levels, unknown); k++ {
-		// Values sets the lengths. The caller reads the values again, and gets the
-		// same error.
+		// Values sets the lengths as a side effect. Its error can be ignored, because the caller reads the values
+		// again.
 		f.Values(k, []Column{*c})
 	}
 	c.Fill = nil
@@ -437,7 +444,7 @@ func (f *File) measure(c *Column) error {
 			continue
 		}
 		if l.measured {
-			l.size = max(l.size, 1) // there are no such lists
+			l.size = max(l.size, 1) // use 1 if the file contains no lists at this level
 			c.Field.Shape[dimension] = l.size
 		}
 		dimension++
@@ -446,7 +453,7 @@ func (f *File) measure(c *Column) error {
 	return err
 }
 
-// wrongSize returns the error for lists of a fixed size that isn't positive.
+// listSizeError returns the error for a fixed-size list type whose size is zero or negative.
 func wrongSize(size int) error {
 	if size < 0 {
 		return fmt.Errorf("malformed schema: invalid fixed list size %d", size)
@@ -454,7 +461,8 @@ func wrongSize(size int) error {
 	return fmt.Errorf("%w: fixed-size lists of length 0 cannot be read", ErrUnsupported)
 }
 
-// unsupported returns the error for a type within the levels.
+// unsupportedTypeError returns the error for a column whose type cannot be read in place. name is the innermost type,
+// and levels are the lists and structs that enclose it.
 func unsupported(levels []level, name string) error {
 	var b strings.Builder
 	for i, l := range levels {
@@ -478,7 +486,8 @@ func unsupported(levels []level, name string) error {
 		b.String(), name, ErrEncoding)
 }
 
-// numberOf returns a field's type and its name. The type is 0 if it isn't a number.
+// numericType returns the batch type for the Arrow field f, and a type name for error messages. Dates and times map
+// to integers. The batch type is 0 if the field is not numeric.
 func numberOf(f table) (batch.Type, string) {
 	kind := f.byte(kindOf)
 	switch {
@@ -501,7 +510,7 @@ func numberOf(f table) (batch.Type, string) {
 			return typ, typ.String()
 		}
 	case kind == date && f.table(typeOf).has(4) && f.table(typeOf).int16(4) == 0, kind == timeOf && !f.table(typeOf).has(6):
-		return batch.Int32, kinds[kind].name // days, and times of 32 bits
+		return batch.Int32, kinds[kind].name // date32 and time32
 	case kind == date || kind == timeOf || kind == timestamp || kind == duration:
 		return batch.Int64, kinds[kind].name
 	case int(kind) < len(kinds) && kind > 0:
@@ -510,13 +519,13 @@ func numberOf(f table) (batch.Type, string) {
 	return 0, fmt.Sprintf("number %d", kind)
 }
 
-// unitOf returns the unit in which a column counts times, or 0 if it has others.
+// timeUnit returns the unit of a date, time, timestamp or duration field, or 0 for any other type.
 func unitOf(f table) time.Duration {
 	kind := f.byte(kindOf)
 	if kind != date && kind != timeOf && kind != timestamp && kind != duration {
 		return 0
 	}
-	unit, typ := 1, f.table(typeOf) // milliseconds, if it doesn't say it
+	unit, typ := 1, f.table(typeOf) // the default is milliseconds, except for timestamps
 	if kind == timestamp {
 		unit = 0
 	}
@@ -530,10 +539,10 @@ func unitOf(f table) time.Duration {
 	return units[min(max(unit, 0), len(units)-1)]
 }
 
-// schemaMeta is a slot of table Schema in Arrow's Schema.fbs.
+// slotSchemaMetadata is the FlatBuffers slot for custom metadata in the Schema table of Arrow's Schema.fbs.
 const schemaMeta = 8
 
-// The slots of table Field.
+// FlatBuffers slots in the Field table of Arrow's Schema.fbs.
 const (
 	nameOf     = 4
 	kindOf     = 8
@@ -543,7 +552,7 @@ const (
 	metaOf     = 16
 )
 
-// Some values of union Type in Arrow's Schema.fbs.
+// Type IDs, from the Type union in Arrow's Schema.fbs.
 const (
 	integer         = 2
 	floating        = 3
@@ -567,9 +576,8 @@ const (
 	utf8View        = 24
 )
 
-// kinds has the name of each type, and how many buffers a record batch has for
-// it, children not counted:
-// https://arrow.apache.org/docs/format/Columnar.html#buffer-listing-for-each-layout.
+// arrowTypes maps each Arrow type ID to the type's name and its number of buffers, excluding those of child arrays.
+// See https://arrow.apache.org/docs/format/Columnar.html#buffer-listing-for-each-layout.
 var kinds = [...]struct {
 	name    string
 	buffers int
@@ -582,14 +590,15 @@ var kinds = [...]struct {
 	26: {"large_list_view", 3},
 }
 
-// counts says how many nodes and buffers a record batch has for some columns.
-// Each view has more buffers: the record batch says how many.
+// layoutCounts counts the arrays (nodes) and buffers that a sequence of columns occupies in an Arrow record batch.
+// View and union arrays are also counted separately, because they can have extra buffers that depend on the record
+// batch.
 type counts struct{ nodes, buffers, views, unions int }
 
-const maxDepth = 64 // of nested types, as in Arrow's writers
+const maxDepth = 64 // maximum type nesting depth, the same as in Arrow's writers
 
-// count counts a field without its children. It fails with ErrUnsupported if the
-// type is newer than this package.
+// countField adds the array and buffers of field f, excluding its children, to the running totals. It returns
+// ErrUnsupported if the field's type is unknown to this package.
 func (s *schema) count(f table) error {
 	kind := f.byte(kindOf)
 	s.nodes++
@@ -609,7 +618,8 @@ func (s *schema) count(f table) error {
 	return nil
 }
 
-// skip counts a field and its children, of a column that can't be read.
+// skipField adds the arrays and buffers of field f and its children to the running totals, without creating columns.
+// depth is the nesting depth of f.
 func (s *schema) skip(f table, depth int) error {
 	if s.fieldsLeft--; s.fieldsLeft < 0 || depth > maxDepth {
 		return errors.New("the column type is nested too deeply")

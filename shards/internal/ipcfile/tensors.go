@@ -8,20 +8,21 @@ import (
 	"strings"
 )
 
-// flatTensor is a field whose extension type declares a shape, although it stores each tensor as one flat list.
-// Batches and rows have the flat lists, since released programs rely on that.
+// flatTensor describes a field whose Arrow extension type declares a tensor shape, but which stores each tensor as a
+// flat list. The lists are delivered without reshaping, for compatibility with earlier releases.
 type flatTensor struct {
-	column, topLevel string // the names of its column, and of the top-level field that contains it
-	isRagged         bool   // whether its storage type allows lists of any length
+	column, topLevel string // names of the column and of the top-level field that contains it
+	isRagged         bool   // whether the storage type is a variable-length list
 
-	Shape       []int `json:"shape"`       // in the order of storage
+	Shape       []int `json:"shape"`       // dimensions in storage order
 	Permutation []int `json:"permutation"` // dimension i of a tensor is dimension Permutation[i] of Shape
 }
 
-// maxTensorMetadata limits the JSON text that describes a tensor type.
+// maxTensorMetadata is the size limit, in bytes, for the JSON metadata of a tensor extension type.
 const maxTensorMetadata = 4096
 
-// readFlatTensor records a field of lists if it is a tensor with several dimensions.
+// readFlatTensor adds a list field to f.flatTensors if its extension type declares a multidimensional tensor. p
+// provides the column's name.
 func (f *File) readFlatTensor(field table, p partialColumn) {
 	tensor := flatTensor{column: p.name, topLevel: p.path[0], isRagged: field.byte(kindOf) != fixedSizeList}
 	var described any
@@ -42,8 +43,8 @@ func (f *File) readFlatTensor(field table, p partialColumn) {
 	}
 }
 
-// ShapeWarning returns a warning if a column has tensors that are delivered without their shape, and otherwise "".
-// column may also be a struct that is read as a whole.
+// ShapeWarning returns a warning if the named column contains tensors that are delivered as flat lists, and ""
+// otherwise. column may also name a struct that is read without flattening.
 func (f *File) ShapeWarning(column string) string {
 	var warnings []string
 	for _, tensor := range f.flatTensors {
@@ -54,13 +55,13 @@ func (f *File) ShapeWarning(column string) string {
 	return strings.Join(warnings, "; ")
 }
 
-// warning gives the shape, and says how to restore it.
+// warning returns a message that states the tensor's declared shape and explains how to reshape the flat data.
 func (t flatTensor) warning() string {
 	shape := t.Shape
 	advice := fmt.Sprintf("restore the shape of a batch with reshape(-1, %s)", commaSeparated(t.Shape))
 	if t.isPermuted() {
 		shape = nil
-		axes := []int{0} // the rows of the batch stay first
+		axes := []int{0} // the batch dimension stays first
 		for _, axis := range t.Permutation {
 			shape = append(shape, t.Shape[axis])
 			axes = append(axes, axis+1)

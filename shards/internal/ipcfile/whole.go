@@ -9,48 +9,50 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// valueKey marks a column of the kind Value in the metadata of its field.
+// valueKey is the field metadata key that marks a column of kind Value.
 const valueKey = "shardfeed:value"
 
-// Whole says which columns keep their values whole, instead of becoming the flat columns of
-// batches. The zero Whole keeps none.
+// Whole specifies which columns keep their nested values whole, instead of being flattened into batch columns. The
+// zero value flattens all columns. The type and field names are part of cache keys, and must not change.
 type Whole struct {
 	All   bool
-	Only  []string // the columns, unless All is set
-	Flat  []string // these stay flat, and so do the structs around them
-	Named []string // the structs around these stay flat
+	Only  []string // the columns to keep whole if All is not set
+	Flat  []string // columns that are always flattened, along with their enclosing structs
+	Named []string // fields selected by name, whose enclosing structs are flattened
 }
 
-// Keeps reports whether a top-level column stays whole.
+// Keeps reports whether the named top-level column is kept whole instead of being flattened.
 func (w Whole) Keeps(name string) bool {
 	within := func(field string) bool { return strings.HasPrefix(field, name+".") }
 	return (w.All || slices.Contains(w.Only, name)) && !slices.Contains(w.Flat, name) &&
 		!slices.ContainsFunc(w.Flat, within) && !slices.ContainsFunc(w.Named, within)
 }
 
-// topField is the start of a top-level field.
+// topField records where a top-level schema field starts, both in the flattened column list and in a record batch.
 type topField struct {
 	name   string
-	field  int // in File.fields
+	field  int // index of the field's first column in File.fields
 	before counts
 }
 
-// AddRow adds a row of a record batch. It panics if the row is malformed: see Guard.
+// AddRow encodes one row of a record batch and appends it to the buffer. It panics if the row is malformed, so call
+// it inside Guard.
 type AddRow func(to *value.Buffer, row int)
 
 // Tree reads a top-level field with all its nested types.
 type Tree struct {
 	Name string
-	Read func(*Nodes) (AddRow, error) // finds the field in a record batch
-	// Joined says that the tree of an earlier field reads this one too, so it gives no column.
+	Read func(*Nodes) (AddRow, error) // locates the field in a record batch
+	// Joined indicates that the Tree of an earlier field also reads this field, which therefore produces no column.
 	Joined bool
 
-	index int // among the top-level fields
+	index int // position among the top-level fields
 	tops  []topField
 }
 
-// SetTrees takes a tree for each top-level field, and replaces the columns of those whose Read
-// isn't nil. In a batch, their rows are empty: Values.AddWhole reads them.
+// SetTrees takes one Tree per top-level field. For each Tree with a non-nil Read, it replaces the field's flattened
+// columns with a single column of kind Value. That column's rows are empty in a batch; read them with
+// Values.AppendNested.
 func (f *File) SetTrees(trees []Tree) error {
 	if len(trees) != len(f.tops) || f.unknown != nil {
 		return fmt.Errorf("%w: cannot memory-map the Arrow file "+
@@ -72,7 +74,8 @@ func (f *File) SetTrees(trees []Tree) error {
 	return nil
 }
 
-// values finds the field in a record batch.
+// locateValues locates the nested field's arrays in record batch r. Rows of the result must be read with
+// Values.AppendNested.
 func (t *Tree) values(r record) (v Values, err error) {
 	nodes := Nodes{record: r, tops: t.tops}
 	if err := nodes.MoveTo(t.index); err != nil {
@@ -83,15 +86,15 @@ func (t *Tree) values(r record) (v Values, err error) {
 	return v, err
 }
 
-// Nodes are the arrays of a field in a record batch. Each comes before its children.
+// Nodes iterates over the arrays of a record batch in depth-first order, with parents before their children.
 type Nodes struct {
 	record  record
 	at      counts
 	tops    []topField
-	buffers [][]byte // that Next has returned
+	buffers [][]byte // all buffers that Next has returned
 }
 
-// MoveTo goes to the first array of a top-level field.
+// MoveTo positions the iterator at the first array of the top-level field with the given index.
 func (s *Nodes) MoveTo(field int) (err error) {
 	s.at = s.tops[field].before
 	if _, _, err = s.record.node(s.at.nodes, s.record.rows); err != nil {
@@ -101,7 +104,7 @@ func (s *Nodes) MoveTo(field int) (err error) {
 	return err
 }
 
-// Next returns the next array, which has n buffers. The first is its validity bitmap.
+// Next returns the length, null count and n buffers of the next array. The first buffer is the validity bitmap.
 func (s *Nodes) Next(n int) (length, nulls int, buffers [][]byte, err error) {
 	all, missing, err := s.record.node(s.at.nodes, -1)
 	buffers = make([][]byte, n)
@@ -116,15 +119,15 @@ func (s *Nodes) Next(n int) (length, nulls int, buffers [][]byte, err error) {
 	return int(all), int(missing), buffers, err
 }
 
-// NextOfNulls is Next for an array of the type null, which has no buffers.
+// NextNullArray is like Next, but for an array of the null type, which has no buffers.
 func (s *Nodes) NextOfNulls() (length int, err error) {
 	all, _, err := s.record.node(s.at.nodes, -1)
 	s.at.nodes++
 	return int(all), err
 }
 
-// AddWhole adds a row of a column that SetTrees has made, and returns false for other columns.
-// It panics if the row is malformed: see Guard.
+// AppendNested appends the encoded row to the buffer and returns true if the column was created by SetTrees. For
+// other columns it returns false. It panics if the row is malformed, so call it inside Guard.
 func (v *Values) AddWhole(to *value.Buffer, row int) bool {
 	if v.Converted == nil || v.Converted.whole == nil {
 		return false

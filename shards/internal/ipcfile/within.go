@@ -2,8 +2,8 @@ package ipcfile
 
 import "strings"
 
-// Within returns the columns that are named like fields of a struct or an object, in order. Unlike
-// Fields, it needs no paths.
+// FieldsByPrefix returns the columns whose names start with name and a dot, in schema order. Unlike Fields, it does
+// not require recorded paths.
 func (f *File) Within(name string) (columns []string) {
 	for _, c := range f.fields {
 		if strings.HasPrefix(c.name, name+".") && !c.extra {

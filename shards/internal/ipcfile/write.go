@@ -19,13 +19,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// Writer writes a file and computes its checksum.
+// Writer writes an Arrow IPC file and computes its checksum.
 type Writer struct {
 	schema *arrow.Schema
 	arrow  *ipc.FileWriter
 	name   string
 	to     io.Writer
-	f      *os.File // nil for Encode, like buf
+	f      *os.File // f and buf are nil when the Writer is used by Encode
 	buf    *bufio.Writer
 	size   int64
 	crc    uint32
@@ -33,19 +33,19 @@ type Writer struct {
 
 	typed   *Typed
 	packing Packing
-	rows    []byte // the packed columns of a record batch
+	rows    []byte // reusable buffer for the packed rows of a record batch
 }
 
-// hugePage is how much is written at once. Linux can then keep it in one huge page, from
-// which random rows are read faster.
+// hugePage is the size of the write buffer. Writes of this size let Linux cache the file in huge pages, which speeds
+// up random reads.
 const hugePage = 2 << 20
 
-// reservingFile is a file that reserves room on the disk before it writes. On ext4, writing then
-// takes a third less time.
+// preallocatingFile wraps a file to preallocate disk space before each large write. On ext4, this reduces the write
+// time by a third.
 type reservingFile struct {
 	*os.File
 	size       int64
-	isVolatile bool // whether nobody will sync it
+	isVolatile bool // whether the file will be closed without syncing it to disk
 }
 
 // Write implements io.Writer.
@@ -61,42 +61,42 @@ func (f *reservingFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// buffers are used again, since small files would spend most of their time on them.
+// writeBufferPool recycles write buffers, whose allocation would otherwise dominate the time to write a small file.
 var buffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, hugePage) }}
 
-// CRC32C is the polynomial of the checksums. Hardware computes it, and object
-// stores use it.
+// CRC32C is the CRC table for file checksums. CRC-32C is hardware-accelerated, and object stores use it too.
 var CRC32C = crc32.MakeTable(crc32.Castagnoli)
 
-// Options say what the columns hold, by their names.
+// Options configures how a file is written. The maps are keyed by column name.
 type Options struct {
-	Kinds   map[string]Kind // of columns that don't have numbers or bytes
+	Kinds   map[string]Kind // needed for columns other than numbers and raw bytes
 	Classes map[string][]string
 	Index   []string // see File.Index
 	Paths   Paths
-	// Meanings has the stored form of each value.Meaning.
+	// Meanings holds the serialized value.Meaning of each column.
 	Meanings map[string]string
-	// Volatile files can be made again: Close doesn't sync them to disk.
+	// Volatile indicates that the file can be regenerated, so Close does not sync it to disk.
 	Volatile bool
-	// Pack stores small columns side by side.
+	// Pack interleaves small columns row by row.
 	Pack bool
-	// ByteLists stores ragged uint8 of the kind Number as lists, so that they keep that kind. Otherwise
-	// they are binary.
+	// ByteLists stores ragged uint8 columns of kind Number as lists, which preserves their kind. By default they are
+	// stored as binary.
 	ByteLists bool
-	// Refs are columns that have references instead of bytes: see File.SetOriginal.
+	// Refs lists the columns that store references instead of bytes. See File.SetOriginal.
 	Refs []string
-	// Typed, unless it is nil, replaces Kinds, Classes and Meanings.
+	// Typed, if not nil, is used instead of Kinds, Classes and Meanings.
 	Typed *Typed
 }
 
-// Typed gives columns Arrow types that batches don't have.
+// Typed specifies an explicit Arrow schema, for writing types that batches cannot represent.
 type Typed struct {
 	Schema *arrow.Schema
-	// Data returns the array for some rows of a column, or nil if the column has the bytes of that array.
+	// Data converts rows to an Arrow array for the column with the given index. It returns nil if rows already has
+	// the array's memory layout.
 	Data func(column int, rows batch.Column) (arrow.ArrayData, error)
 }
 
-// Create creates a file with the columns. The caller calls Close or Abort.
+// Create creates an Arrow file with the given fields. The caller must call Close or Abort.
 func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
 	if err := checkTypes(fields); err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
 	return w, nil
 }
 
-// checkTypes fails if Arrow lacks the type of a column.
+// checkTypes returns an error if any field has a type that Arrow does not support.
 func checkTypes(fields []batch.Field) error {
 	for _, f := range fields {
 		if f.Type == batch.BFloat16 {
@@ -128,13 +128,13 @@ func checkTypes(fields []batch.Field) error {
 	return nil
 }
 
-// Record is the columns of a record batch, and their nulls.
+// Record holds the columns of one record batch, and their null masks.
 type Record struct {
 	Columns []batch.Column
 	Null    []Null
 }
 
-// Encode writes a whole file to a writer. name is for errors.
+// Encode writes records as a complete Arrow file. name is only used in error messages.
 func Encode(to io.Writer, name string, fields []batch.Field, opts Options, records []Record) error {
 	if err := checkTypes(fields); err != nil {
 		return err
@@ -151,14 +151,14 @@ func Encode(to io.Writer, name string, fields []batch.Field, opts Options, recor
 	return w.arrow.Close()
 }
 
-// encodedSize estimates how many bytes Encode writes. It errs on the high side, except for long metadata such as the
-// names of many classes.
+// estimateEncodedSize estimates how many bytes Encode writes. It overestimates unless the metadata is unusually
+// large, as with a long list of class names.
 func encodedSize(fields []batch.Field, records []Record) int {
 	const (
 		perFile   = 4096
-		perField  = 512 // for each level of its type: the schema is stored twice
+		perField  = 512 // per nesting level; the schema is stored twice
 		perRecord = 512
-		perArray  = 256 // its node, and the positions and padding of its buffers
+		perArray  = 256 // covers the node, the buffer descriptors and padding
 	)
 	size, arrays := perFile, 0
 	for _, f := range fields {
@@ -168,7 +168,7 @@ func encodedSize(fields []batch.Field, records []Record) int {
 	for _, r := range records {
 		size += perRecord + perArray*arrays + packedUnit*r.Columns[0].Rows
 		for _, c := range r.Columns {
-			size += len(c.Data) + 9*len(c.Offsets) // an image also has the offsets and nulls of its path
+			size += len(c.Data) + 9*len(c.Offsets) // images also store offsets and nulls for their paths
 		}
 		for _, null := range r.Null {
 			size += (len(null.Rows) + len(null.Values)) / 8
@@ -232,14 +232,14 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 	return err
 }
 
-// Null says what is null in a column.
+// Null holds the null masks of one column. A true entry marks a null.
 type Null struct {
-	Rows   []bool // nil if no row is
-	Values []bool // in lists; nil if none is
+	Rows   []bool // one entry per row; nil if no row is null
+	Values []bool // one entry per value inside the rows; nil if no value is null
 }
 
-// Write writes a record batch. null may have no entry for a column. Write doesn't keep the
-// columns' memory.
+// Write writes one record batch. null holds the null masks of the columns, and may be shorter than columns. Write
+// does not retain the columns' memory.
 func (w *Writer) Write(columns []batch.Column, null []Null) error {
 	if w.packing.Size > 0 {
 		columns = append(slices.Clip(columns), w.packRows(columns))
@@ -270,7 +270,8 @@ func (w *Writer) Write(columns []batch.Column, null []Null) error {
 	return nil
 }
 
-// data returns the array of column i, without its nulls unless it is typed.
+// arrayData converts c, the data for column i, to an Arrow array. The caller applies the null masks, although an
+// array built by Typed.Data may already contain nulls.
 func (w *Writer) data(i int, c batch.Column) (arrow.ArrayData, error) {
 	if w.typed != nil {
 		if data, err := w.typed.Data(i, c); data != nil || err != nil {
@@ -280,7 +281,7 @@ func (w *Writer) data(i int, c batch.Column) (arrow.ArrayData, error) {
 	return arrowData(w.schema.Field(i).Type, c.Rows, c), nil
 }
 
-// Flush passes all record batches on to the system, and returns the size and the CRC-32C of the file so far.
+// Flush writes buffered data to the operating system, and returns the size and CRC-32C of the file so far.
 func (w *Writer) Flush() (size int64, crc uint32, err error) {
 	if err := w.buf.Flush(); err != nil {
 		return 0, 0, fmt.Errorf("shards: %w", err)
@@ -302,8 +303,8 @@ func (w *Writer) Close() (size int64, crc uint32, err error) {
 // Abort closes the file and leaves it incomplete.
 func (w *Writer) Abort() { w.f.Close() }
 
-// output is the io.WriteSeeker that Arrow needs. Arrow only asks for the current
-// offset.
+// output adapts a Writer to the io.WriteSeeker that the Arrow library requires. The library only calls Seek to get
+// the current offset.
 type output struct{ *Writer }
 
 func (o output) Write(p []byte) (int, error) {
@@ -322,8 +323,8 @@ func (o output) Seek(offset int64, whence int) (int64, error) {
 	return o.size, nil
 }
 
-// arrowType returns the Arrow type of a column. Ragged columns of uint8 are
-// binary, as other readers expect.
+// arrowType returns the Arrow type for f. Variable-length uint8 columns map to the binary type, which is what other
+// Arrow readers expect.
 func arrowType(f batch.Field) arrow.DataType {
 	if f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1 {
 		return arrow.BinaryTypes.Binary
@@ -331,7 +332,7 @@ func arrowType(f batch.Field) arrow.DataType {
 	return nested(f, Numbers[f.Type])
 }
 
-// nested returns the Arrow type of a column whose values have the given type.
+// wrapInLists wraps the element type typ in one Arrow list type for each dimension of f.
 func nested(f batch.Field, typ arrow.DataType) arrow.DataType {
 	if f.Ragged() {
 		return arrow.ListOf(nested(f.Item(), typ))
@@ -342,13 +343,14 @@ func nested(f batch.Field, typ arrow.DataType) arrow.DataType {
 	return typ
 }
 
-// ImageType is how Python's datasets stores images. Columns of batches have no path, so it is null for them.
+// ImageType is the Arrow type that Hugging Face datasets uses for images. Batches do not carry image paths, so the
+// path is null when a batch column is written.
 var ImageType = arrow.StructOf(
 	arrow.Field{Name: "bytes", Type: arrow.BinaryTypes.Binary, Nullable: true},
 	arrow.Field{Name: "path", Type: arrow.BinaryTypes.String, Nullable: true},
 )
 
-// Numbers has Arrow's type for each type of numbers.
+// NumericTypes maps numeric batch types to their Arrow equivalents.
 var Numbers = map[batch.Type]arrow.DataType{
 	batch.Int8: arrow.PrimitiveTypes.Int8, batch.Int16: arrow.PrimitiveTypes.Int16,
 	batch.Int32: arrow.PrimitiveTypes.Int32, batch.Int64: arrow.PrimitiveTypes.Int64,
@@ -358,7 +360,8 @@ var Numbers = map[batch.Type]arrow.DataType{
 	batch.Float32: arrow.PrimitiveTypes.Float32, batch.Float64: arrow.PrimitiveTypes.Float64,
 }
 
-// arrowData returns n values of a type that share the column's memory.
+// arrowData returns an Arrow array of type typ and length n with the data in c. Except for booleans, the array shares
+// memory with c.
 func arrowData(typ arrow.DataType, n int, c batch.Column) arrow.ArrayData {
 	buffers := []*memory.Buffer{nil}
 	if c.Offsets != nil {
@@ -376,7 +379,7 @@ func arrowData(typ arrow.DataType, n int, c batch.Column) arrow.ArrayData {
 		defer child.Release()
 		return array.NewData(typ, n, buffers, []arrow.ArrayData{child}, 0, 0)
 	case *arrow.StructType:
-		if typ.NumFields() == 0 { // a packed column
+		if typ.NumFields() == 0 { // the placeholder for a packed column
 			return array.NewData(typ, n, buffers, nil, 0, 0)
 		}
 		file := arrowData(arrow.BinaryTypes.Binary, n, c)
@@ -392,7 +395,7 @@ func arrowData(typ arrow.DataType, n int, c batch.Column) arrow.ArrayData {
 	return array.NewData(typ, n, append(buffers, memory.NewBufferBytes(c.Data)), nil, 0, 0)
 }
 
-// withNulls returns the data with some rows that are null.
+// withNulls returns a shallow copy of data in which element i is null if null[i] is true.
 func withNulls(data arrow.ArrayData, null []bool) arrow.ArrayData {
 	valid, nulls := bitsOf(len(null), func(i int) bool { return !null[i] }), 0
 	for _, n := range null {
@@ -405,7 +408,7 @@ func withNulls(data arrow.ArrayData, null []bool) arrow.ArrayData {
 	return array.NewData(data.DataType(), data.Len(), buffers, data.Children(), nulls, 0)
 }
 
-// withNullValues returns lists with some values that are null.
+// withNullValues returns a shallow copy of the list array data in which innermost value i is null if null[i] is true.
 func withNullValues(data arrow.ArrayData, null []bool) arrow.ArrayData {
 	if len(data.Children()) == 0 {
 		return withNulls(data, null)
@@ -415,7 +418,8 @@ func withNullValues(data arrow.ArrayData, null []bool) arrow.ArrayData {
 	return array.NewData(data.DataType(), data.Len(), data.Buffers(), []arrow.ArrayData{values}, data.NullN(), 0)
 }
 
-// bitsOf returns n bits, the lowest of a byte first.
+// makeBitmap returns a bitmap of n bits in which bit i is set if bit(i) is true. The least significant bit of each
+// byte comes first.
 func bitsOf(n int, bit func(i int) bool) []byte {
 	bits := make([]byte, (n+7)/8)
 	for i := range n {

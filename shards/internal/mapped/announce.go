@@ -9,25 +9,28 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
-// Copying a row that isn't in memory is a page fault, which waits for the storage. At 5 ms each, a shuffled batch of
-// 64 rows would take a third of a second for each column. So a reader first announces all its rows, and they arrive
-// side by side. Ragged columns take two rounds: the offsets, and then the values.
+// Copying a row that is not in memory causes a page fault, which blocks on storage. At 5 ms per fault, a shuffled
+// batch of 64 rows would take a third of a second per column. A read therefore first prefetches the pages for all of
+// its rows in parallel. Ragged columns need two rounds: first the offsets, then the values.
 //
-// That would slow down a table that is in memory, so Table.cold counts down the batches that are announced. The
-// last of them probes: it tries some rows first, and starts the count again if one is missing. At 0, Read only
-// watches the clock. If a batch is slow and has faulted, as after pages were evicted, the next one probes.
+// Prefetching would slow down a table that is already in memory, so Table.prefetchesLeft counts down the batches that
+// still prefetch. The last of these batches is a probe: it checks whether its rows are in memory, and restarts the
+// countdown if one is not. Once the count is 0, Read only times each batch. If a batch is slow and has caused page
+// faults, for example after pages were evicted, the next batch is a probe.
 const (
 	probing     = 1
 	coldBatches = 16
 	alwaysCold  = math.MaxInt64 // for data that is larger than memory
 
-	firstProbes = 4 // the rows that a batch tries if none has waited yet
+	firstProbes = 4 // number of rows to probe if no read has blocked on storage yet
 	slowBatch   = time.Millisecond
-	// block is the unit of loading if the data fits in memory. It saves requests, since the neighbours of a row stay there.
+	// prefetchBlockSize is the prefetch granularity for data that fits in memory. It saves requests, because
+	// neighboring rows stay in memory until they are needed.
 	block = 32 << 10
 )
 
-// announce loads the pages that the reader needs for some samples, unless they are probably in memory.
+// prefetchPages loads the file pages that contain the given samples, unless recent reads suggest that they are
+// already in memory.
 func (r *reader) announce(ctx context.Context, samples []int) error {
 	cold := r.cold.Load()
 	if cold == 0 {
@@ -39,7 +42,7 @@ func (r *reader) announce(ctx context.Context, samples []int) error {
 		pages.Block = block
 	}
 	tried := samples
-	if !pages.Cold && !r.hasWaited.Load() { // on a warm disk, the first batches must not pay much
+	if !pages.Cold && !r.hasWaited.Load() { // keep the first batches cheap if the page cache is warm
 		tried = samples[max(0, len(samples)-firstProbes):]
 	}
 	err := r.load(ctx, pages, tried)
@@ -53,12 +56,13 @@ func (r *reader) announce(ctx context.Context, samples []int) error {
 		r.hasWaited.Store(true)
 		r.coldFor(coldBatches)
 	} else if cold != alwaysCold {
-		r.cold.CompareAndSwap(cold, cold-1) // if another reader has counted meanwhile, that is good enough
+		r.cold.CompareAndSwap(cold, cold-1) // losing a race with another reader is harmless
 	}
 	return err
 }
 
-// load adds the parts of some samples to pages, and loads them.
+// loadPages adds the byte ranges of the given samples to pages, and waits until they are in memory. It makes two
+// passes, because variable-length values cannot be located until their offsets are loaded.
 func (r *reader) load(ctx context.Context, pages *inflight.Pages, samples []int) error {
 	for _, ragged := range []bool{false, true} {
 		for k, n := 0, (run{}); k < len(samples); k += n.rows {
@@ -86,7 +90,8 @@ func (r *reader) load(ctx context.Context, pages *inflight.Pages, samples []int)
 	return nil
 }
 
-// noticeFaults lets the next batch probe, if one that began at this time has waited for its pages.
+// detectPageFaults re-enables page prefetching for the next batch if the read that began at start was slow and the
+// process has had major page faults.
 func (t *Table) noticeFaults(began time.Time) {
 	if t.cold.Load() == 0 && time.Since(began) > slowBatch && inflight.TakeFaults() {
 		t.hasWaited.Store(true)
@@ -94,14 +99,15 @@ func (t *Table) noticeFaults(began time.Time) {
 	}
 }
 
-// coldFor makes Read announce at least so many more batches.
+// enablePrefetch makes Read prefetch file pages for at least the given number of upcoming batches.
 func (t *Table) coldFor(batches int64) {
 	if cold := t.cold.Load(); cold < batches {
 		t.cold.CompareAndSwap(cold, batches)
 	}
 }
 
-// announceFixed adds all of a run that is found without reading the file.
+// queueFixedRanges adds to pages the byte ranges for the rows in run that can be located without reading the file,
+// such as fixed-size values, list offsets and validity bitmaps.
 func (r *reader) announceFixed(pages *inflight.Pages, n *run) {
 	file, end := n.record.file, n.row+n.rows
 	r.onBucket = cmp.Or(r.onBucket, file.OnBucket())
@@ -115,25 +121,26 @@ func (r *reader) announceFixed(pages *inflight.Pages, n *run) {
 		}
 	}
 	for _, p := range r.gather.pieces {
-		if p.copied == nil { // a copy fits in memory
+		if p.copied == nil { // a row-major copy always fits in memory
 			file.Announce(pages, n.record.values[p.column].Stored(n.row, end, p.stride))
 		}
 	}
 }
 
-// announceRagged adds the values of a run in the ragged columns.
+// queueRaggedRanges adds to pages the byte ranges of the variable-length values for the rows in run.
 func (r *reader) announceRagged(pages *inflight.Pages, n *run) {
 	for _, i := range r.alone {
 		values := &n.record.values[i]
 		for row := n.row; row < n.row+n.rows && r.fields[i].Ragged(); row++ {
-			if begin, end, ok := values.Row(row); ok { // or else layout reports it
+			if begin, end, ok := values.Row(row); ok { // batchLayout reports invalid offsets
 				n.record.file.Announce(pages, values.Stored(begin, min(end, begin+r.lists[i].Most), r.sizes[i]))
 			}
 		}
 	}
 }
 
-// announceOffsets loads the offsets of a ragged column for the rows from first up to end.
+// loadOffsetPages loads the file pages that hold the offsets of a variable-length column for rows [first, end). It
+// does nothing if the table maps its files on demand.
 func (t *Table) announceOffsets(ctx context.Context, column, first, end int) error {
 	pages := &inflight.Pages{Limiter: t.requests}
 	for first < end && t.space == nil {

@@ -13,10 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// A bucket mount fetches megabytes for each row that is read in place. So the files are copied to the cache when their
-// first row is needed, if the context of Open offers that. Otherwise the table warns once the mount holds up its readers.
+// A bucket mount fetches megabytes of data for each row that is read in place. If the context passed to Open allows
+// it, each file is therefore copied to the cache when one of its rows is first needed. Otherwise the table issues a
+// warning once the mount stalls its readers.
 
-// useCopies copies the files of some samples, unless that was done.
+// ensureLocalCopies copies the files that contain the given samples from a mounted bucket to the local cache, if
+// copying is enabled and they have not been copied yet.
 func (r *reader) useCopies(ctx context.Context, samples []int) error {
 	var files []*ipcfile.File
 	for k, n := 0, (run{}); k < len(samples) && r.copies != nil; k += n.rows {
@@ -33,7 +35,8 @@ func (r *reader) useCopies(ctx context.Context, samples []int) error {
 	return r.copyFiles(ctx, files)
 }
 
-// copyFiles copies some files side by side. It fails only if ctx ends.
+// copyFiles copies files to the local cache in parallel. A file that cannot be copied is read in place, so copyFiles
+// only returns an error if ctx is done.
 func (t *Table) copyFiles(ctx context.Context, files []*ipcfile.File) error {
 	return parallel.For(ctx, len(files), source.CopiedAtOnce, func(ctx context.Context, i int) error {
 		files[i].UseCopy(ctx, t.copies)
@@ -41,18 +44,21 @@ func (t *Table) copyFiles(ctx context.Context, files []*ipcfile.File) error {
 	})
 }
 
-// longWait is how long readers wait for a bucket mount, without a pause, before the table warns.
+// stallWarningThreshold is how long reads must be continuously blocked on a bucket mount before the table issues a
+// warning.
 const longWait = time.Second
 
-// bucketWait is the latest stretch of time in which some reader was always waiting for a bucket mount. A loader pauses
-// as soon as it is ahead of its loop, so a long stretch means that the loop waits too.
+// stallTracker tracks the most recent period during which reads were continuously blocked on a mounted object store
+// bucket. A loader pauses as soon as it is ahead of the training loop, so a long period means that training is
+// stalled too.
 type bucketWait struct {
 	mu           sync.Mutex
 	began, ended time.Time
 	warned       bool
 }
 
-// add adds a wait, and reports whether it is time for the warning.
+// add records that a read was blocked from start to end. It returns true the first time that a continuous stall
+// reaches stallWarningThreshold.
 func (w *bucketWait) add(began, ended time.Time) (warn bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -65,7 +71,8 @@ func (w *bucketWait) add(began, ended time.Time) (warn bool) {
 	return warn
 }
 
-// waitedForBucket notes that a reader has waited for a file on a bucket mount until now.
+// recordBucketWait records that a read was blocked on file, which is on a mounted bucket, from start until now. It
+// warns the user once if reads have been stalled for too long.
 func (t *Table) waitedForBucket(file string, began time.Time) {
 	if t.bucket.add(began, time.Now()) && t.opts.Warn != nil {
 		t.opts.Warn([]string{file + " is read in place from a bucket mount, " +
@@ -75,11 +82,12 @@ func (t *Table) waitedForBucket(file string, began time.Time) {
 	}
 }
 
-// largeDownload is the size from which it matters that blobfuse2 downloads all of a table's files.
+// largeDownload is the minimum table size, in bytes, for the warning that blobfuse2 downloads entire files.
 const largeDownload = 64 << 20
 
-// blobfuseWarnings returns a warning if the table maps much data from blobfuse2. Its downloads happen while the files are
-// opened, so no reader waits for them, and the mount doesn't show whether it is in streaming mode.
+// blobfuseWarnings returns a warning if the table maps a large amount of data from a blobfuse2 mount. The check is
+// based on size because blobfuse2 downloads files when they are opened, so reads never stall, and the mount does not
+// reveal whether it is in streaming mode.
 func (t *Table) blobfuseWarnings(ctx context.Context) []string {
 	file := t.shards[0].OnBucket()
 	if file == "" || t.Bytes() < largeDownload || !source.MountOf(ctx, file).Blobfuse {

@@ -10,14 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// ErrMeaning says that only some shards need an encoder for the rows of a column, or that they
-// have recorded different units. Decoding joins them.
+// ErrMixedTypes indicates that shards disagree about a column's logical type: only a subset of them needs an encoder
+// for its rows, or they record different time units. Decoding the shards reconciles them.
 var ErrMeaning = fmt.Errorf("%w", ipcfile.ErrEncoding)
 
-// choose returns the columns to read from a file. Column i of a batch is column i of
-// these, or a matrix that begins with it. The other columns of matrices follow, and then
-// the rows of packed columns. The first file sets the table's columns. partial says that
-// Files.Partial applies to the file.
+// selectColumns returns the stored columns to read from file. The first file defines the table's columns, and later
+// files must match it. If partial is set, columns that need decoding are omitted.
+//
+// The result starts with one entry per batch column. A matrix, which combines several stored columns, is represented
+// there by its first member. The remaining matrix members follow, and the column of packed rows, if any, comes last.
 func (t *Table) choose(file *ipcfile.File, files Files, partial bool) ([]ipcfile.Column, error) {
 	names, matrices, err := t.selection(file).Names(t.Index(), func() (_ []string, err error) {
 		if !partial {
@@ -81,7 +82,7 @@ func (t *Table) choose(file *ipcfile.File, files Files, partial bool) ([]ipcfile
 	return t.columns, nil
 }
 
-// inOrder returns the names of columns in Options.Order.
+// sortColumns returns the column names sorted by Options.Order, or unchanged if that option is nil.
 func (t *Table) inOrder(names []string) []string {
 	if t.opts.Order == nil {
 		return names
@@ -89,10 +90,11 @@ func (t *Table) inOrder(names []string) []string {
 	return slices.SortedStableFunc(slices.Values(names), t.opts.Order)
 }
 
-// matchFirst fails unless the columns of a later file fit those of the first. It returns them as
-// choose does.
+// matchFirstFile returns an error unless the columns of file are compatible with those of the table's first file. It
+// merges their time units and encodings into the table, and returns columns with the column of packed rows appended,
+// if there is one.
 func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcfile.Column, error) {
-	n := len(slices.Concat(t.members...)) // without packed rows
+	n := len(slices.Concat(t.members...)) // excludes the column of packed rows
 	for i, c := range columns[:min(n, len(columns))] {
 		if first := t.columns[i]; c.Field.Name == first.Field.Name && (c.Kind == ipcfile.Value) != (first.Kind == ipcfile.Value) {
 			return nil, file.Err(fmt.Errorf("column %q: %w: the column has a different logical type in %s",
@@ -123,8 +125,8 @@ func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcf
 	return columns, nil
 }
 
-// setColumns describes the table by the columns of its first file, and plans how rows are copied. names
-// are the columns of batches, and members has the indexes in columns of which each consists.
+// setColumns initializes the table's schema and copy plan from the columns of its first file. names lists the batch
+// columns, and members[i] holds the indexes in columns that make up batch column i.
 func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names []string, matrices map[string][]string, members [][]int) (err error) {
 	if t.about, err = describe(file, columns); err != nil {
 		return err
@@ -151,7 +153,8 @@ func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names [
 	return nil
 }
 
-// withRows appends the column that has the rows of packed columns, if there are any.
+// appendPackedRows appends the storage column that holds the interleaved values of the packed columns. It returns
+// columns unchanged if none is packed.
 func withRows(columns []ipcfile.Column) []ipcfile.Column {
 	for _, c := range columns {
 		if rows, _ := c.Packed(); rows != nil {
@@ -161,7 +164,8 @@ func withRows(columns []ipcfile.Column) []ipcfile.Column {
 	return columns
 }
 
-// packedNulls returns the packed columns that have nulls in a record batch.
+// packedColumnsWithNulls returns the indexes of the packed columns that contain nulls. values holds each column's
+// data for one record batch.
 func packedNulls(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int) {
 	for i, c := range columns {
 		if rows, _ := c.Packed(); rows != nil && values[i].Nulls > 0 {
@@ -171,7 +175,8 @@ func packedNulls(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int
 	return nulls
 }
 
-// samePackedOffset reports whether two columns have the same offset in packed rows.
+// samePackedOffset reports whether a and b have the same size per row, and are either both unpacked or both packed at
+// the same offset.
 func samePackedOffset(a, b ipcfile.Column) bool {
 	rowsA, offsetA := a.Packed()
 	rowsB, offsetB := b.Packed()
@@ -186,7 +191,7 @@ func fieldsOf(columns []ipcfile.Column) []batch.Field {
 	return fields
 }
 
-// describe describes the columns of a file.
+// describeColumns converts columns to schema.Column values, adding the class names from the file's metadata.
 func describe(file *ipcfile.File, columns []ipcfile.Column) ([]schema.Column, error) {
 	all := make([]schema.Column, len(columns))
 	for i, c := range columns {

@@ -2,8 +2,8 @@ package mapped
 
 import "github.com/shardfeed/shardfeed/internal/files/atomicdir"
 
-// Counter returns a Writer that stores nothing: Rows gives the sizes that its shards would have. Call neither
-// Close nor Abort.
+// NewCountingWriter returns a Writer that stores nothing, but whose Rows method returns the row counts that its
+// shards would have. Do not call Close or Abort on it.
 func Counter(cfg WriterConfig) *Writer { return &Writer{Config: cfg, temp: new(atomicdir.Dir)} }
 
 func (w *Writer) counts() bool { return w.dir == "" }
@@ -19,7 +19,7 @@ func (w *Writer) Rows() (rows []int) {
 	return rows
 }
 
-// Close closes the file. A Counter has none.
+// Close closes the file and returns its size and checksum. It does nothing for a Writer created by NewCountingWriter.
 func (f *shardFile) Close() (bytes int64, crc uint32, err error) {
 	if f.Writer == nil {
 		return 0, 0, nil

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// setFill sets the values that replace the nulls of columns. With Options.Nulls, the default is 0.
+// setFillValues sets the value that replaces nulls in each column, according to the table's options. If Options.Nulls
+// is set, the default is 0.
 func (t *Table) setFill(columns []ipcfile.Column) (err error) {
 	o, unused := t.opts, map[string]bool{}
 	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(o.Fill)), maps.Keys(o.FillText)) {
@@ -43,15 +44,17 @@ func (t *Table) setFill(columns []ipcfile.Column) (err error) {
 	return nil
 }
 
-// nullsAreBadRows reports whether a null without a value in Fill is an error of its row only.
+// nullsAreBadRows reports whether a null without a fill value should fail only the row that contains it, instead of
+// the whole table.
 func (o Options) nullsAreBadRows() bool { return o.Archive && o.SkipBad && !o.Nulls && !o.Whole }
 
-// filled reports whether the user has a value for the nulls in a column of the batches.
+// hasFillValue reports whether the user specified a replacement for nulls in the batch column with the given index.
 func (t *Table) filled(column int) bool {
 	return !slices.ContainsFunc(t.members[column], func(k int) bool { return t.fills[k].Value == nil })
 }
 
-// fillText returns the text for an empty row of a column, which is "" unless the row is null.
+// fillText returns the column's replacement text if the given row of values is null. It returns "" if the row is not
+// null or no replacement text is set.
 func (t *Table) fillText(column int, values *ipcfile.Values, row int) string {
 	if text := t.fills[column].Text; text != "" && values.Null(row, 1) {
 		return text
@@ -59,16 +62,19 @@ func (t *Table) fillText(column int, values *ipcfile.Values, row int) string {
 	return ""
 }
 
-// NeedsFloat is an error about nulls that float64 would fix: it holds the values for them.
+// NeedsFloat wraps an error about nulls that can be fixed by converting Columns to float64, which can represent the
+// requested fill values.
 type NeedsFloat struct {
 	error
 	Columns []string
 }
 
-// Unwrap returns the error about the nulls.
+// Unwrap returns the underlying error.
 func (e *NeedsFloat) Unwrap() error { return e.error }
 
-// allNulls completes an error about the nulls in one column with those in the others.
+// expandNullError extends an *ipcfile.NullError in err to list every column with unhandled nulls, which it finds by
+// reopening the files. It returns a *NeedsFloat if a fill value is invalid for its column's type. Other errors are
+// returned unchanged.
 func allNulls(ctx context.Context, err error, files Files, opts Options) error {
 	first, ok := errors.AsType[*ipcfile.NullError](err)
 	if !ok {

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// fileRead is a value of a batch that is a file of a folder.
+// fileRead is a pending read of one media file from a folder into a batch's memory.
 type fileRead struct {
 	folder *source.Folder
 	number int
@@ -22,11 +22,12 @@ type fileRead struct {
 }
 
 const (
-	fileReaders    = 16 // goroutines for a batch, unless the storage is slow: they keep a disk's queue filled
-	filesPerReader = 4  // at least
+	fileReaders    = 16 // goroutines per batch, unless storage is slow; enough to keep a disk's queue full
+	filesPerReader = 4  // minimum number of files per goroutine
 )
 
-// readFiles reads files into a batch. It returns the first failure, with the others in a partial.Attempt.
+// readFiles performs the given file reads concurrently. It returns the first failure as a *batch.SampleError, with
+// any further failures attached as a partial.Attempt.
 func (t *Table) readFiles(ctx context.Context, reads []fileRead) error {
 	err := t.requests.For(ctx, len(reads), min(fileReaders, len(reads)/filesPerReader), func(ctx context.Context, i int) error {
 		r := &reads[i]

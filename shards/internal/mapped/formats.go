@@ -8,8 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// RecordFormats notes which file formats the next rows came from, so that batch.Scan can decode them as it would
-// there. A shard's header can't be changed, so a new format ends the current shard if that is already on disk.
+// RecordFormats records the source file formats of the rows about to be written, so that batch.Scan decodes them as
+// it would decode the source. A shard's header cannot be changed once written, so a new format ends the current shard
+// if its file already exists.
 func (w *Writer) RecordFormats(fields []batch.Field, source traits.Traits) error {
 	if w.err != nil {
 		return w.err
@@ -34,7 +35,8 @@ func (w *Writer) RecordFormats(fields []batch.Field, source traits.Traits) error
 	return w.err
 }
 
-// meaningsWithFormats returns Config.Meanings with the recorded formats.
+// meaningsWithFormats returns a copy of the column annotations in Config.Meanings, extended with the source file
+// formats from RecordFormats.
 func (w *Writer) meaningsWithFormats() map[string]string {
 	meanings := map[string]string{}
 	maps.Copy(meanings, w.Config.Meanings)

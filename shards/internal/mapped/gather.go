@@ -5,20 +5,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/strips"
 )
 
-// sourceRows are rows whose columns are copied together.
+// sourceRows holds the addresses of a group of rows that are copied into a batch together.
 type sourceRows struct {
 	rows      int
-	pieces    [][]strips.Row // for each piece, one for each row
+	pieces    [][]strips.Row // segments[i][k] is the address of byte range i of row k
 	irregular []irregularRow
 }
 
-// irregularRow is a row that isn't stored as batches have it, such as one with nulls.
+// rowToConvert identifies a row that must be converted before it is copied into a batch, for example to replace
+// nulls.
 type irregularRow struct {
 	rowLocation
-	i int // in sourceRows
+	i int // the row's position in sourceRows
 }
 
-// reset makes room for other rows.
+// reset prepares s for a new group with the given number of rows and of segments (contiguous byte ranges) per row.
 func (s *sourceRows) reset(pieces, rows int) {
 	s.rows, s.irregular = rows, s.irregular[:0]
 	for len(s.pieces) < pieces {
@@ -26,7 +27,7 @@ func (s *sourceRows) reset(pieces, rows int) {
 	}
 }
 
-// free forgets the rows.
+// clearPointers drops all references to the mapped files, but keeps the slices for reuse.
 func (s *sourceRows) free() {
 	clear(s.irregular[:cap(s.irregular)])
 	for _, rows := range s.pieces {
@@ -34,11 +35,13 @@ func (s *sourceRows) free() {
 	}
 }
 
-// gatherRows copies packed columns and matrices into the batch.
+// gatherRows copies the given samples into the batch columns in s.targets. It handles packed (row-interleaved)
+// columns and columns that are combined into matrices. Rows are copied in groups, and each group is prefetched while
+// the previous one is copied.
 func (r *reader) gatherRows(s *scratch, samples []int) error {
 	g := r.gather
 	r.rowLocation, s.files, s.seen = rowLocation{}, s.files[:0], [seenFiles]uint32{}
-	most := min(rowsAtOnce, max(64, gatherBytes/g.size&^15)) // whole cache lines of each column
+	most := min(rowsAtOnce, max(64, gatherBytes/g.size&^15)) // a multiple of 16, to fill whole cache lines
 	if g.size > page {
 		most = 16
 	}
@@ -75,10 +78,10 @@ func (r *reader) gatherRows(s *scratch, samples []int) error {
 	return nil
 }
 
-// seenFiles is how many files locate remembers, so that s.files has few of them twice.
+// seenFiles is the size of the hash table that keeps most duplicates out of scratch.files.
 const seenFiles = 32
 
-// locate sets the sources to the rows of some samples.
+// locateRows stores the memory addresses of the given samples in dst, and records their files in s.
 func (r *reader) locate(s *scratch, to *sourceRows, samples []int) error {
 	pieces := r.gather.pieces
 	to.reset(len(pieces), len(samples))
@@ -98,7 +101,8 @@ func (r *reader) locate(s *scratch, to *sourceRows, samples []int) error {
 	return nil
 }
 
-// locatePacked is locate for the common case: rows in one piece, in files that stay mapped.
+// locatePackedRows is the fast path of locateRows, for when each row is one contiguous byte range and all files stay
+// mapped.
 func (r *reader) locatePacked(s *scratch, to *sourceRows, samples []int) error {
 	t, p, rows := r.Table, &r.gather.pieces[0], to.pieces[0][:len(samples)]
 	n, stride, begin := uint(r.rows), p.stride, p.begin
@@ -130,7 +134,8 @@ func (r *reader) locatePacked(s *scratch, to *sourceRows, samples []int) error {
 	return nil
 }
 
-// note records the file of row k of the sources, and whether copyIrregular must copy the row.
+// trackRow records the file that contains the row at loc, so that it can later be checked for truncation. If the row
+// needs conversion, trackRow also adds it to dst.toConvert. k is the row's index in dst.
 func (s *scratch) note(to *sourceRows, at rowLocation, k int) {
 	if last := &s.seen[at.record.number%seenFiles]; *last != at.record.number {
 		*last = at.record.number
@@ -141,7 +146,7 @@ func (s *scratch) note(to *sourceRows, at rowLocation, k int) {
 	}
 }
 
-// stored returns a piece of a row in the file.
+// storedBytes returns the unconverted bytes of this segment for the row at loc, without copying them.
 func (p *piece) stored(at *rowLocation) []byte {
 	begin := at.row*p.stride + p.begin
 	if p.copied != nil {
@@ -157,7 +162,8 @@ func (p *piece) stored(at *rowLocation) []byte {
 	return v.Data[begin : begin+p.size]
 }
 
-// copyIrregular copies the rows that aren't stored as batches have them.
+// convertRows copies each row in src.toConvert to scratch memory, expanding booleans and replacing nulls. It then
+// updates src to point to the converted copies.
 func (r *reader) copyIrregular(s *scratch, from *sourceRows) {
 	g := r.gather
 	words := (g.size + word - 1) / word
@@ -182,7 +188,8 @@ func (r *reader) copyIrregular(s *scratch, from *sourceRows) {
 	}
 }
 
-// move copies from some rows to those of the batch from first on.
+// runCopyOp applies op to the source rows, writing to the batch columns in targets starting at row index first. It
+// prefetches the rows in ahead as it copies. If bypass is set, the writes may bypass the CPU caches.
 func (r *reader) move(m *move, targets []target, first int, rows []strips.Row, bypass bool, ahead strips.Ahead) {
 	column := func(field int) (data []byte, size int) {
 		size = r.sizes[field]

@@ -6,10 +6,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
-// histograms counts the lengths of the lists of integers that a Writer writes.
+// histograms builds per-shard histograms of row lengths for the integer list columns that a Writer writes.
 type histograms struct {
 	done []histogram.Shard
-	open map[string]map[int]int // of the current shard, by column
+	open map[string]map[int]int // row counts for the current shard, keyed by column and then by length
 }
 
 func (h *histograms) add(columns []batch.Column, kinds map[string]string) {

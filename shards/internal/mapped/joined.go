@@ -12,8 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// leaveRest returns those of some columns of batches that a file gives in place. As in choose, no names
-// stand for all, unless there is a rest. A matrix belongs to the rest if one of its columns does.
+// excludeDecodedColumns returns the batch columns in names that can be read in place from file. The columns that need
+// decoding, including matrices with a member that does, are recorded in t.decodedSelection. An empty names selects
+// all columns. If partial is false or nothing needs decoding, names is returned unchanged.
 func (t *Table) leaveRest(file *ipcfile.File, names []string, matrices map[string][]string, partial bool) ([]string, error) {
 	var own, rest []string
 	var inRest []bool
@@ -50,10 +51,11 @@ func (t *Table) leaveRest(file *ipcfile.File, names []string, matrices map[strin
 	return own, nil
 }
 
-// Rest returns the selection of the columns that Files.Partial has left out, if there are any.
+// DecodedSelection returns the selection for the columns that were omitted because of Files.Partial. ok is false if
+// there are none.
 func (t *Table) Rest() (_ schema.Selection, ok bool) { return t.rest, t.inRest != nil }
 
-// Joined is a Reader whose columns come from a Table, and from a Reader of its Rest.
+// Joined is a Reader that combines the memory-mapped columns of a Table with decoded columns from a second Reader.
 type Joined struct {
 	*Table
 	Decoded Reader
@@ -62,7 +64,8 @@ type Joined struct {
 	columns []schema.Column
 }
 
-// Join returns the table with all columns. The result closes both, even if there is an error.
+// Join combines t with decoded, which must provide the columns in t.DecodedSelection. The result is non-nil even on
+// error, and closing it closes both inputs.
 func Join(t *Table, decoded Reader) (*Joined, error) {
 	j := &Joined{Table: t, Decoded: decoded}
 	if decoded.Len() != t.Len() || len(decoded.Fields()) != len(t.rest.Columns) {
@@ -75,7 +78,8 @@ func Join(t *Table, decoded Reader) (*Joined, error) {
 	return j, err
 }
 
-// interleave returns an element for each column of a Joined table.
+// mergeByColumn merges two per-column slices into one. Element i of the result is the next element of decoded if
+// isDecoded[i] is true, and the next element of mapped otherwise.
 func interleave[T any](inRest []bool, own, rest []T) []T {
 	all := make([]T, len(inRest))
 	for i, is := range inRest {
@@ -96,7 +100,8 @@ func columnsOf(b *batch.Batch) []batch.Column {
 	return columns
 }
 
-// newJoined returns a batch with a copy of rest, and with room for the columns of a layout.
+// newJoinedBatch allocates a batch for the columns in both mappedLayout and decoded. It copies the decoded columns
+// into the batch, and leaves the memory-mapped columns for the caller to fill.
 func (t *Table) newJoined(step batch.Step, own batch.Layout, rest *batch.Batch) (*batch.Batch, error) {
 	fields := interleave(t.inRest, own.Fields(), rest.Layout.Fields())
 	var items []int
@@ -160,8 +165,9 @@ func (j *Joined) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, 
 	return b, interleave(j.inRest, nulls, restNulls), nil
 }
 
-// explain replaces a decoding error with the mapped columns' error, if they also fail. Their error
-// names the row of a file that was cut short.
+// preferMappedError chooses the error to report after decoding a step has failed with err. If reading the
+// memory-mapped columns fails too, it returns that error, which identifies the affected row of a truncated file.
+// Otherwise it returns err.
 func (j *Joined) explain(ctx context.Context, step batch.Step, err error) error {
 	b, other := j.Table.Read(ctx, step)
 	if other != nil {
@@ -171,7 +177,8 @@ func (j *Joined) explain(ctx context.Context, step batch.Step, err error) error 
 	return err
 }
 
-// side returns the Reader that has a column, and the number of the column there.
+// readerForColumn returns the underlying Reader that provides the given column, and the column's index in that
+// Reader.
 func (j *Joined) side(column int) (Reader, int) {
 	before := 0
 	for _, is := range j.inRest[:column] {

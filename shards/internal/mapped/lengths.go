@@ -40,7 +40,8 @@ func (t *Table) ReadLengths(ctx context.Context, column, first int, lengths []in
 	return err
 }
 
-// readLengths needs t.mu. If the caller holds it alone, shards are unmapped to make room.
+// readLengths implements ReadLengths. The caller must hold t.mu, and sets exclusive if it holds the write lock. In
+// that case, other shards are unmapped when the limit on memory mappings is reached.
 func (t *Table) readLengths(ctx context.Context, column, first int, lengths []int, alone bool) error {
 	if t.closed {
 		return ErrClosed
@@ -48,7 +49,7 @@ func (t *Table) readLengths(ctx context.Context, column, first int, lengths []in
 	if err := t.recheck(ctx, time.Now()); err != nil {
 		return err
 	}
-	if len(lengths) >= 1024 { // their offsets span several pages
+	if len(lengths) >= 1024 { // this many offsets span several pages
 		if err := t.announceOffsets(ctx, column, first, first+len(lengths)); err != nil {
 			return err
 		}
@@ -74,7 +75,8 @@ func (t *Table) readLengths(ctx context.Context, column, first int, lengths []in
 	return nil
 }
 
-// lengths reads the lengths from a row of the record on.
+// readLengths fills lengths with the row lengths of a variable-length column, starting at the given row of the record
+// batch.
 func (r *record) lengths(column, row int, lengths []int) error {
 	values := &r.values[column]
 	for i := range lengths {

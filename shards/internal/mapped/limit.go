@@ -8,18 +8,19 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-// The system limits the memory mappings of a process, so all its tables share MaxFiles. A table maps
-// all its shards if they fit. Later tables get a mmap.Space each, and these share what is left.
+// mappingUsage tracks the memory mappings of all tables. The operating system limits mappings per process, so the
+// tables share a budget of MaxFiles. A table maps all of its shards if they fit. Otherwise it maps them on demand
+// through an mmap.Space, and all Spaces share the remaining budget.
 var limit struct {
-	whole     atomic.Int64 // the mappings of tables that have mapped all their shards
-	subtables atomic.Int64 // the mappings of the subtables of Sparse tables
+	whole     atomic.Int64 // mappings that ordinary tables hold until they are closed
+	subtables atomic.Int64 // mappings held by the subtables of Sparse tables
 
 	mu     sync.Mutex
-	spaces atomic.Pointer[[]*Table] // the tables that have a Space; mu guards its replacement
+	spaces atomic.Pointer[[]*Table] // tables that map files on demand; writers must hold mu
 }
 
-// Fits reports whether a new table can map this number of files at once. Unless it is the only table, it
-// must leave some mappings for the next ones.
+// CanMapAll reports whether a new table can keep the given number of files mapped at once. Unless it is the only
+// table, part of the budget is reserved for later tables.
 func Fits(files int) bool {
 	used := int(limit.whole.Load() + limit.subtables.Load())
 	most := MaxFiles()
@@ -29,13 +30,14 @@ func Fits(files int) bool {
 	return used+files <= most
 }
 
-// MaxSubtableMappings returns how many mappings the subtables of all Sparse tables may have.
+// MaxSubtableMappings returns the limit on memory mappings for all subtables combined.
 func MaxSubtableMappings() int64 {
 	most := int64(MaxFiles())
 	return max(most/4*3-limit.whole.Load(), most/32)
 }
 
-// spaceFiles returns how many files all spaces may map. Each takes two mappings, with the gap after it.
+// onDemandBudget returns how many files may be mapped in total by the tables that map files on demand. Each file
+// counts as two mappings, because the gap after it needs one too.
 func spaceFiles() int {
 	most := MaxFiles()
 	return max((most-int(limit.whole.Load()+limit.subtables.Load()))/2, most/64, 1)
@@ -48,10 +50,11 @@ func spaces() []*Table {
 	return nil
 }
 
-// spaceShare returns how many files each space may keep mapped.
+// onDemandShare returns the per-table limit on mapped files for tables that map their files on demand.
 func spaceShare() int { return max(1, spaceFiles()/max(1, len(spaces()))) }
 
-// takeMappings reserves the mappings of a table that is being opened, or gives it a Space.
+// reserveMappings reserves memory mappings for the table's files from the process-wide budget. If they do not all
+// fit, it sets up t.space to map them on demand.
 func (t *Table) takeMappings(files Files) (err error) {
 	n := len(files.Names)
 	if files.Folder == nil {
@@ -62,7 +65,7 @@ func (t *Table) takeMappings(files Files) (err error) {
 	others := spaces()
 	switch {
 	case t.opts.InSparse:
-		t.counter, t.mappings = &limit.subtables, int64(n+1) // the cache pins it with one more
+		t.counter, t.mappings = &limit.subtables, int64(n+1) // the cache uses one more to pin the subtable
 	case Fits(n):
 		t.counter, t.mappings = &limit.whole, int64(n)
 	default:
@@ -79,7 +82,8 @@ func (t *Table) takeMappings(files Files) (err error) {
 	return nil
 }
 
-// returnMappings undoes takeMappings. It may be called twice. The caller has locked t.mu.
+// releaseMappings returns the table's memory mappings to the process-wide budget. It is idempotent. The caller must
+// hold t.mu.
 func (t *Table) returnMappings() {
 	if t.counter == nil {
 		return
@@ -93,7 +97,7 @@ func (t *Table) returnMappings() {
 	}
 }
 
-// spaceLimit returns how many files the table's Space may map now. The caller holds t.mu.
+// maxMappedFiles returns how many files the table may currently map on demand. The caller must hold t.mu.
 func (t *Table) spaceLimit() int {
 	if t.wide {
 		return spaceFiles()
@@ -101,14 +105,14 @@ func (t *Table) spaceLimit() int {
 	return spaceShare()
 }
 
-// trimSpace unmaps the shards if the table has more than its share. If it is being read, the last
-// reader does that.
+// trimMappings unmaps the shards of a table that maps files on demand, if it exceeds its share of the mapping budget.
+// It does nothing while a read is in progress, because Read calls it again afterward.
 func (t *Table) trimSpace() {
 	if t.space == nil || t.space.Loaded() <= spaceShare() || !t.mu.TryLock() {
 		return
 	}
 	defer t.mu.Unlock()
 	if !t.closed {
-		_ = t.space.Clear() // the next reader that needs room gets the error
+		_ = t.space.Clear() // the next read that needs a free mapping reports the error
 	}
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// Records are the rows of a table that needs no disk.
+// Records holds the contents of an in-memory table.
 type Records struct {
-	Name    string           // for errors
+	Name    string           // used in error messages
 	Records []ipcfile.Record // at least one; all have the same fields
 	Options ipcfile.Options
 	Prepare func(*ipcfile.File) error // see Files
 	Check   func(file string, columns []ipcfile.Column) error
 }
 
-// OpenRecords returns a table with a copy of some rows.
+// OpenRecords returns an in-memory table that contains a copy of the rows in r.
 func OpenRecords(r Records, opts Options) (*Table, error) {
 	var fields []batch.Field
 	for _, c := range r.Records[0].Columns {
@@ -36,7 +36,7 @@ func OpenRecords(r Records, opts Options) (*Table, error) {
 	}
 	inMemory := func() (*ipcfile.File, error) { return ipcfile.OpenInMemory(r.Name, fields, r.Options, r.Records) }
 	files := Files{Names: []string{r.Name}, Indexes: manifest.NewSet(), Prepare: r.Prepare, Check: r.Check, inMemory: inMemory}
-	files.Indexes.ByDir[filepath.Dir(r.Name)] = nil // so that none is looked for
+	files.Indexes.ByDir[filepath.Dir(r.Name)] = nil // prevents a search for a manifest on disk
 	opts.InSparse = true
 	return Open(context.Background(), files, opts)
 }

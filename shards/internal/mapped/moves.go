@@ -10,49 +10,51 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/strips"
 )
 
-// gather says how to copy packed columns and matrices. Each column is copied from some rows
-// at a time, which come from memory while the rows before them are copied. So a row costs
-// one cache miss if it is stored in one piece, and columns are written in whole cache lines.
+// gatherPlan describes how to copy packed (row-interleaved) columns and matrices into a batch. Rows are processed in
+// groups, and each group is prefetched while the previous one is copied. As a result, a contiguous row costs only one
+// cache miss, and the output is written in whole cache lines.
 type gather struct {
 	pieces  []piece
-	size    int   // of all pieces
-	offsets []int // of each of Table.columns, in a row of all pieces
+	size    int   // bytes per row when all segments are concatenated
+	offsets []int // byte offset of each entry of Table.columns in the concatenated segments
 	moves   []move
 }
 
-// piece is a range of the bytes of a row that are adjacent in memory.
+// rowSegment describes a contiguous byte range that is read from every row.
 type piece struct {
-	column      int // one of Table.columns
-	stride      int // the size of its rows
-	begin, size int // in its row
-	at          int // among all pieces
+	column      int // index of the source column in Table.columns
+	stride      int // bytes per row in the source column
+	begin, size int // offset and length of the range within a source row
+	at          int // byte offset when all segments of a row are concatenated
 	packed      bool
-	copied      []byte // all packed rows, if they are in a rowCopy
+	copied      []byte // the cached row-major copy to read from, or nil to read the shards
 }
 
-// move copies some bytes of each row to a column of the batch, or a strip to its columns.
+// copyOp copies the same byte range from every source row into one batch column, or splits a 16-byte range across
+// several columns.
 type move struct {
-	fields      []int
-	at          int // in a row of the column
-	piece, from int
-	size        int
-	typ         batch.Type // if it isn't 0, values of this type become float32
-	// While it runs, the move prefetches its piece of some of the next rowsAtOnce rows: from begin to end-1.
+	fields      []int      // indexes of the destination columns in the batch
+	at          int        // byte offset within a row of the batch column
+	piece, from int        // index of the source rowSegment, and the byte offset within it
+	size        int        // number of bytes to read from each row
+	typ         batch.Type // if not 0, the source type, which is converted to float32
+	// While it runs, the operation prefetches its segment for this range of the next rowsPerGroup rows.
 	begin, end int
 }
 
 const (
-	rowsAtOnce   = 128       // rows whose columns are copied together, or fewer if they are large
-	gatherBytes  = 24 << 10  // the size of these rows, which should stay in the fastest cache
-	bypassCaches = 256 << 10 // the size of a batch from which on strips bypass the caches
-	line         = 64        // the size of a cache line
-	word         = 8         // the alignment of pieces, which suits all types
+	rowsAtOnce   = 128       // maximum number of rows that are copied together
+	gatherBytes  = 24 << 10  // target size of a group of rows, chosen to fit in the L1 cache
+	bypassCaches = 256 << 10 // minimum batch size for writes that bypass the CPU caches
+	line         = 64        // size of a CPU cache line in bytes
+	word         = 8         // alignment of row segments, sufficient for every type
 )
 
-// plan returns which columns of a batch are copied alone, and how to copy the others.
-// from is nil for the table's own files.
+// planCopy decides how to copy rows into a batch. It returns the indexes of the batch columns that are copied
+// directly, one at a time, and a plan for the remaining columns. src is the row-major copy to read from, or nil to
+// read the table's shards.
 func (t *Table) plan(from *rowCopy) (alone []int, g gather) {
-	offsets := make([]int, len(t.columns)) // in packed rows, or -1
+	offsets := make([]int, len(t.columns)) // each column's offset in a packed row, or -1
 	whole := piece{column: len(t.columns) - 1, packed: true}
 	for k, c := range t.columns {
 		offsets[k] = -1
@@ -104,7 +106,7 @@ func (t *Table) plan(from *rowCopy) (alone []int, g gather) {
 	return alone, g
 }
 
-// add adds a piece.
+// addSegment appends p to the plan, placing it at the next aligned offset after the previous segment.
 func (g *gather) add(p piece) {
 	if n := len(g.pieces); n > 0 {
 		last := g.pieces[n-1]
@@ -113,7 +115,8 @@ func (g *gather) add(p piece) {
 	g.pieces = append(g.pieces, p)
 }
 
-// addMoves adds the moves to field i of the batch, which has some columns.
+// addCopyOps adds the operations that fill batch column i, described by f. members holds the indexes of its source
+// columns in columns. Adjacent source ranges of the same type are merged into one operation.
 func (g *gather) addMoves(i int, f batch.Field, columns []ipcfile.Column, members []int) {
 	at := 0
 	for _, k := range members {
@@ -136,7 +139,8 @@ func (g *gather) addMoves(i int, f batch.Field, columns []ipcfile.Column, member
 	}
 }
 
-// joinMoves makes strips of columns that lie side by side. sizes has those of all fields.
+// vectorizeOps merges the copy operations for adjacent 4-byte or 8-byte columns into 16-byte operations, which
+// package strips can run with SIMD instructions. sizes holds the bytes per row of each batch column.
 func (g *gather) joinMoves(sizes []int) {
 	slices.SortStableFunc(g.moves, func(a, b move) int { return cmp.Or(a.piece-b.piece, a.from-b.from) })
 	moves := g.moves
@@ -159,7 +163,8 @@ func (g *gather) joinMoves(sizes []int) {
 	}
 }
 
-// sharePrefetches divides the next rows among the moves of each piece, by their sizes.
+// distributePrefetches divides the work of prefetching the next group of rows among the copy operations for each
+// segment, in proportion to the bytes that they copy.
 func (g *gather) sharePrefetches() {
 	total, done := make([]int, len(g.pieces)), make([]int, len(g.pieces))
 	for _, m := range g.moves {

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// readMasked is readFrom, and with Options.Nulls it also sets batch.Batch.Nulls.
+// readMasked calls readBatch and then applies the options for nulls. It fills in the batch's null masks if
+// Options.Nulls is set, and rejects incomplete rows if nulls count as bad samples.
 func (t *Table) readMasked(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, error) {
 	b, err := t.readFrom(ctx, step, subtables, rest)
 	if err == nil && t.opts.nullsAreBadRows() {
@@ -38,7 +39,8 @@ func (t *Table) readMasked(ctx context.Context, step batch.Step, subtables *Subt
 	return b, nil
 }
 
-// checkComplete returns a *batch.SampleError for the first row that has a null without a value in Fill.
+// checkComplete returns a *batch.SampleError for the first sample in step that contains a null for which no fill
+// value is set.
 func (t *Table) checkComplete(step batch.Step, subtables *Subtables) error {
 	for _, row := range step.Samples {
 		from, at := t.locate(row, subtables)
@@ -58,7 +60,8 @@ func (t *Table) checkComplete(step batch.Step, subtables *Subtables) error {
 	return nil
 }
 
-// nullIn returns what is null in a row of a column. A matrix has the values of all its members.
+// nullMask returns the null mask for the given batch column and row. If the column is a matrix made of several stored
+// columns, their masks are concatenated.
 func (t *Table) nullIn(column, row int) (null batch.Null, err error) {
 	members := t.members[column]
 	err = t.inRecord(row, func(r *record, row int) {

@@ -18,7 +18,8 @@ func (t *Table) Null(column, row int) (null, within bool, err error) {
 	return t.null(column, row, nil)
 }
 
-// null is Null. It also marks which values of the row are null, if the row itself isn't.
+// findNulls reports whether the given row of a column is null, and whether it is non-null but contains nulls. In the
+// second case, it also sets mask[i] for each null value i. mask may be nil.
 func (t *Table) null(column, row int, values []bool) (null, within bool, err error) {
 	err = t.inRecord(row, func(r *record, row int) {
 		for _, k := range t.members[column] {
@@ -36,12 +37,13 @@ func (t *Table) null(column, row int, values []bool) (null, within bool, err err
 	return null, within, err
 }
 
-// inRecord calls read with the record that has a row, and the number of the row there. After a reconnect, it calls it again.
+// withRecord locks the table and calls read with the record batch that contains row, and the row's index in that
+// record batch. Memory faults are returned as errors. read may be called again if a remote mount has reconnected.
 func (t *Table) inRecord(row int, read func(r *record, row int)) error {
 	if t.space == nil {
 		t.mu.RLock()
 		defer t.mu.RUnlock()
-	} else { // other shards may have to make room
+	} else { // other shards may have to be unmapped
 		t.mu.Lock()
 		defer t.mu.Unlock()
 	}
@@ -68,7 +70,8 @@ func (t *Table) inRecord(row int, read func(r *record, row int)) error {
 	})
 }
 
-// locate returns the table that has a row, and the number of the row there.
+// resolveRow returns the subtable that contains row, and the row's index in that subtable. If subtables is nil, it
+// returns t and row.
 func (t *Table) locate(row int, subtables *Subtables) (*Table, int) {
 	if subtables == nil {
 		return t, row
@@ -98,8 +101,8 @@ func (t *Table) readNulls(ctx context.Context, step batch.Step, subtables *Subta
 	return b, null, nil
 }
 
-// nullRows says for each column which rows of a batch are null, and which values in lists. A
-// column without nulls has no entry.
+// collectNullMasks returns the null masks for each column of b, which was read from the given table rows. The masks
+// are nil for columns that have no nulls or that have a fill value.
 func (t *Table) nullRows(b *batch.Batch, rows []int, subtables *Subtables) ([]ipcfile.Null, error) {
 	null := make([]ipcfile.Null, len(t.fields))
 	for i, row := range rows {
@@ -132,7 +135,7 @@ func (t *Table) nullRows(b *batch.Batch, rows []int, subtables *Subtables) ([]ip
 	return null, nil
 }
 
-// valuesBefore returns the number of values in the first rows of a column.
+// valuesBefore returns the number of scalar values in c that precede the given row.
 func valuesBefore(c *batch.Column, rows int) int {
 	if c.Ragged() {
 		return int(c.Offsets[rows]) * c.Item().Values()
@@ -140,5 +143,5 @@ func valuesBefore(c *batch.Column, rows int) int {
 	return rows * c.Values()
 }
 
-// extend appends false to a mask until it has n entries.
+// padMask appends false to mask until its length is n.
 func extend(mask []bool, n int) []bool { return append(mask, make([]bool, n-len(mask))...) }

@@ -5,13 +5,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// shardFile writes the columns of a shard that WriterConfig.Stores chooses.
+// shardFile writes one shard file, keeping only the columns selected by WriterConfig.ShouldStore.
 type shardFile struct {
 	*ipcfile.Writer
-	columns []int // nil for all
+	columns []int // indexes of the columns to write, or nil to write all columns
 }
 
-// stored returns the indices of the columns that are stored, or nil for all. There is at least one.
+// storedColumns returns the indexes of the columns that Config.ShouldStore selects, or nil if there is no filter. If
+// the filter rejects every column, the first column is kept.
 func (w *Writer) stored() (columns []int) {
 	if w.Config.Stores == nil {
 		return nil
@@ -40,13 +41,13 @@ func (w *Writer) createShard(name string, opts ipcfile.Options) (*shardFile, err
 }
 
 func (f *shardFile) Write(columns []batch.Column, null []ipcfile.Null) error {
-	if f.Writer == nil { // see Counter
+	if f.Writer == nil { // see NewCountingWriter
 		return nil
 	}
 	return f.Writer.Write(elementsAt(columns, f.columns), elementsAt(null, f.columns))
 }
 
-// elementsAt returns some elements, or all if indices is nil.
+// elementsAt returns the elements of s at the given indices. It returns s itself if s or indices is nil.
 func elementsAt[T any](all []T, indices []int) []T {
 	if all == nil || indices == nil {
 		return all

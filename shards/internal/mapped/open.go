@@ -21,51 +21,52 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/strips"
 )
 
-// Options configure a Table. shards.Options describes the fields.
+// Options configures a Table. Fields without a comment are documented in shards.Options.
 type Options struct {
 	schema.Selection
-	ClassFolders bool                  // whether the images come from a folder for each class
-	Photos       []string              // the columns whose images have come from one
+	ClassFolders bool                  // whether the dataset has one image folder per class
+	Photos       []string              // columns whose images originally came from class folders
 	OneLength    []string              // see ipcfile.File.OneLength
-	Order        func(a, b string) int // sorts the columns that the user hasn't named; nil keeps the stored order
+	Order        func(a, b string) int // sorts columns that are not selected by name; nil keeps the file order
 	Checksums    bool
 	Alloc        batch.Allocator
-	Types        map[string]string       // that the columns should have
-	Categories   []string                // the columns that have become codes
+	Types        map[string]string       // the requested type of each column
+	Categories   []string                // columns that were converted to category codes
 	Warn         func(messages []string) // may be nil
-	// InSparse says that the table belongs to a Sparse one. It maps all its shards, since its owner
-	// limits the mappings.
+	// InSparse indicates that the table is a subtable of a Sparse table. It then maps all of its shards, because its
+	// owner enforces the mapping limit.
 	InSparse bool
-	// Archive says that each row is a sample of a tar archive, whose nulls are files that it lacks.
-	// With SkipBad, such a row fails when it is read, and Open doesn't.
+	// Archive indicates that each row is a sample from a tar archive, in which a null represents a missing file. If
+	// SkipBad is also set, Open accepts incomplete rows, and they fail when they are read.
 	Archive, SkipBad bool
 
-	counting bool // whether all nulls are allowed: see allNulls
+	counting bool // accept all nulls so that expandNullError can count them
 }
 
-// Files are the shards of a table.
+// Files describes the shard files of a table.
 type Files struct {
 	Names   []string
 	Indexes manifest.Set
-	// Raw is nil, or describes each of the files, which then aren't Arrow files.
+	// Raw, if not nil, indicates that the files are not Arrow files, and describes the layout of each one.
 	Raw []ipcfile.Raw
-	// Originals are the files that decoded shards may refer to, by the shards' directory.
-	// It is nil for other shards.
+	// Originals maps each directory of decoded shards to the source file that those shards may reference. It is nil
+	// for shards that were not decoded.
 	Originals map[string]source.File
-	// Folder has the files that the shards refer to instead, if it isn't nil.
+	// Folder, if not nil, contains the files that the shards reference instead of Originals.
 	Folder *source.Folder
-	// Prepare may change the columns of each file before they are chosen. It may be nil.
+	// Prepare, if not nil, is called on each file before columns are selected, and may change the file's columns.
 	Prepare func(*ipcfile.File) error
-	// Check may refuse the columns that are chosen from a file. It may be nil.
+	// Check, if not nil, validates the columns selected from each file.
 	Check func(file string, columns []ipcfile.Column) error
 
-	// Partial leaves out the typed columns of our shards that can't be read in place: see Table.Rest.
+	// Partial omits the columns that cannot be read in place from shards whose manifest version is manifest.Typed.
+	// See Table.DecodedSelection.
 	Partial bool
 
-	inMemory func() (*ipcfile.File, error) // opens the only file, if it isn't on a disk: see OpenRecords
+	inMemory func() (*ipcfile.File, error) // opens the single file of an in-memory table; see OpenRecords
 }
 
-// open opens file i.
+// open opens shard i as an in-memory, raw or Arrow file. If space is not nil, a file on disk is mapped into it.
 func (f Files) open(ctx context.Context, i int, space *mmap.Space) (*ipcfile.File, error) {
 	switch {
 	case f.inMemory != nil:
@@ -76,15 +77,17 @@ func (f Files) open(ctx context.Context, i int, space *mmap.Space) (*ipcfile.Fil
 	return ipcfile.Open(ctx, f.Names[i], space)
 }
 
-// Open opens Arrow files. The table outlives ctx, and keeps its inflight.Limiter.
+// Open opens files as a table. The table remains usable after ctx is done, and continues to use the inflight.Limiter
+// from ctx.
 func Open(ctx context.Context, files Files, opts Options) (t *Table, err error) {
 	t = &Table{opts: opts, requests: inflight.Of(ctx), copies: source.CopiesOf(ctx)}
 	ctx = context.WithoutCancel(ctx)
-	if files.Originals == nil && files.inMemory == nil { // nobody rewrites the files of the cache
-		inflight.TakeFaults() // earlier faults say nothing about these files
+	if files.Originals == nil && files.inMemory == nil { // cache files are never rewritten
+		inflight.TakeFaults() // discard earlier page faults, which are unrelated to these files
 		t.watch = newWatch(len(files.Names))
 	} else {
-		ctx = inflight.Of(context.Background()).In(context.Background()) // and its requests say nothing about the data's storage
+		// Use a different limiter, because these requests do not reflect the speed of the dataset's storage.
+		ctx = inflight.Of(context.Background()).In(context.Background())
 	}
 	if err := t.addAll(ctx, files); err != nil {
 		closed := t.Close()
@@ -92,11 +95,10 @@ func Open(ctx context.Context, files Files, opts Options) (t *Table, err error) 
 	}
 	t.fillBuckets()
 	size := t.Bytes()
-	if files.Folder != nil { // its files aren't mapped
+	if files.Folder != nil { // the files in the folder are not mapped
 		size = t.ShardBytes()
 	}
-	// The system's read-ahead pays if the rows around a row stay in memory until they are
-	// used.
+	// Kernel read-ahead only helps if neighboring rows stay in memory until they are used.
 	if t.onDisk = size > Memory(); t.onDisk {
 		t.cold.Store(alwaysCold)
 	} else if files.inMemory == nil {
@@ -111,9 +113,10 @@ func Open(ctx context.Context, files Files, opts Options) (t *Table, err error) 
 	return t, nil
 }
 
-// addAll opens the shards. It leaves those of a Space unmapped, so that they get its ReadAhead later.
+// openShards opens all files and adds them to the table. Shards that are mapped on demand are left unmapped, so that
+// the read-ahead setting chosen later applies when they are remapped.
 func (t *Table) addAll(ctx context.Context, files Files) error {
-	t.mu.Lock() // other tables may trim its Space
+	t.mu.Lock() // other tables may call t.trimMappings concurrently
 	defer t.mu.Unlock()
 	if err := t.takeMappings(files); err != nil {
 		return fmt.Errorf("shards: %w", err)
@@ -139,10 +142,11 @@ func (t *Table) addAll(ctx context.Context, files Files) error {
 	return nil
 }
 
-// openedAtOnce limits the files whose schemas are in memory at a time.
+// openBatchSize is the number of files that are opened as a group. It limits how many parsed schemas are in memory at
+// once.
 const openedAtOnce = 256
 
-// addRange opens the files from first up to end side by side, and adds them in order.
+// openShardRange opens the files with indexes [first, end) concurrently, and adds them to the table in order.
 func (t *Table) addRange(ctx context.Context, files Files, first, end int) (err error) {
 	all := make([]*ipcfile.File, end-first)
 	errs := make([]error, end-first)
@@ -150,7 +154,7 @@ func (t *Table) addRange(ctx context.Context, files Files, first, end int) (err 
 	if t.copies != nil { // opening may copy a file
 		atOnce = source.CopiedAtOnce
 	}
-	_ = t.requests.For(ctx, len(all), atOnce, func(ctx context.Context, i int) error { // ctx never ends
+	_ = t.requests.For(ctx, len(all), atOnce, func(ctx context.Context, i int) error { // ctx is never canceled
 		all[i], errs[i] = files.open(ctx, first+i, t.space)
 		return nil
 	})
@@ -164,28 +168,30 @@ func (t *Table) addRange(ctx context.Context, files Files, first, end int) (err 
 	return err
 }
 
-// readAhead turns the system's read-ahead on or off.
+// setReadAhead enables or disables kernel read-ahead for all shards.
 func (t *Table) readAhead(on bool) {
 	for _, s := range t.shards {
 		s.ReadAhead(on)
 	}
 }
 
-// Tests replace these.
+// These are variables so that tests can replace them.
 var (
 	Memory   = mmap.Memory
 	MaxFiles = mmap.MaxFiles
 )
 
-// opened counts the shards, so that those that are opened together have different numbers.
+// lastFileID is the most recently assigned file ID. The counter is global so that shards of different tables get
+// distinct IDs.
 var opened atomic.Uint32
 
-// add takes over a shard, compares it with its manifest, and appends its rows.
+// addShard validates file against its manifest (index.json) and appends its rows to the table. The table takes
+// ownership of file, even on error.
 func (t *Table) add(file *ipcfile.File, files Files) error {
 	name := file.Name
-	t.shards = append(t.shards, shard{File: file}) // now Close closes it
+	t.shards = append(t.shards, shard{File: file}) // from here on, t.Close closes the file
 	s := &t.shards[len(t.shards)-1]
-	if len(t.shards) > 1 { // the first shard describes all
+	if len(t.shards) > 1 { // only the first shard's schema is needed later
 		defer file.ForgetSchema()
 	}
 	if len(t.shards) == 1 {
@@ -199,7 +205,7 @@ func (t *Table) add(file *ipcfile.File, files Files) error {
 	stored := sync.OnceValues(func() ([]ipcfile.Column, error) { return listedColumns(file, index) })
 	if files.Prepare != nil {
 		if len(file.Meanings()) > 0 {
-			_, _ = stored() // before Prepare replaces some; compare reports the error
+			_, _ = stored() // cache the columns before Prepare changes them; checkManifestEntry reports any error
 		}
 		if err := files.Prepare(file); err != nil {
 			return err
@@ -230,7 +236,8 @@ func (t *Table) add(file *ipcfile.File, files Files) error {
 	return nil
 }
 
-// listedColumns returns the columns of a file that the index.json beside it should list. index may be nil.
+// manifestColumns returns the columns of file that its manifest (index.json) is expected to list. If index is nil, it
+// returns all columns.
 func listedColumns(file *ipcfile.File, index *manifest.Manifest) ([]ipcfile.Column, error) {
 	if index == nil || index.Version == manifest.Plain {
 		return file.Columns(nil)
@@ -241,13 +248,14 @@ func listedColumns(file *ipcfile.File, index *manifest.Manifest) ([]ipcfile.Colu
 	return nil, nil
 }
 
-// checkShard compares a shard with its entry in the index.json beside it. Both may be nil. stored
-// returns all columns of the file.
+// checkShard validates s against its entry in the directory's manifest, index. entry is nil if the shard is not
+// listed, and index is nil if there is no manifest. fileColumns returns the columns to compare with the manifest's
+// schema.
 func (t *Table) checkShard(s *shard, files Files, index *manifest.Manifest, entry *manifest.Shard, stored func() ([]ipcfile.Column, error)) (err error) {
 	switch {
 	case entry != nil:
 		s.sum = checksum{entry.CRC32C, index.Path()}
-		if files.Originals == nil { // decoded shards were compared, and may have references
+		if files.Originals == nil { // decoded shards were already checked, and may contain references
 			err = fault.MarkUnreadable(compare(s.File, stored, index, entry))
 		}
 		if err == nil && t.opts.Checksums {
@@ -305,7 +313,8 @@ func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
 	return nil
 }
 
-// compare compares a file's size and columns with its manifest.
+// checkManifestEntry returns an error if the size or the columns of f differ from those listed in its manifest.
+// fileColumns returns the columns to compare.
 func compare(f *ipcfile.File, stored func() ([]ipcfile.Column, error), index *manifest.Manifest, entry *manifest.Shard) error {
 	if entry.Bytes != int64(len(f.Data)) {
 		return f.Err(fmt.Errorf("file has %d bytes instead of the %d listed in %s, so it was truncated or replaced",

@@ -22,7 +22,7 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 	return t.readWith(ctx, step, nil)
 }
 
-// readWith is Read for a batch that also has the columns of rest, unless that is nil.
+// readWithDecoded implements Read. If decoded is not nil, its columns are included in the returned batch.
 func (t *Table) readWith(ctx context.Context, step batch.Step, rest *batch.Batch) (*batch.Batch, error) {
 	b, err := t.readMasked(ctx, step, nil, rest)
 	if err == nil {
@@ -31,8 +31,9 @@ func (t *Table) readWith(ctx context.Context, step batch.Step, rest *batch.Batch
 	return b, err
 }
 
-// readFrom reads a batch from the subtables, or from the table's own shards if subtables is nil.
-// It adds the columns of rest, unless that is nil: see Joined.
+// readBatch reads the samples in step from subtables, or from t's shards if subtables is nil. If decoded is not nil,
+// its columns are included in the result. The read is retried if the cached row-major copy is invalid or the limit on
+// memory mappings is reached.
 func (t *Table) readFrom(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, error) {
 	b, err := t.readShared(ctx, step, subtables, rest)
 	if err == errCopyLost {
@@ -46,14 +47,14 @@ func (t *Table) readFrom(ctx context.Context, step batch.Step, subtables *Subtab
 	return b, err
 }
 
-// readShared reads a batch while other calls may do the same.
+// readShared reads a batch while holding the table's read lock, which allows concurrent reads.
 func (t *Table) readShared(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, error) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.read(ctx, step, subtables, rest)
 }
 
-// readAlone waits for other calls, unmaps all shards to make room, and reads a batch.
+// readExclusive takes the table's write lock, unmaps all shards to free memory mappings, and then reads a batch.
 func (t *Table) readAlone(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -68,7 +69,7 @@ func (t *Table) readAlone(ctx context.Context, step batch.Step, subtables *Subta
 	return t.read(ctx, step, subtables, rest)
 }
 
-// read reads a batch. The caller holds t.mu.
+// readLocked reads a batch, retrying if a remote mount has reconnected. The caller must hold t.mu.
 func (t *Table) read(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (b *batch.Batch, err error) {
 	err = ipcfile.Retry(ctx, t.requests, func() error {
 		b, err = t.readOnce(ctx, step, subtables, rest)
@@ -77,7 +78,8 @@ func (t *Table) read(ctx context.Context, step batch.Step, subtables *Subtables,
 	return b, err
 }
 
-// readOnce is read, but fails if a mount has reconnected.
+// readOnce makes a single attempt to read a batch. Memory faults in the mapped files are returned as errors. The
+// caller must hold t.mu.
 func (t *Table) readOnce(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (b *batch.Batch, err error) {
 	if t.closed {
 		return nil, ErrClosed
@@ -90,7 +92,7 @@ func (t *Table) readOnce(ctx context.Context, step batch.Step, subtables *Subtab
 	if copied != nil {
 		r.alone, r.gather = copied.alone, &copied.gather
 	}
-	// If a mapped file is truncated, reading the lost bytes is a fault.
+	// Reading past the end of a truncated file causes a memory fault.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
@@ -143,8 +145,8 @@ func (t *Table) readOnce(ctx context.Context, step batch.Step, subtables *Subtab
 	return r.encode(b, rest)
 }
 
-// wasReading reports whether the address of a fault is in a file that was being read. gatherRows
-// doesn't keep r.rowLocation up to date, so in that case wasReading finds the row, and sets it.
+// locateFault reports whether the memory fault at addr occurred in a file that r was reading. If r.rowLocation is
+// unset, as it is during gatherRows, locateFault searches samples for the faulting row and sets it.
 func (r *reader) wasReading(addr uintptr, samples []int) bool {
 	if r.record != nil {
 		return r.record.file.Contains(addr)
@@ -164,35 +166,36 @@ func (r *reader) wasReading(addr uintptr, samples []int) bool {
 	return false
 }
 
-// reader reads one batch.
+// batchReader holds the state for reading a single batch from a Table.
 type reader struct {
 	*Table
-	rowLocation            // that is being read, for errors
-	faultedAt   uintptr    // the address of a page fault, for errors
-	subtables   *Subtables // nil if the table has the rows itself
+	rowLocation            // the row currently being read, for error messages
+	faultedAt   uintptr    // address of the memory fault, if one occurred
+	subtables   *Subtables // the subtables to read from, or nil to read Table's shards
 
-	onBucket string     // a file that announce has found on a bucket mount
-	reads    []fileRead // that copyRun leaves to readFiles
+	onBucket string     // name of a file that is being read from a mounted bucket, or ""
+	reads    []fileRead // media file reads that copyRun has queued for readFiles
 
-	// The plan of the table, or of its row-wise copy.
+	// The result of Table.planCopy, for either the table's shards or its cached row-major copy.
 	alone  []int
 	gather *gather
 }
 
-// rowLocation says in which record batch a row of the table is.
+// rowLocation identifies a table row by its record batch and its position in that record batch.
 type rowLocation struct {
 	record *record
-	before int // rows of the table before the subtable that has the record
-	row    int // counted in the record
+	before int // global index of the first row of the enclosing subtable, or 0
+	row    int // row index within the record batch
 }
 
-// run is a run of samples that follow each other in the step and in a record.
+// rowRun is a sequence of requested samples that are consecutive rows of one record batch, and so can be copied
+// together.
 type run struct {
-	rowLocation // of the first row
+	rowLocation // location of the first row
 	rows        int
 }
 
-// at sets p to the location of a sample.
+// locateSample stores the location of sample in *loc, and maps the sample's file if necessary.
 func (r *reader) at(sample int, p *rowLocation) error {
 	if uint(sample) >= uint(r.rows) {
 		return r.outOfRange(sample)
@@ -222,7 +225,7 @@ func (r *reader) outOfRange(sample int) error {
 	return &batch.SampleError{Sample: sample, Err: fmt.Errorf("sample index is out of range: the dataset has %d rows", r.rows)}
 }
 
-// find sets next to the run at the beginning of samples.
+// findRun sets *next to the longest prefix of samples that consists of consecutive rows in one record batch.
 func (r *reader) find(samples []int, next *run) error {
 	if err := r.at(samples[0], &next.rowLocation); err != nil {
 		return err
@@ -233,7 +236,7 @@ func (r *reader) find(samples []int, next *run) error {
 	return nil
 }
 
-// layout returns the layout of a batch of the samples.
+// batchLayout computes the memory layout of a batch that contains the given samples.
 func (r *reader) layout(samples []int) (batch.Layout, error) {
 	if last := r.last.Load(); last != nil && last.Rows() == len(samples) {
 		return *last, nil
@@ -246,7 +249,7 @@ func (r *reader) layout(samples []int) (batch.Layout, error) {
 		return l, err
 	}
 	fields := r.fields
-	items := make([]int, 0, 8) // a constant, so that it stays on the stack
+	items := make([]int, 0, 8) // a constant capacity keeps the slice on the stack
 	for i, f := range r.fields {
 		if !f.Ragged() {
 			continue
@@ -269,11 +272,11 @@ func (r *reader) layout(samples []int) (batch.Layout, error) {
 					total += int64(len(r.fillText(i, &n.record.values[i], row)))
 				}
 				longest = max(longest, end-begin)
-				total = min(total+int64(end-begin), math.MaxInt32+1) // NewLayout refuses that many
+				total = min(total+int64(end-begin), math.MaxInt32+1) // cap at a value that NewLayout rejects
 			}
 		}
 		if r.lists[i].Pad != nil {
-			fields = slices.Clone(fields) // r.fields stays as it is
+			fields = slices.Clone(fields) // do not modify r.fields
 			fields[i].Shape = append([]int{padding.Length(longest, r.lists[i].Multiple)}, f.Shape[1:]...)
 		} else {
 			items = append(items, int(total))
@@ -286,33 +289,31 @@ const (
 	// runsAhead is how many runs are prefetched before they are copied. In a shuffled
 	// order each run is a cache miss.
 	runsAhead = 8
-	// The processor prefetches large rows by itself, but only up to the end of a
-	// page. For rows from this size on, only the first line of each page is
-	// prefetched.
+	// The CPU prefetches large rows automatically, but only up to the end of a page. For rows of at least largeRow
+	// bytes, only one cache line per page is prefetched explicitly.
 	largeRow = 1024
 	page     = 4096
-	// A column of this size won't stay in the caches until it is used. Bypassing
-	// them takes a third less time.
+	// A batch column of at least hugeColumn bytes would be evicted from the CPU caches before it is used. Bypassing
+	// the caches reduces the copy time by a third.
 	hugeColumn = 4 << 20
 )
 
-// target is a column of the batch.
+// target is a batch column that is being filled.
 type target struct {
 	batch.Column
-	items int // copied so far, if the column is ragged
+	items int // number of list items copied so far, for a variable-length column
 }
 
-// scratch is memory that later batches use again.
+// scratch holds temporary buffers that are pooled and reused across batch reads.
 type scratch struct {
 	targets []target
-	few     [8]target // memory for targets, if it suffices
+	few     [8]target // initial backing array for targets, to avoid an allocation
 
-	// For gatherRows: the rows that are being copied, and the next ones; the files that
-	// they come from, and the numbers of the last ones; and copies of rows.
-	sources [2]sourceRows
-	files   []rowLocation
-	seen    [seenFiles]uint32
-	rows    []uint64
+	// The remaining fields are used by gatherRows.
+	sources [2]sourceRows     // the group of rows being copied, and the next group
+	files   []rowLocation     // a row from each file that was read, for truncation checks
+	seen    [seenFiles]uint32 // IDs of recently seen files, to avoid duplicates in files
+	rows    []uint64          // aligned storage for converted rows
 }
 
 var scratches = sync.Pool{New: func() any {
@@ -321,7 +322,8 @@ var scratches = sync.Pool{New: func() any {
 	return s
 }}
 
-// free forgets the batch and the shards, whose memory may be freed, and keeps the rest.
+// release returns s to the pool. It first clears the references to the batch and the shards, whose memory may be
+// freed.
 func (s *scratch) free() {
 	clear(s.targets)
 	clear(s.files)
@@ -331,7 +333,7 @@ func (s *scratch) free() {
 	scratches.Put(s)
 }
 
-// copyRows copies the samples into the batch.
+// copyRows copies the rows listed in b.Samples from the table into b.
 func (r *reader) copyRows(ctx context.Context, b *batch.Batch) error {
 	s := scratches.Get().(*scratch)
 	defer s.free()
@@ -378,7 +380,7 @@ func (r *reader) copyRows(ctx context.Context, b *batch.Batch) error {
 		}
 		t.Offsets[0] = 0
 		if t.items*r.sizes[i] != len(t.Data) {
-			return r.changed() // the rows are shorter than layout found
+			return r.changed() // the rows have shrunk since batchLayout measured them
 		}
 	}
 	if r.reads != nil {
@@ -387,8 +389,8 @@ func (r *reader) copyRows(ctx context.Context, b *batch.Batch) error {
 	return nil
 }
 
-// enter notes the row that is read next. next is zero after the last row. If that leaves a file, enter
-// fails if the file has been truncated.
+// advanceTo makes next the current row. Pass the zero location after the last row. When it moves away from a file,
+// advanceTo returns an error if that file has been truncated or modified.
 func (r *reader) enter(next rowLocation) error {
 	if last := r.record; last != nil && last != next.record && (next.record == nil || last.file != next.record.file) {
 		if err := r.leave(r.rowLocation); err != nil {
@@ -399,16 +401,17 @@ func (r *reader) enter(next rowLocation) error {
 	return nil
 }
 
-// leave fails if the file of a row has been truncated while it was read. last may be zero.
+// checkFileIntact returns an error if the file that contains the row at loc has been truncated or modified. It
+// returns nil for the zero location.
 func (r *reader) leave(last rowLocation) error {
-	r.rowLocation = last // looking may fault
+	r.rowLocation = last // the check itself may fault
 	if last.record == nil || last.record.file.Intact() && last.record.file.CheckOriginal() == nil {
 		return nil
 	}
 	return r.changed()
 }
 
-// prefetch loads a run into the CPU caches.
+// prefetchRun starts loading the rows in run into the CPU caches.
 func (r *reader) prefetch(n *run) {
 	for _, i := range r.alone {
 		size := r.sizes[i]
@@ -436,7 +439,8 @@ func (r *reader) prefetch(n *run) {
 	}
 }
 
-// copyRun copies a run to the rows of the batch from k on.
+// copyRun copies the rows in run to the batch columns in targets, starting at batch row k. It only handles the
+// columns in r.directColumns.
 func (r *reader) copyRun(targets []target, k int, n *run) error {
 	for _, i := range r.alone {
 		size, t, values := r.sizes[i], &targets[i], &n.record.values[i]
@@ -462,13 +466,13 @@ func (r *reader) copyRun(targets []target, k int, n *run) error {
 			}
 			end = min(end, begin+r.lists[i].Most)
 			dst := t.Data[t.items*size:]
-			if t.Offsets == nil { // it is padded
+			if t.Offsets == nil { // the column is padded
 				width := len(t.Data) / t.Rows
 				dst = t.Data[(k+row)*width : (k+row+1)*width]
 			}
 			n := (end - begin) * size
 			if n > len(dst) {
-				return r.changed() // the rows are longer than layout found
+				return r.changed() // the rows have grown since batchLayout measured them
 			}
 			if values.InFolder() {
 				if n > 0 {
@@ -492,7 +496,8 @@ func (r *reader) copyRun(targets []target, k int, n *run) error {
 	return nil
 }
 
-// changed returns the error for a file that was changed after Open, or whose storage has failed.
+// fileChangedError returns the error to report when the current row's file was modified after Open, or its storage
+// has failed.
 func (r *reader) changed() error {
 	if err := r.record.file.CheckOriginal(); err != nil {
 		return &batch.SampleError{Sample: r.before + r.record.first + r.row, Err: err}
@@ -500,7 +505,7 @@ func (r *reader) changed() error {
 	return r.fail(fmt.Errorf("row %d: %w", r.row, r.record.file.WhyUnreadable(r.faultedAt)))
 }
 
-// malformed returns the error for a row with wrong offsets.
+// invalidOffsetsError returns the error to report when the current row has invalid list offsets in the given column.
 func (r *reader) malformed(column int, values *ipcfile.Values) error {
 	return r.fail(fmt.Errorf("column %q: %w", r.fields[column].Name, values.RowErr(r.row)))
 }
@@ -509,15 +514,15 @@ func (r *reader) fail(err error) error {
 	return &batch.SampleError{Sample: r.before + r.record.first + r.row, Err: r.record.file.BatchErr(r.record.batch, err)}
 }
 
-// repeat fills data with a value.
+// fillRepeated fills data with repeated copies of value.
 func repeat(data, value []byte) {
 	for n := copy(data, value); n < len(data); n *= 2 {
 		copy(data[n:], data[:n])
 	}
 }
 
-// prefetchOffsets asks for the offsets of the first runs in a ragged column, so that their cache
-// misses overlap.
+// prefetchOffsets starts loading the list offsets of a variable-length column into the CPU cache, for up to 512
+// samples, so that the cache misses overlap.
 func (r *reader) prefetchOffsets(samples []int, column int) {
 	for k, n := 0, (run{}); k < min(len(samples), 512) && r.find(samples[k:], &n) == nil; k += n.rows {
 		cpucache.Prefetch(n.record.values[column].Offset(n.row))

@@ -9,10 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// Reader reads the rows of a table. Methods without a comment are those of shards.Table.
+// Reader reads the rows of a table. For methods without a comment, see shards.Table.
 type Reader interface {
 	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
-	// ReadNulls is like Read, and also says for each column which rows are null.
+	// ReadNulls is like Read, but also returns the null masks of each column.
 	ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, []ipcfile.Null, error)
 	Len() int
 	Bytes() int64
@@ -25,14 +25,14 @@ type Reader interface {
 	Paths() ipcfile.Paths
 	OneLength() []string
 	Nulls() []int
-	// Null reports whether a column is null in a row, or only some values in the row are.
+	// Null reports whether the given row of a column is null (null), or is non-null but contains nulls (within).
 	Null(column, row int) (null, within bool, err error)
 	Lengths(column string) ([]int, error)
-	// ReadLengths fills lengths with those of a ragged column as stored, from the row first on.
+	// ReadLengths fills lengths with the untruncated row lengths of a ragged column, starting at row index first.
 	ReadLengths(ctx context.Context, column, first int, lengths []int) error
 	Verify(ctx context.Context) error
 	Close() error
 }
 
-// ErrClosed is the error of a Reader after Close.
+// ErrClosed is returned when a Reader is used after Close.
 var ErrClosed = errors.New("shards: the table is closed")

@@ -22,40 +22,41 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// rowCopy is a row-wise copy of a table's narrow columns, with nulls replaced. A random row costs
-// a few cache misses there, instead of one for each column.
+// rowCopy is a cached row-major copy of a table's small columns, with nulls already replaced. Reading a random row
+// from it costs a few CPU cache misses, instead of one per column.
 //
-// Its file has the packed rows, and then a seal: a hash of their checksums, their layout and the
-// versions of the shards. Each process checks the seal, so the file needs no sync.
+// The file contains the rows followed by a fingerprint: a hash of the data checksums, the row layout and the shard
+// versions. Every process verifies the fingerprint, so the file does not need to be synced to disk.
 type rowCopy struct {
 	table   *Table
 	packing ipcfile.Packing
-	columns []int  // the packed ones of Table.columns
-	size    int    // of all rows
-	layout  string // describes the packed columns
+	columns []int  // indexes in Table.columns of the copied columns
+	size    int    // total size of the rows in bytes
+	layout  string // a text description of the row layout, included in the fingerprint
 
 	file   *mmap.File
 	data   []byte
 	seal   []byte
-	alone  []int // as in Table
+	alone  []int // batch columns that are still copied directly from the shards
 	gather gather
 }
 
 const (
-	// hugePage is how much is written at once, so that Linux can keep it in a huge page.
+	// hugePage is the size of each write, which lets Linux cache the file in huge pages.
 	hugePage = 2 << 20
-	// A seal ends in a byte that isn't 0: the rest of a truncated page reads as zeros.
+	// The fingerprint must end in a nonzero byte, because the remainder of a truncated page reads as zeros.
 	sealEnd  = "rows/1"
 	sealSize = sha256.Size + len(sealEnd)
 )
 
 var errCopyLost = errors.New("shards: the cached copy of the dataset is corrupt or out of date")
 
-// newRowCopy plans a copy. It returns nil if one wouldn't pay.
+// newRowCopy computes the layout for a row-major copy of t, without creating the file. It returns nil if a copy would
+// not be worthwhile or could not be validated.
 func newRowCopy(t *Table) *rowCopy {
 	c := &rowCopy{table: t, packing: ipcfile.NewPacking(fieldsOf(t.columns), ipcfile.Options{})}
 	var layout []byte
-	var others int64 // bytes of the other columns
+	var others int64 // total size of the columns that are not copied
 	for k, column := range t.columns {
 		if at := c.packing.Offset(k); at >= 0 {
 			c.columns = append(c.columns, k)
@@ -71,14 +72,14 @@ func newRowCopy(t *Table) *rowCopy {
 	if size < MinCopy || size > Memory()/2 || others/int64(t.rows) > miss*int64(len(c.columns)) {
 		return nil
 	}
-	if source.HasUnknownTime(t.requests.In(context.Background()), t.shards[0].Name) { // the seal couldn't tell an old copy
+	if source.HasUnknownTime(t.requests.In(context.Background()), t.shards[0].Name) { // the fingerprint would miss a stale copy
 		return nil
 	}
 	c.size, c.layout = int(size), string(layout)
 	return c
 }
 
-// load maps the copy, and first writes it if the cache has no valid one.
+// load memory-maps the row-major copy from the cache, creating it first if no valid copy exists.
 func (c *rowCopy) load(ctx context.Context, entry cachedir.Rows) error {
 	if err := c.checkShards(); err != nil {
 		return err
@@ -94,7 +95,7 @@ func (c *rowCopy) load(ctx context.Context, entry cachedir.Rows) error {
 	return nil
 }
 
-// checkShards fails if a shard has changed since the table opened it.
+// checkShards returns an error if any shard file has changed since the table was opened.
 func (c *rowCopy) checkShards() error {
 	for _, s := range c.table.shards {
 		if now, err := os.Stat(s.Name); err != nil || disk.VersionOf(now) != s.Version() {
@@ -104,7 +105,8 @@ func (c *rowCopy) checkShards() error {
 	return nil
 }
 
-// unsettled returns the longest disk.Version.Unsettled of the shards.
+// timestampDelay returns how long to wait until any further write to a shard is certain to change its timestamp. The
+// wait is needed on file systems with coarse timestamps.
 func (c *rowCopy) unsettled() (wait time.Duration) {
 	for _, s := range c.table.shards {
 		wait = max(wait, s.Version().Unsettled())
@@ -112,7 +114,8 @@ func (c *rowCopy) unsettled() (wait time.Duration) {
 	return wait
 }
 
-// open maps a file, if it has the right seal.
+// open memory-maps f and verifies its size and fingerprint. It returns an error wrapping errInvalidCopy if they do
+// not match.
 func (c *rowCopy) open(ctx context.Context, f *os.File) (err error) {
 	if c.file, err = mmap.Map(f); err != nil {
 		return err
@@ -128,10 +131,11 @@ func (c *rowCopy) open(ctx context.Context, f *os.File) (err error) {
 	return errors.Join(errCopyLost, err, c.file.Close())
 }
 
-// intact reports whether the file ends with the seal. It may fault if the file was truncated.
+// isIntact reports whether the mapped file ends with the expected fingerprint. It may cause a memory fault if the
+// file was truncated.
 func (c *rowCopy) intact() bool { return bytes.Equal(c.data[c.size:], c.seal) }
 
-// write writes the rows and the seal.
+// write writes the row-major data to f, followed by the fingerprint that validates it.
 func (c *rowCopy) write(ctx context.Context, f *os.File) error {
 	select {
 	case <-time.After(c.unsettled()):
@@ -153,8 +157,9 @@ func (c *rowCopy) write(ctx context.Context, f *os.File) error {
 	return err
 }
 
-// sealOf returns the seal of the blocks that get returns. It calls get on a quarter of the
-// cores, each with its own buffer.
+// computeFingerprint hashes the copy's data, its row layout and the shard versions. get must return the data in the
+// byte range [begin, end). It is called concurrently on a quarter of the CPU cores, with a separate reusable buffer
+// per goroutine.
 func (c *rowCopy) sealOf(ctx context.Context, get func(begin, end int, buffer *[]byte) ([]byte, error)) ([]byte, error) {
 	sums := make([]uint32, (c.size+hugePage-1)/hugePage)
 	workers := max(1, cores.Of(ctx)/4)
@@ -182,7 +187,7 @@ func (c *rowCopy) sealOf(ctx context.Context, get func(begin, end int, buffer *[
 	return append(hash.Sum(nil), sealEnd...), nil
 }
 
-// pack packs the table's rows from first to end into dst.
+// pack writes table rows [first, end) to dst in row-major layout.
 func (c *rowCopy) pack(dst []byte, first, end int) {
 	t := c.table
 	columns, converted := make([]batch.Column, len(t.columns)), make([][]byte, len(t.columns))
@@ -193,10 +198,10 @@ func (c *rowCopy) pack(dst []byte, first, end int) {
 			v, field := &r.values[k], t.columns[k].Field
 			size := field.RowBytes()
 			data := v.Stored(row, row+n, size)
-			if t.cold.Load() > 0 { // a page fault would keep a core from the readers
+			if t.cold.Load() > 0 { // a page fault would tie up a core that readers need
 				pages := inflight.Pages{Limiter: t.requests, Cold: true}
 				r.file.Announce(&pages, data)
-				_ = pages.Load(context.Background()) // which never ends
+				_ = pages.Load(context.Background()) // this context is never canceled
 			}
 			if v.Converted != nil {
 				converted[k] = slices.Grow(converted[k], n*size)

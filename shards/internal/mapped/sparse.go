@@ -8,29 +8,30 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// Subtable is a range of the rows of a Sparse table.
+// Subtable holds rows [First, End) of a Sparse table.
 type Subtable struct {
 	First, End int
 	Table      *Table // nil if it isn't loaded
 }
 
-// Subtables are ranges of rows that follow each other.
+// Subtables divides a table into consecutive row ranges.
 type Subtables struct {
 	All []Subtable
 
-	// The subtable of a row is one of buckets[row>>shift] to buckets[row>>shift+1].
+	// buckets speeds up lookups: the index of a row's subtable is between buckets[row>>shift] and
+	// buckets[row>>shift+1], inclusive.
 	buckets []int32
 	shift   uint8
 }
 
-// NewSubtables returns one or more subtables with these numbers of rows.
+// NewSubtables returns one subtable for each row count in rows, which must not be empty.
 func NewSubtables(rows []int) *Subtables {
 	p, end := &Subtables{All: make([]Subtable, len(rows))}, 0
 	for i, n := range rows {
 		p.All[i] = Subtable{First: end, End: end + n}
 		end += n
 	}
-	for end>>p.shift > 32*len(rows) { // if a bucket has one subtable, At is fast
+	for end>>p.shift > 32*len(rows) { // At is fastest when a bucket covers a single subtable
 		p.shift++
 	}
 	p.buckets = make([]int32, 0, end>>p.shift+2)
@@ -46,7 +47,7 @@ func NewSubtables(rows []int) *Subtables {
 // Len returns the number of rows.
 func (p *Subtables) Len() int { return p.All[len(p.All)-1].End }
 
-// At returns the index of the subtable that has the row, which must exist.
+// At returns the index of the subtable that contains row, which must be in range.
 func (p *Subtables) At(row int) int {
 	b := p.buckets[row>>(p.shift&63):]
 	i, last := b[0], b[1]
@@ -60,29 +61,30 @@ func (p *Subtables) At(row int) int {
 	return int(i)
 }
 
-// Of returns the subtable that has the row, which must exist.
+// ForRow returns the subtable that contains row, which must be in range.
 func (p *Subtables) Of(row int) *Subtable { return &p.All[p.At(row)] }
 
-// Sparse reads batches across tables of which only some are open. The caller opens and
-// closes them, and keeps those that a step needs open while it is read.
+// Sparse reads batches across several subtables, which do not all have to be open. The caller opens and closes the
+// subtables, and must keep the ones that a step needs open while the step is read.
 type Sparse struct {
-	head      *Table // has the columns, and no rows
+	head      *Table // defines the columns, but stores no rows
 	subtables *Subtables
 	memory    int64
 }
 
-// NewSparse returns a table over the subtables. It takes over head, a table without rows that has the
-// same columns and options.
+// NewSparse returns a table that spans subtables. It takes ownership of head, an empty table with the same columns
+// and options.
 func NewSparse(head *Table, subtables *Subtables) *Sparse {
 	head.rows, head.onDisk = subtables.Len(), false
 	head.cold.Store(0)
 	return &Sparse{head, subtables, Memory()}
 }
 
-// Opened prepares a subtable before it is read. all is the size of all open subtables. Like Open, it decides
-// whether Read announces the rows. A subtable that was just written is in memory.
+// Opened must be called on a newly opened subtable before it is read. Like Open, it decides whether Read prefetches
+// file pages. totalBytes is the size of all open subtables. justWritten indicates that the subtable was just written,
+// and is therefore still in memory.
 func (s *Sparse) Opened(subtable *Table, written bool, all int64) {
-	// The buckets of many subtables must fit into the CPU's cache together.
+	// Shrink the row lookup table, because those of many subtables must fit in the CPU cache together.
 	for subtable.rows>>subtable.shift > 16*max(0, len(subtable.records)-1) {
 		subtable.shift++
 	}
@@ -106,13 +108,13 @@ func (s *Sparse) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, 
 	return s.head.readNulls(ctx, step, s.subtables, nil)
 }
 
-// Len returns the number of rows of all subtables.
+// Len returns the total number of rows in all subtables.
 func (s *Sparse) Len() int { return s.head.rows }
 
-// Fields returns the columns of batches.
+// Fields is like Reader.Fields.
 func (s *Sparse) Fields() []batch.Field { return s.head.fields }
 
-// Columns describes the columns of batches.
+// Columns is like Reader.Columns.
 func (s *Sparse) Columns() []schema.Column { return s.head.about }
 
 // Index is like Reader.Index.
@@ -124,8 +126,8 @@ func (s *Sparse) Paths() ipcfile.Paths { return s.head.Paths() }
 // OneLength is like Reader.OneLength.
 func (s *Sparse) OneLength() []string { return s.head.OneLength() }
 
-// Verify checks the shard that has the columns.
+// Verify checks the empty shard that defines the columns. It does not check the subtables.
 func (s *Sparse) Verify(ctx context.Context) error { return s.head.Verify(ctx) }
 
-// Close waits for calls of Read to return. It leaves the subtables open.
+// Close waits for reads in progress, and closes the table. It leaves the subtables open.
 func (s *Sparse) Close() error { return s.head.Close() }

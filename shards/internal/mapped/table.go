@@ -14,52 +14,54 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/strips"
 )
 
-// Table is a table in one or more shards. It may be used by several goroutines.
+// Table reads rows from one or more memory-mapped shard files. It is safe for concurrent use.
 type Table struct {
-	// Absent is nil, or reports whether the file of a row lacks a column. Whole rows then say so.
+	// Absent, if not nil, reports whether the source file of a row lacks the named column. With Options.Whole, the
+	// value is then encoded as absent.
 	Absent func(column string, row int) bool
 
 	opts   Options
 	fields []batch.Field
 	about  []schema.Column
-	nulls  []int // in each column, if opts.Nulls is set
-	sizes  []int // of rows or items: see schema.Sizes
-	ragged bool  // whether any column is
+	nulls  []int // null count of each batch column, if opts.Nulls is set
+	sizes  []int // bytes per row or list item for each batch column; see schema.Sizes
+	ragged bool  // whether any column has variable-length rows
 	lists  []schema.List
 	shards []shard
 	rows   int
 
-	columns []ipcfile.Column // that are read from the files: see choose
-	members [][]int          // of those, for each field
-	fills   []schema.Filling // of those, without packed rows
-	alone   []int            // the fields that are copied one by one
-	gather  gather           // how to copy the others
+	columns []ipcfile.Column // the stored columns that are read; see selectColumns
+	members [][]int          // for each batch column, the indexes of its sources in columns
+	fills   []schema.Filling // null replacement for each entry of columns, except the packed rows
+	alone   []int            // the batch columns that are copied one at a time
+	gather  gather           // the plan for copying the remaining batch columns
 
-	rest   schema.Selection // see Rest
-	inRest []bool           // for each column of a Joined table; nil if there is no rest
+	rest   schema.Selection // see DecodedSelection
+	inRest []bool           // one entry per column of a Joined table; nil if no column needs decoding
 
 	records []record
-	// The record of a row is one of buckets[row>>shift] to buckets[row>>shift+1].
+	// buckets speeds up lookups: the index of a row's record batch is between buckets[row>>shift] and
+	// buckets[row>>shift+1], inclusive.
 	buckets []int32
 	shift   int
 
-	strict bool         // whether add checks the lists in tensors, for Verify
+	strict bool         // whether to validate the length of every list in a tensor; set by Check
 	onDisk bool         // whether the shards are larger than memory
-	cold   atomic.Int64 // for how many more batches Read announces the rows: see announce.go
-	space  *mmap.Space  // nil if all shards can be mapped at once
-	wide   bool         // whether a reader holds mu alone, so that it may exceed the share of the space
+	cold   atomic.Int64 // number of upcoming batches that prefetch file pages; see announce.go
+	space  *mmap.Space  // maps shards on demand; nil if all shards can be mapped at once
+	wide   bool         // whether readExclusive is running, which may exceed the table's mapping share
 
-	counter  *atomic.Int64 // of the process, which includes the table's mappings
+	counter  *atomic.Int64 // the process-wide counter to which mappings was added
 	mappings int64
 
 	tuner     *tuner      // may be nil
-	watch     *watch      // nil unless the files are the user's
-	hasWaited atomic.Bool // whether some rows were missing from memory
+	watch     *watch      // nil for cache files and in-memory tables
+	hasWaited atomic.Bool // whether any read has blocked on storage
 	requests  *inflight.Limiter
 	copies    source.Stored // nil unless the files are copied from a bucket mount
 	bucket    bucketWait
 
-	last atomic.Pointer[batch.Layout] // of the last batch: most have the same
+	last atomic.Pointer[batch.Layout] // layout of the previous batch, which can usually be reused
 
 	mu     sync.RWMutex // read-locked by Read
 	closed bool
@@ -71,27 +73,28 @@ type shard struct {
 	sum  checksum // zero if no index.json lists the shard
 }
 
-// record is a record batch with at least one row. It is small, so that those of many rows
-// stay in the CPU's cache.
+// record describes a non-empty Arrow record batch in a table. The struct is kept small so that many records fit in
+// the CPU cache.
 type record struct {
-	first, end int        // its rows in the table
-	packed     strips.Row // the first packed row, if there are any
-	number     uint32     // of the file
-	irregular  bool       // whether gatherRows has to copy rows before their columns
+	first, end int        // the record batch contains table rows [first, end)
+	packed     strips.Row // address of the first row of the packed (row-interleaved) columns, if any
+	number     uint32     // identifies the file that contains the record batch
+	irregular  bool       // whether gatherRows must convert rows first, for example to replace nulls
 	*origin
 }
 
-// origin says which file a record comes from, and what it has.
+// recordData holds the source file and the column data of a record batch.
 type origin struct {
 	file   *ipcfile.File
-	batch  int              // its number in the file
-	values []ipcfile.Values // of each of Table.columns
-	nulls  []int            // the packed columns that have nulls
+	batch  int              // index of the record batch in the file
+	values []ipcfile.Values // the data for each entry of Table.columns
+	nulls  []int            // indexes of the packed columns that contain nulls
 }
 
-// fillBuckets prepares for recordOf.
+// buildRowLookup builds t.buckets, the lookup table that findRecord uses to map a row to its record batch.
 func (t *Table) fillBuckets() {
-	for t.rows>>t.shift > max(min(4096, 64*len(t.records)), 8*len(t.records)) { // if a bucket has one record, recordOf is fast
+	// Use many buckets, because findRecord is fastest when a bucket covers a single record batch.
+	for t.rows>>t.shift > max(min(4096, 64*len(t.records)), 8*len(t.records)) {
 		t.shift++
 	}
 	for i, r := range t.records {
@@ -102,7 +105,7 @@ func (t *Table) fillBuckets() {
 	t.buckets = append(t.buckets, int32(len(t.records)-1))
 }
 
-// recordOf returns the index of the record that has the row.
+// findRecord returns the index of the record batch that contains row.
 func (t *Table) recordOf(row int) int {
 	bucket := row >> (t.shift & 63)
 	i, last := int(t.buckets[bucket]), int(t.buckets[bucket+1])
@@ -127,7 +130,7 @@ func (t *Table) Bytes() (n int64) {
 	return n
 }
 
-// ShardBytes returns the size of the shards, without the files that they refer to.
+// ShardBytes returns the total size of the shard files, excluding any files that they reference.
 func (t *Table) ShardBytes() (n int64) {
 	for _, s := range t.shards {
 		n += int64(len(s.Data))
@@ -164,7 +167,8 @@ func (t *Table) Columns() []schema.Column { return t.about }
 // Index implements Reader.
 func (t *Table) Index() []string { return t.shards[0].Index() }
 
-// HasTensors reports whether write has stored a column's rows as tensors that batches don't have as such.
+// HasTensors reports whether shardfeed.write stored tensors in the named column that batches deliver as JSON. See
+// value.Meaning.AsArrays.
 func (t *Table) HasTensors(column string) bool { return t.shards[0].Meanings()[column].AsArrays }
 
 // OneLength implements Reader.

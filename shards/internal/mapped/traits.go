@@ -5,8 +5,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// shareUnit gives a column the unit that another shard has recorded for it, if it has none. Shards
-// of earlier releases have none, and a resumed job may put them beside new ones.
+// propagateTimeUnit copies the recorded time unit between a and b, which are the same column in two shards, if one of
+// them has no unit. Earlier releases did not record units, and a resumed write job may mix old and new shards.
 func shareUnit(a, b *ipcfile.Column) {
 	switch {
 	case a.Recorded && b.Unit == 0:

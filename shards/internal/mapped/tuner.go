@@ -10,26 +10,27 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-// tuner speeds up a table in the background, once it is read in random order: it gets a rowCopy, or
-// moves packed rows into huge pages. If that fails, the table reads as before. A nil tuner does nothing.
+// tuner optimizes a table in the background once enough rows have been read in random order. It either builds a
+// row-major copy of the table or moves the shards into huge pages. If that fails, reads continue as before. A nil
+// tuner does nothing.
 type tuner struct {
 	table *Table
-	left  atomic.Int64            // scattered rows to read before it starts
-	ready atomic.Pointer[rowCopy] // nil while the table reads its files
+	left  atomic.Int64            // number of random row reads remaining before the optimization starts
+	ready atomic.Pointer[rowCopy] // the copy that reads may use, or nil to read the shards
 
 	start   sync.Once
 	run     func()
 	cancel  context.CancelFunc
 	running sync.WaitGroup
-	made    *rowCopy // set by run
+	made    *rowCopy // the copy that run loaded, kept so that close can unmap it
 }
 
-// CopyAfter is the least number of scattered rows that are read before a table is copied, and
-// MinCopy the size of the smallest copy. Tests change them.
+// CopyAfter is the minimum number of rows that must be read in random order before a table is copied. MinCopy is the
+// minimum size of a copy in bytes. Tests override both.
 var CopyAfter, MinCopy = 8192, int64(1 << 20)
 
-// AllowCopy lets the table keep a row-wise copy of its narrow columns in the cache. Call it before
-// the first Read. It doesn't access the cache.
+// AllowCopy lets the table keep a row-major copy of its small columns in the cache. Call it before the first Read.
+// AllowCopy itself does not access the cache.
 func (t *Table) AllowCopy(ctx context.Context, entry cachedir.Rows) {
 	if t.opts.Whole || t.space != nil || t.packedSize() > 0 {
 		return
@@ -42,8 +43,9 @@ func (t *Table) AllowCopy(ctx context.Context, entry cachedir.Rows) {
 	})
 }
 
-// allowHugePages prepares to move shards into huge pages, if they mostly have packed rows. They are
-// written in such pages, but come back from the disk in small ones, which doubles the time to read a row.
+// allowHugePages arranges for the shards to be moved into huge pages after enough random reads, if they consist
+// mostly of packed (row-major) data. Shards are written in huge pages, but are reloaded from disk in normal pages,
+// which doubles the time to read a row.
 func (t *Table) allowHugePages() {
 	size := t.ShardBytes()
 	if size < 8*hugePage || int64(t.rows)*int64(t.packedSize()) < size/2 {
@@ -64,7 +66,8 @@ func (t *Table) allowHugePages() {
 	})
 }
 
-// packedSize returns the size of the packed rows that are read from the shards, or 0.
+// packedRowSize returns the size in bytes of one packed row in the shards, or 0 if the copy plan reads no packed
+// columns.
 func (t *Table) packedSize() int {
 	for _, p := range t.gather.pieces {
 		if p.packed {
@@ -74,15 +77,16 @@ func (t *Table) packedSize() int {
 	return 0
 }
 
-// tuneAfter sets the work that starts after some scattered rows were read.
+// scheduleTuning arranges for work to run in the background once max(rows, CopyAfter) rows have been read in random
+// order.
 func (t *Table) tuneAfter(ctx context.Context, rows int, work func(context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	t.tuner = &tuner{table: t, cancel: cancel, run: func() { work(ctx) }}
 	t.tuner.left.Store(int64(max(CopyAfter, rows)))
 }
 
-// AwaitCopy waits for the background work that earlier calls of Read have started. It reports
-// whether the table reads a row-wise copy.
+// AwaitCopy waits for any background work started by earlier calls to Read. It reports whether the table now uses a
+// row-major copy.
 func (t *Table) AwaitCopy() bool {
 	if t.tuner == nil {
 		return false
@@ -91,14 +95,16 @@ func (t *Table) AwaitCopy() bool {
 	return t.tuner.ready.Load() != nil
 }
 
-// count counts rows that were read, and starts the work after enough scattered ones.
+// recordRead counts randomly accessed rows. Once the count reaches the threshold, it starts the background
+// optimization.
 func (c *tuner) count(samples []int) {
 	if c != nil && c.left.Load() > 0 && scattered(samples) && c.left.Add(-int64(len(samples))) <= 0 {
 		c.start.Do(func() { c.running.Go(c.run) })
 	}
 }
 
-// suited returns the copy if it is ready and is the faster way to read the samples, or else nil.
+// copyForRead returns the table's row-major copy if it is ready and is the faster way to read samples. Otherwise it
+// returns nil.
 func (c *tuner) suited(samples []int) *rowCopy {
 	if c == nil {
 		return nil
@@ -109,7 +115,8 @@ func (c *tuner) suited(samples []int) *rowCopy {
 	return nil
 }
 
-// scattered reports whether the first samples have runs of fewer than 16 rows, on average.
+// isRandomAccess reports whether samples appears to be shuffled: its first 64 entries form multiple runs of
+// consecutive rows, with an average length below 16.
 func scattered(samples []int) bool {
 	runs, n := 1, min(len(samples), 64)
 	for i := 1; i < n; i++ {
@@ -120,7 +127,7 @@ func scattered(samples []int) bool {
 	return runs > 1 && 16*runs > n
 }
 
-// stop ends the background work for good, and waits for it.
+// stop cancels the background work, waits for it to finish, and prevents it from starting later.
 func (c *tuner) stop() {
 	if c != nil {
 		c.cancel()
@@ -129,7 +136,7 @@ func (c *tuner) stop() {
 	}
 }
 
-// close unmaps the copy. The caller has called stop, and holds the table's lock.
+// close unmaps the row-major copy, if there is one. The caller must have called stop, and must hold the table's lock.
 func (c *tuner) close() error {
 	if c == nil || c.made == nil {
 		return nil

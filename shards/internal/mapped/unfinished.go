@@ -9,18 +9,18 @@ import (
 
 // Unfinished describes the rows of the shard that a Writer hasn't completed yet.
 type Unfinished struct {
-	// File has the record batches that are complete. It is "" if there are none. The Writer goes on
-	// appending to it, so Size and CRC describe its start.
+	// File is the path of the file that contains the completed record batches, or "" if there are none. The Writer
+	// keeps appending to it, so Size and CRC describe only the prefix written so far.
 	File     string
 	FileRows int
 	Size     int64
 	CRC      uint32
-	// Pending is an Arrow file with the other rows, which wait for their record batch to fill.
+	// Pending is an encoded Arrow file that contains the rows of the incomplete record batch.
 	Pending     []byte `json:"-"`
 	PendingRows int
 }
 
-// Finished calls use with the file and the number of rows of each full shard.
+// ForEachShard calls use with the path and row count of each completed shard. It stops at the first error.
 func (w *Writer) Finished(use func(file string, rows int) error) error {
 	for _, shard := range w.index.Shards {
 		if err := use(filepath.Join(w.temp.Name, shard.Name), shard.Rows); err != nil {
@@ -30,8 +30,8 @@ func (w *Writer) Finished(use func(file string, rows int) error) error {
 	return nil
 }
 
-// Unfinished returns the rows of the current shard, so that another Writer can take them over. It syncs
-// nothing, and doesn't change the boundaries of record batches.
+// Unfinished returns a snapshot of the current shard, from which another Writer can resume. It does not sync anything
+// to disk or affect record batch boundaries.
 func (w *Writer) Unfinished() (u Unfinished, err error) {
 	if w.err != nil {
 		return u, w.err

@@ -2,8 +2,8 @@ package mapped
 
 import "github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 
-// ValueFile returns the file of a folder that a column refers to in a row. It returns "" if there
-// is none, or if the shard can't be read.
+// ValueFile returns the name of the media file that the given column and row refer to. It returns "" if the value is
+// not a file in a folder, or if the shard cannot be read.
 func (t *Table) ValueFile(column, row int) (name string) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

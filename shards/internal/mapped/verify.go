@@ -19,9 +19,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// Check reads all bytes of a shard, and calls decode for each image, unless it is nil. It
-// returns the columns and the number of rows, as far as it has found them. partial says that it has
-// left out the values of some columns: see Files.Partial.
+// Check reads and validates the entire named shard. If decode is not nil, it is called on each image. The fields and
+// the row count found so far are returned even on error. partial reports whether any columns were skipped because
+// they need decoding; see Files.Partial.
 func Check(name string, indexes manifest.Set, decode func([]byte) error) (fields []batch.Field, rows int, partial bool, err error) {
 	t := &Table{strict: true, opts: withNulls}
 	err = t.addNamed(name, Files{Indexes: indexes, Partial: true})
@@ -46,7 +46,7 @@ func NeedsDecoding(name string, indexes manifest.Set) bool {
 	return errors.Is(err, ipcfile.ErrEncoding) && indexes.ByDir[filepath.Dir(name)] == nil
 }
 
-// readAll reads the whole file, and compares its checksum if there is one.
+// readAll reads the entire shard file, and verifies its checksum if one is known.
 func (s shard) readAll() error {
 	if s.sum == (checksum{}) {
 		return s.Touch()
@@ -54,7 +54,7 @@ func (s shard) readAll() error {
 	return s.sum.check(context.Background(), s.Name)
 }
 
-// checkOffsets checks the offsets of all ragged rows.
+// checkOffsets validates the offsets of every row in the table's variable-length columns.
 func (t *Table) checkOffsets() error {
 	for i, f := range t.fields {
 		if !f.Ragged() {
@@ -70,7 +70,7 @@ func (t *Table) checkOffsets() error {
 	return nil
 }
 
-// checkImages decodes all images.
+// checkImages calls decode on every image in the table, and returns an error that summarizes any failures.
 func (t *Table) checkImages(decode func([]byte) error) error {
 	var bad BadImages
 	for i, c := range t.about {
@@ -80,13 +80,13 @@ func (t *Table) checkImages(decode func([]byte) error) error {
 		for _, r := range t.records {
 			v := &r.values[i]
 			bad.Find(c.Name, r.first, r.end-r.first, func(row int) error {
-				var file []byte // a copy, since only Guard handles a file that is truncated now
+				var file []byte // a copy, because decode runs outside Guard and could fault on a truncated file
 				err := ipcfile.Guard(func() error {
 					begin, end, _ := v.Row(row)
 					file = bytes.Clone(v.Data[begin:end])
 					return nil
 				})
-				if err != nil || len(file) == 0 { // a null
+				if err != nil || len(file) == 0 { // an empty value is a null
 					return err
 				}
 				return decode(file)
@@ -109,8 +109,8 @@ type BadImage struct {
 	Err    error
 }
 
-// Find calls decode for each row, on all cores, and adds the rows that fail. first is
-// the number of the first row in the file.
+// Find calls decode for each row in [0, rows), using all CPU cores, and appends the failures to b. first is the
+// file's row index for row 0.
 func (b *BadImages) Find(column string, first, rows int, decode func(row int) error) {
 	errs := make([]error, rows)
 	_ = parallel.For(context.Background(), rows, runtime.GOMAXPROCS(0), func(_ context.Context, row int) error {
@@ -124,7 +124,7 @@ func (b *BadImages) Find(column string, first, rows int, decode func(row int) er
 	}
 }
 
-// Sum returns one error for all, of which there is at least one.
+// Err returns an error that describes the first bad image and counts the rest. b must not be empty.
 func (b BadImages) Sum() error {
 	err := fmt.Errorf("row %d: column %q: %w", b[0].Row, b[0].Column, b[0].Err)
 	if len(b) > 1 {
@@ -146,10 +146,10 @@ func (t *Table) Verify(ctx context.Context) error {
 	return nil
 }
 
-// checksum is the checksum of a shard, and the path of the manifest that has it.
+// checksum holds the expected CRC-32C of a shard, and the path of the manifest that lists it.
 type checksum struct{ crc32c, manifest string }
 
-// check reads a file and compares its checksum.
+// verify reads the named file and returns an error if its checksum does not match c.
 func (c checksum) check(ctx context.Context, name string) error {
 	f, err := os.Open(name)
 	if err != nil {
@@ -180,7 +180,7 @@ func (c checksum) check(ctx context.Context, name string) error {
 	return nil
 }
 
-// addNamed opens one shard, and adds it.
+// openShard opens the named Arrow file and adds it to the table.
 func (t *Table) addNamed(name string, files Files) error {
 	file, err := ipcfile.Open(context.Background(), name, nil)
 	if err != nil {

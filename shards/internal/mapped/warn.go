@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// warningsOf returns the warnings about options that don't have the effect that they ask for, and about
-// tensors that lose their shape.
+// collectWarnings returns warnings about options that are ignored or cannot be applied exactly, and about tensor
+// columns in file that are delivered as flat lists.
 func (t *Table) warningsOf(file *ipcfile.File) (all []string) {
 	for _, f := range t.fills {
 		all = append(all, f.Warning)

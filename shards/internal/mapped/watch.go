@@ -9,20 +9,22 @@ import (
 	"time"
 )
 
-// watch notices files that are rewritten in place. On a mount, a stat for each read would double the requests. So
-// a reader looks at all files if an interval has passed since the last look, and other readers wait for it.
+// fileWatcher schedules the checks for files that are rewritten in place. Calling stat on every read would double the
+// number of requests to a remote mount. Instead, one reader checks all files once per interval, while the other
+// readers wait.
 type watch struct {
 	began    time.Time
 	interval time.Duration
-	dir      string // the base for relative names, since the process may change its directory
+	dir      string // base directory for relative paths, in case the working directory changes
 
 	mu   sync.Mutex
-	last atomic.Int64 // the time from began to the last look
+	last atomic.Int64 // time of the last check, in nanoseconds since start
 }
 
-// newWatch returns a watch that looks once a second, but at no more than 100 files a second.
+// newFileWatcher returns a watcher for the given number of files. Its interval is one second, or longer if needed to
+// average at most 100 file checks per second.
 func newWatch(files int) *watch {
-	dir, _ := os.Getwd() // without one, no relative name can be opened
+	dir, _ := os.Getwd() // without a working directory, relative paths cannot be opened anyway
 	return &watch{began: time.Now(), interval: time.Duration(max(100, files)) * 10 * time.Millisecond, dir: dir}
 }
 
@@ -30,7 +32,8 @@ func (w *watch) isDue(now time.Time) bool {
 	return w != nil && now.Sub(w.began) >= time.Duration(w.last.Load())+w.interval
 }
 
-// recheck looks at the files, if that is due. Rows of those that have changed then fail.
+// checkForChanges checks whether any shard file has been modified, if the polling interval has elapsed. Later reads
+// from a modified file return an error.
 func (t *Table) recheck(ctx context.Context, now time.Time) error {
 	w := t.watch
 	if !w.isDue(now) {

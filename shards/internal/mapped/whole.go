@@ -13,26 +13,26 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// WholeColumns returns the columns that Options.Whole keeps whole.
+// WholeColumns returns the columns that keep their nested structure because Options.Whole is set.
 func (o Options) WholeColumns() (w ipcfile.Whole) {
 	if w.All = o.Whole; !o.Whole {
 		return w
 	}
 	w.Flat = slices.Clone(o.Categories)
 	for _, name := range o.Columns {
-		if strings.Contains(name, ".") { // other names don't change what the cache has
+		if strings.Contains(name, ".") { // names without a dot do not affect the cached data
 			w.Named = append(w.Named, name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Matrices)) {
-		if w.Flat = append(w.Flat, o.Matrices[name]...); len(o.Matrices[name]) == 0 { // it has all other columns
+		if w.Flat = append(w.Flat, o.Matrices[name]...); len(o.Matrices[name]) == 0 { // this matrix takes all remaining columns
 			w.All, w.Only = false, o.Columns
 		}
 	}
 	return w
 }
 
-// HasPhotos reports whether the images of a column are those of a class folder.
+// IsFromClassFolders reports whether the images in the named column came from a dataset with one folder per class.
 func (o Options) HasPhotos(column string) bool {
 	return o.ClassFolders || slices.Contains(o.Photos, column)
 }
@@ -48,11 +48,12 @@ func (t *Table) Paths() ipcfile.Paths {
 	return paths
 }
 
-// selection returns the user's selection. A struct that is stored flat stands for its fields.
+// expandSelection returns the user's column selection, with the name of each flattened struct in file replaced by the
+// names of its fields.
 func (t *Table) selection(file *ipcfile.File) schema.Selection {
 	s := t.opts.Selection
 	fieldsIn := file.Within
-	if s.Whole { // rows put only those together that have paths
+	if s.Whole { // only fields with recorded paths can be reassembled into structs
 		fieldsIn = file.Fields
 	}
 	s.Columns = nil
@@ -70,7 +71,8 @@ func (t *Table) selection(file *ipcfile.File) schema.Selection {
 	return s
 }
 
-// keepListsOfStructs exempts their fields from MaxLength if rows put them together again.
+// exemptStructLists disables MaxLength truncation for columns that were flattened from a list of structs, if
+// Options.Whole is set and they will be reassembled.
 func (t *Table) keepListsOfStructs() {
 	paths := t.Paths()
 	for i, f := range t.fields {
@@ -80,8 +82,8 @@ func (t *Table) keepListsOfStructs() {
 	}
 }
 
-// encode returns a copy of a batch as shards.Options.Whole describes it. It adds the columns of rest,
-// unless that is nil.
+// encodeWhole returns a copy of the batch flat with every value serialized in the format of package value, as
+// shards.Options.Whole requires. If decoded is not nil, its columns are included in the result.
 func (r *reader) encode(flat, rest *batch.Batch) (*batch.Batch, error) {
 	columns := make([]batch.Column, len(r.fields))
 	for i := range columns {
@@ -112,7 +114,8 @@ func (r *reader) encode(flat, rest *batch.Batch) (*batch.Batch, error) {
 	return batch.From(flat.Step, columns...)
 }
 
-// isEncoded reports whether some rows of column i are stored just as encode would make them.
+// isEncoded reports whether column i of the given samples is already stored in the serialized format that encodeWhole
+// produces.
 func (r *reader) isEncoded(i int, samples []int) bool {
 	if r.about[i].Kind != string(ipcfile.Value) || r.Absent != nil || len(r.members[i]) != 1 {
 		return false
@@ -122,7 +125,8 @@ func (r *reader) isEncoded(i int, samples []int) bool {
 	})
 }
 
-// addValue adds the value of column i at the reader's rowLocation, which is row k of from.
+// appendValue serializes column i of the current row (r.rowLocation) and appends it to dst. Row k of src holds the
+// data that was already copied from the file for that value.
 func (r *reader) addValue(to *value.Buffer, i int, from batch.Column, k int) error {
 	if r.record.values[i].AddWhole(to, r.row) {
 		if !r.record.file.Intact() {

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// WriteBatch appends the rows of a batch with their nulls, but not the padding samples.
+// WriteBatch appends the rows of b, preserving nulls and omitting padding samples.
 func (w *Writer) WriteBatch(b *batch.Batch) error {
 	record, cfg, err := recordOf(b)
 	if err != nil {
@@ -45,7 +45,7 @@ func (w *Writer) WriteBatch(b *batch.Batch) error {
 	return w.Write(columns, nulls)
 }
 
-// EncodeBatch writes a file with one record batch, which has all rows of a batch.
+// EncodeBatch writes all rows of b as an Arrow file with a single record batch.
 func EncodeBatch(to io.Writer, b *batch.Batch) error {
 	record, cfg, err := recordOf(b)
 	if err != nil {
@@ -58,7 +58,7 @@ func EncodeBatch(to io.Writer, b *batch.Batch) error {
 	w := Writer{Config: cfg, formats: map[string]traits.Format{}}
 	for _, f := range b.Layout.Fields() {
 		switch format := b.Traits.FormatOf(f.Name); format {
-		case traits.Binary: // which a record's columns have by default
+		case traits.Binary: // the default, which does not need to be recorded
 		case traits.Unknown:
 			w.formats[f.Name] = traits.StatedUnknown
 		default:
@@ -68,7 +68,8 @@ func EncodeBatch(to io.Writer, b *batch.Batch) error {
 	return ipcfile.Encode(to, "the batch", b.Layout.Fields(), w.fileOptions(), []ipcfile.Record{record})
 }
 
-// recordOf returns the columns and nulls of a batch, and a config with their kinds, units and encodings.
+// batchToRecord returns the columns and null masks of b, and a WriterConfig that preserves the columns' kinds, time
+// units and encodings.
 func recordOf(b *batch.Batch) (record ipcfile.Record, cfg WriterConfig, err error) {
 	if b == nil || b.Slab == nil && b.Bytes() > 0 {
 		return record, cfg, errors.New("shards: cannot write a batch that is nil, released, or in device memory")
@@ -93,14 +94,16 @@ func recordOf(b *batch.Batch) (record ipcfile.Record, cfg WriterConfig, err erro
 	return record, cfg, nil
 }
 
-// Decoded images that differ in size come with a column of their sizes. It has this suffix and this kind.
+// Decoded images of varying sizes are accompanied by a column that holds their sizes. These are that column's name
+// suffix and kind.
 const (
 	sizeSuffix = ":size"
 	sizeKind   = "size"
 )
 
-// storedKind returns the kind that a column of a batch has in a file. In a batch, decoded images keep the kind
-// "image". In a file that kind means encoded images, so pixels and their sizes are stored as numbers.
+// storedKind returns the column kind to record when field f of b is written to a file. Decoded images have the kind
+// "image" in a batch, but in a file that kind means encoded images. Pixel and image size columns are therefore stored
+// as numbers.
 func storedKind(b *batch.Batch, f batch.Field) string {
 	kind := b.Kinds[f.Name]
 	isBytes := f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1
@@ -111,7 +114,7 @@ func storedKind(b *batch.Batch, f batch.Field) string {
 	return kind
 }
 
-// masksOf returns the nulls of a column's rows in the form that files have.
+// toColumnMasks converts the per-row null information of c to the column-wide masks that ipcfile.Writer expects.
 func masksOf(c *batch.Column, nulls []batch.Null) (masks ipcfile.Null) {
 	for row, null := range nulls {
 		if null.Row {

@@ -21,59 +21,59 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// WriterConfig configures a Writer. shards.WriterConfig describes the first fields.
+// WriterConfig configures a Writer. The first group of fields is documented in shards.WriterConfig.
 type WriterConfig struct {
 	RowsPerShard, RowsPerBatch int
 	Kinds                      map[string]string
 	Classes                    map[string][]string
 	Meanings                   map[string]string
 
-	Volatile  bool     // whether the table can be made again, so that nothing is synced to disk
-	Pack      bool     // whether small columns are stored side by side
+	Volatile  bool     // skip syncing to disk, because the table can be regenerated
+	Pack      bool     // interleave small columns row by row
 	ByteLists bool     // see ipcfile.Options
-	Refs      []string // columns of references: see format.Ref
+	Refs      []string // columns that store references to other files; see format.Ref
 	Index     []string // see Reader.Index
 	Paths     ipcfile.Paths
 	Typed     *ipcfile.Typed
-	// Stores chooses the columns to store, unless it is nil. It doesn't affect the shard boundaries.
+	// ShouldStore, if not nil, selects the columns to write. It does not affect the shard boundaries.
 	Stores func(column string) bool
-	// Finish is called with the complete files before their directory is renamed, unless it is nil.
+	// Finish, if not nil, is called after all files are complete, and before their directory is renamed.
 	Finish func(dir string, shards []manifest.Shard) error
-	// Take gets each full shard as a table of its own, unless it is nil. It removes that directory,
-	// which lies beside the Writer's.
+	// OnShard, if not nil, receives each completed shard as a separate table in dir, a sibling of the Writer's
+	// directory. It is responsible for removing dir.
 	Take func(dir string) error
 }
 
 // Writer writes a table to a directory: see shards.Writer.
 type Writer struct {
-	Config WriterConfig // all but Volatile may change until the first Write
+	Config WriterConfig // all fields except Volatile may be changed before the first Write
 
 	dir    string
 	temp   *atomicdir.Dir    // nil after Close or Abort
 	index  manifest.Manifest // its Schema is nil until the first Write
-	sizes  []int             // of rows or items: see schema.Sizes
-	ragged bool              // whether any column is
+	sizes  []int             // bytes per row or list item for each column; see schema.Sizes
+	ragged bool              // whether any column has variable-length rows
 	err    error
 
-	lengths histograms // has none if the table is volatile
+	lengths histograms // row length histograms; not collected if Config.Volatile is set
 
 	file                    *shardFile     // the current shard, or nil between shards
 	pending                 []batch.Column // the current record batch
-	null                    []ipcfile.Null // for each column
-	shard, record           size           // of both, including pending rows
+	null                    []ipcfile.Null // null masks for each pending column
+	shard, record           size           // sizes of the current shard and record batch, including pending rows
 	shardLimit, recordLimit size
 
-	formats map[string]traits.Format // by column: see RecordFormats
+	formats map[string]traits.Format // source file format by column name; see RecordFormats
 }
 
 type size struct{ rows, bytes int }
 
 func (s size) add(t size) size { return size{s.rows + t.rows, s.bytes + t.bytes} }
 
-// reaches reports whether the rows or the bytes reach the limit.
+// reaches reports whether either the row count or the byte count of s has reached limit.
 func (s size) reaches(limit size) bool { return s.rows >= limit.rows || s.bytes >= limit.bytes }
 
-// Create returns a Writer of a new table. The directory dir must not exist, or be empty.
+// Create returns a Writer for a new table in dir, which must be empty or not exist.
 func Create(dir string, cfg WriterConfig) (*Writer, error) {
 	if err := disk.CheckOutput(dir); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
@@ -92,7 +92,7 @@ func Create(dir string, cfg WriterConfig) (*Writer, error) {
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	dir, err := filepath.Abs(dir) // the process may change its directory before Close
+	dir, err := filepath.Abs(dir) // the working directory may change before Close
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
@@ -104,7 +104,7 @@ func Create(dir string, cfg WriterConfig) (*Writer, error) {
 	return &Writer{Config: cfg, dir: dir, temp: temp}, nil
 }
 
-// Dir returns the hidden directory that has the shards until Close.
+// Dir returns the hidden temporary directory that holds the shards until Close.
 func (w *Writer) Dir() string { return w.temp.Name }
 
 // Write appends rows. null is nil if no column has nulls.
@@ -112,8 +112,8 @@ func (w *Writer) Write(columns []batch.Column, null []ipcfile.Null) error {
 	return w.WriteJoined(columns, null, nil)
 }
 
-// WriteJoined is Write for blocks that were joined, and end before the rows in ends. Shards end where
-// they would if each block had its own call.
+// WriteJoined is like Write, but for rows that were concatenated from several blocks. ends holds the exclusive end
+// row of each block. The shard boundaries are the same as if each block had been written separately.
 func (w *Writer) WriteJoined(columns []batch.Column, null []ipcfile.Null, ends []int) error {
 	if err := w.check(columns); err != nil {
 		return err
@@ -137,7 +137,8 @@ func (w *Writer) WriteJoined(columns []batch.Column, null []ipcfile.Null, ends [
 	return nil
 }
 
-// wide is the number of columns from which on the time for each column outweighs that for its rows.
+// wideTableColumns is the number of columns at which per-column overhead starts to outweigh the cost of copying the
+// rows.
 const wide = 1024
 
 func sizeOf(columns []batch.Column) size {
@@ -148,7 +149,7 @@ func sizeOf(columns []batch.Column) size {
 	return all
 }
 
-// slice returns a copy of the rows from first to end-1.
+// sliceRows returns a copy of rows [first, end) of columns, and the corresponding slices of the null masks.
 func (w *Writer) slice(columns []batch.Column, null []ipcfile.Null, first, end int) ([]batch.Column, []ipcfile.Null) {
 	some, someNull := make([]batch.Column, len(columns)), make([]ipcfile.Null, len(columns))
 	for i := range columns {
@@ -168,11 +169,13 @@ func (w *Writer) slice(columns []batch.Column, null []ipcfile.Null, first, end i
 	return some, someNull
 }
 
-// write writes a block. It decides the shard boundaries, so saved positions depend on its rules.
+// writeBlock appends the rows in columns, starting a new record batch or shard whenever a size limit is reached.
+// Saved iterator states depend on the shard boundaries, so these rules must not change.
 func (w *Writer) write(columns []batch.Column, null []ipcfile.Null) error {
 	withValues := slices.ContainsFunc(null, func(n ipcfile.Null) bool { return n.Values != nil })
 	all := sizeOf(columns)
-	// Such rows stay in one shard. They are their own record batch, unless their columns are short.
+	// A block that meets this condition is never split across shards. It becomes a separate record batch unless its
+	// columns are short.
 	together := w.Config.Volatile && (256<<10 <= all.bytes && all.bytes <= 8<<20 || withValues)
 	if together && (withValues || all.bytes >= len(columns)*columnBytes/4) {
 		w.err = w.writeBatch(columns, null, all)
@@ -183,7 +186,7 @@ func (w *Writer) write(columns []batch.Column, null []ipcfile.Null) error {
 		if together {
 			n = rows
 		} else if w.ragged && (w.record.add(all).reaches(w.recordLimit) || w.shard.add(all).reaches(w.shardLimit)) {
-			n = 1 // any row may reach a limit in bytes
+			n = 1 // any row may reach a byte limit
 		}
 		added := size{rows: n}
 		for i := range columns {
@@ -213,12 +216,14 @@ func (w *Writer) write(columns []batch.Column, null []ipcfile.Null) error {
 	return nil
 }
 
-// Copy appends the rows step.Samples of another table, with their nulls.
+// Copy appends the rows listed in step.Samples from another table, preserving nulls.
 func (w *Writer) Copy(ctx context.Context, from Reader, step batch.Step) error {
 	return w.CopyWith(ctx, from, step, nil, nil)
 }
 
-// CopyWith is Copy with Config.Meanings, and with the exact columns that a function returns for the others.
+// CopyWith is like Copy, with two optional callbacks. meanings provides Config.Meanings before the first write. exact
+// receives the copied columns and returns additional columns that preserve their original values; see
+// value.Meaning.Exact.
 func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, meanings func() (map[string]string, error), exact func([]batch.Column) ([]batch.Column, error)) error {
 	b, null, err := from.ReadNulls(ctx, step)
 	if err != nil {
@@ -259,7 +264,8 @@ func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, mea
 	return w.Write(append(columns, more...), null)
 }
 
-// manifestOf returns the index.json for shards with these columns. It lists neither exact nor typed ones.
+// buildManifest returns the manifest (index.json) for the given fields and shards. Its schema omits columns whose
+// value.Meaning annotation has Typed or Exact set.
 func (w *Writer) manifestOf(fields []batch.Field, shards []manifest.Shard) manifest.Manifest {
 	index := manifest.Manifest{Schema: []batch.Field{}, Shards: shards}
 	for _, f := range fields {
@@ -272,8 +278,8 @@ func (w *Writer) manifestOf(fields []batch.Field, shards []manifest.Shard) manif
 	return index
 }
 
-// writeBatch writes the rows, which have the given size, as a record batch, without
-// another copy.
+// writeUnbuffered flushes any pending rows, and then writes columns directly as one record batch, which avoids a
+// copy. added is the size of columns. It closes the shard if it is now full.
 func (w *Writer) writeBatch(columns []batch.Column, null []ipcfile.Null, added size) error {
 	if err := w.flush(); err != nil {
 		return err
@@ -285,15 +291,15 @@ func (w *Writer) writeBatch(columns []batch.Column, null []ipcfile.Null, added s
 	return w.finish()
 }
 
-// columnBytes is the size that a column should have in a record batch of the cache. Each batch
-// takes time for each column.
+// columnBytes is the target number of bytes per column in a record batch of a cache file. It amortizes the fixed cost
+// that each column adds to each record batch.
 const columnBytes = 1 << 10
 
-// maxBytes limits record batches with ragged columns, and ragged rows: Arrow counts
-// their items by an int32.
+// maxRaggedBytes is the size limit for a variable-length row, and for a record batch with variable-length columns. It
+// is needed because Arrow's offsets are int32.
 const maxBytes = 1 << 30
 
-// setFields sets the columns of the table, and the size of shards and record batches.
+// setFields sets the table's schema, and computes the size limits for shards and record batches.
 func (w *Writer) setFields(fields []batch.Field) {
 	w.index.Schema = fields
 	w.sizes, w.ragged = schema.Sizes(fields)
@@ -326,8 +332,8 @@ func (w *Writer) setFields(fields []batch.Field) {
 	}
 }
 
-// appendRows appends n rows of src, from row first on, to dst, and returns their
-// size in bytes. Rows or items have the given size.
+// appendRows appends rows [first, first+n) of src to dst, and returns the number of bytes appended. size is the
+// number of bytes per row, or per list item in a variable-length column.
 func appendRows(dst, src *batch.Column, size, first, n int) int {
 	begin, end := first, first+n
 	if dst.Ragged() {
@@ -368,7 +374,7 @@ func (w *Writer) flush() (err error) {
 	return err
 }
 
-// openShard returns the file of the current shard.
+// currentShardPath returns the path of the shard file that is being written.
 func (w *Writer) openShard() string {
 	return filepath.Join(w.temp.Name, ShardName(len(w.index.Shards)))
 }
@@ -382,7 +388,7 @@ func (w *Writer) fileOptions() ipcfile.Options {
 	return opts
 }
 
-// completeNulls extends the nulls of each column that has some to all pending rows.
+// padNullMasks extends each non-nil null mask to cover all pending rows.
 func (w *Writer) completeNulls() {
 	for i, null := range w.null {
 		if null.Rows != nil {
@@ -394,10 +400,10 @@ func (w *Writer) completeNulls() {
 	}
 }
 
-// ShardName returns the file name of a shard.
+// ShardName returns the file name of shard i.
 func ShardName(i int) string { return fmt.Sprintf("part-%05d.arrow", i) }
 
-// finish closes the current shard.
+// finishShard closes the current shard file, adds it to the manifest, and passes it to Config.OnShard if that is set.
 func (w *Writer) finish() error {
 	bytes, crc, err := w.file.Close()
 	if err != nil {
@@ -415,7 +421,8 @@ func (w *Writer) finish() error {
 	return nil
 }
 
-// handOver makes a table of shard i, and gives it to Config.Take.
+// exportShard moves shard i into a new directory, writes a manifest to make it a standalone table, and passes the
+// directory to Config.OnShard.
 func (w *Writer) handOver(i int) error {
 	dir, name := fmt.Sprintf("%s-%d", w.dir, i), w.index.Shards[i].Name
 	if err := os.Mkdir(dir, 0o777); err != nil {
@@ -464,7 +471,7 @@ func (w *Writer) Close() error {
 	return nil
 }
 
-// Abort removes all files of the Writer. After Close it does nothing.
+// Abort removes the Writer's temporary directory and its files. It does nothing after Close.
 func (w *Writer) Abort() error {
 	if w.temp == nil {
 		return nil

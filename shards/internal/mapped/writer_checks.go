@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// check returns an error unless the table can take the columns. The first call sets its fields.
+// prepareWrite returns an error if the Writer is closed or has failed, or if columns does not match the table's
+// schema. The first successful call sets the schema.
 func (w *Writer) check(columns []batch.Column) error {
 	if w.err != nil {
 		return w.err
@@ -37,7 +38,7 @@ func (w *Writer) check(columns []batch.Column) error {
 	return nil
 }
 
-// checkFields checks whether a file can have the columns.
+// checkFields returns an error if fields is not a valid schema for a shard file.
 func checkFields(fields []batch.Field) error {
 	if len(fields) == 0 {
 		return errors.New("shards: a table must have at least one column")
@@ -50,7 +51,7 @@ func checkFields(fields []batch.Field) error {
 		switch {
 		case slices.ContainsFunc(sizes, func(d int) bool { return d < 1 || d > math.MaxInt32 }):
 			return fmt.Errorf("shards: column %v: dimensions must be between 1 and 2147483647", f)
-		case len(f.Shape) > 32: // Arrow's writer fails at 64
+		case len(f.Shape) > 32: // Arrow's writer fails at 64 nesting levels
 			return fmt.Errorf("shards: column %s has more than 32 dimensions", f.Name)
 		case !utf8.ValidString(f.Name):
 			return fmt.Errorf("shards: column name %q is not valid UTF-8", f.Name)
@@ -62,8 +63,8 @@ func checkFields(fields []batch.Field) error {
 	return nil
 }
 
-// checkColumns checks whether the columns match the fields and have the same number
-// of rows, with all their bytes.
+// checkColumns returns an error unless the columns match fields, have equal row counts, and contain the right amount
+// of data. sizes holds each field's bytes per row or list item.
 func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) error {
 	if len(columns) != len(fields) {
 		return fmt.Errorf("shards: Write got %d columns, expected %d as in the first call: %v", len(columns), len(fields), fields)
@@ -86,7 +87,8 @@ func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) err
 	return nil
 }
 
-// checkRagged checks the offsets of a ragged column whose items have the size.
+// checkRagged validates the offsets and row sizes of the variable-length column c. itemSize is the size of one list
+// item in bytes.
 func checkRagged(c *batch.Column, item int) error {
 	if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 || int(c.Offsets[c.Rows])*item != len(c.Data) || !slices.IsSorted(c.Offsets) {
 		return fmt.Errorf("shards: column %s has invalid offsets: "+

@@ -1,4 +1,6 @@
-// Package retype gives columns the types that the user has asked for, in files of any format.
+// Package retype converts decoded columns to the types that the user requested, regardless of the file format. A
+// column can become float64 or categorical. A categorical column stores integer codes, which index a list of category
+// names.
 package retype
 
 import (
@@ -11,20 +13,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Options say which columns change.
+// Options specifies which columns to convert. The type and field names are part of stored keys, and must not change.
 type Options struct {
-	// Categories are the columns that become codes, each with the names that come first.
+	// Categories maps each categorical column to the category names that receive the lowest codes.
 	Categories map[string][]string
-	// Missing has the category of nulls, by column. Other nulls stay.
+	// Missing maps a column to the category that replaces its nulls. Columns without an entry keep their nulls.
 	Missing map[string]string
-	// Floats are columns of numbers that become float64.
+	// Floats lists the numeric columns to convert to float64.
 	Floats []string
 }
 
-// Any reports whether a column is changed.
+// Any reports whether any column is to be converted.
 func (r Options) Any() bool { return len(r.Categories)+len(r.Floats) > 0 }
 
-// New returns a Retyper. categories replaces r.Categories, and has all names that the data has.
+// New returns a Retyper. categories replaces r.Categories, and must list every category that occurs in the data.
 func New(r Options, categories map[string][]string) Retyper {
 	r.Categories = categories
 	t := Retyper{Options: r, Advice: "the data file has changed since its categories were collected",
@@ -38,7 +40,8 @@ func New(r Options, categories map[string][]string) Retyper {
 	return t
 }
 
-// names is Column.Names with the category for nulls.
+// categoryNames returns the category name and null flag for each row of c. If r.Missing specifies a category for the
+// column, null rows are assigned to that category.
 func (r Options) names(c format.Column) ([]string, []bool, error) {
 	names, null, err := c.Names()
 	if missing, ok := r.Missing[c.Name]; ok {
@@ -54,11 +57,11 @@ func (r Options) names(c format.Column) ([]string, []bool, error) {
 // Retyper changes the types of columns.
 type Retyper struct {
 	Options
-	Advice string                      // ends the error for a new category
-	codes  map[string]map[string]int64 // by column and name
+	Advice string                      // appended to the error message for an unknown category
+	codes  map[string]map[string]int64 // category codes, keyed by column and then by category name
 }
 
-// Part returns p with the new types.
+// Part wraps p so that its columns are converted as they are read.
 func (t Retyper) Part(p format.Part) format.Part {
 	read, typed := p.Read, p.Typed
 	p.Columns = t.Columns(p.Columns)
@@ -79,7 +82,7 @@ func (t Retyper) Part(p format.Part) format.Part {
 	return p
 }
 
-// AsNames returns the type that a column of categories has in its file.
+// AsText returns c with its type changed to text, which is how a categorical column is read from its source file.
 func AsNames(c format.Column) format.Column {
 	c.Kind = ipcfile.Text
 	c.Type = batch.Uint8
@@ -87,7 +90,8 @@ func AsNames(c format.Column) format.Column {
 	return c
 }
 
-// Columns returns a block with the new types. A column that can't have its type gets a Fault.
+// Columns returns the columns converted to the requested types. If a conversion fails, the error is stored in that
+// column's Fault field.
 func (t Retyper) Columns(columns []format.Column) []format.Column {
 	retyped := slices.Clone(columns) // nil stays nil
 	for i, c := range columns {
@@ -110,7 +114,8 @@ func (t Retyper) Columns(columns []format.Column) []format.Column {
 	return retyped
 }
 
-// encode returns the codes of a column.
+// encodeCategories converts c to an int64 column of category codes. It returns an error if c contains an unknown
+// category.
 func (t Retyper) encode(c format.Column) (format.Column, error) {
 	names, null, err := t.names(c)
 	codes, of := make([]int64, c.Rows), t.codes[c.Name]

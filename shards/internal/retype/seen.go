@@ -9,17 +9,18 @@ import (
 )
 
 const (
-	maxCategories = 200_000 // in a column
-	maxLogged     = 1000    // names in a record of the scan's log
+	maxCategories = 200_000 // maximum number of categories per column
+	maxLogged     = 1000    // maximum number of category names in one scan log record
 )
 
-// Seen has the categories of a part, by column.
+// Seen collects the categories found in one part of a dataset. The maps are keyed by column name.
 type Seen struct {
 	Names   map[string]map[string]bool
-	Classes map[string][]string // that the file has stored
+	Classes map[string][]string // class names stored in the file
 }
 
-// WorthLogging reports whether the names are few, and JSON can hold them.
+// WorthLogging reports whether s is suitable for the scan log: it has at most maxLogged names, and all are valid
+// UTF-8, as JSON requires.
 func (s Seen) WorthLogging() bool {
 	n := 0
 	for _, names := range s.Names {
@@ -33,7 +34,7 @@ func (s Seen) WorthLogging() bool {
 	return true
 }
 
-// Add adds the categories of a block.
+// Add records the categories that occur in columns. It ignores columns that are not listed in r.Categories.
 func (s Seen) Add(r Options, columns []format.Column) error {
 	for _, c := range columns {
 		if _, ok := r.Categories[c.Name]; !ok {

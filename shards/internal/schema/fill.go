@@ -12,20 +12,21 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// Others is the name in Fill and FillText for all columns that they don't name.
+// Wildcard is the key in Fill and FillText that applies to all columns without an entry.
 const Others = "*"
 
-// Filling says what replaces the nulls of a column.
+// NullFill describes how the nulls of a column are replaced.
 type Filling struct {
-	Value []byte // one value of the column's type, or nil if nothing replaces them
+	Value []byte // one encoded value of the column's type, or nil if nulls are not replaced
 	Text  string
-	// Misfit says why the column can't have its value. That is an error only if it has nulls.
+	// TypeErr is set if the requested fill value is invalid for the column's type. It is only reported if the column
+	// contains nulls.
 	Misfit error
-	// Warning is set if the nulls get another value than the user gave.
+	// Warning is set if the actual fill value differs from the requested one.
 	Warning string
 }
 
-// Filling returns what replaces the nulls of a column.
+// NullFill resolves the Fill and FillText options for column c.
 func (o Selection) Filling(c Column) (f Filling, err error) {
 	isText, isNumber := c.Kind == "string" || c.Kind == "binary", c.Kind == "number" || c.Kind == "bool"
 	v, hasNumber := o.Fill[c.Name]
@@ -61,8 +62,8 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 	return f, nil
 }
 
-// rounded returns a warning if a column changes the value of an option. float32 may lose the last
-// digits of a fraction.
+// roundingWarning returns a warning if v, the value of the named option, changes when it is converted to the type of
+// column c. Otherwise it returns "". Ordinary float32 rounding of a fractional value is tolerated.
 func rounded(option string, c Column, v float64) string {
 	got := float64(float16.New(float32(v)).Float32())
 	if c.Type != batch.Float16 {

@@ -1,5 +1,8 @@
-// Package schema describes the columns of a table, and the user's selection of them.
-// It reads no files.
+// Package schema describes the columns of a table, and the options that select, fill, pad and truncate them. It does
+// not read files.
+//
+// A column is "ragged" if its rows vary in length. A "matrix" is a batch column that concatenates several stored
+// columns, called its members. A "fill value" replaces nulls.
 package schema
 
 import (
@@ -14,15 +17,15 @@ type Column struct {
 	batch.Field
 	Kind          string
 	Classes       []string
-	Members       []string // the columns of the files, if it is a matrix
-	HasBoolMember bool     // one of Members contains booleans
+	Members       []string // for a matrix, the names of the stored columns that it combines
+	HasBoolMember bool     // whether any column in Members is boolean
 }
 
-// isList reports whether the rows are lists of different lengths, and not text or bytes.
+// isList reports whether c contains variable-length lists of numbers or booleans, as opposed to text or binary data.
 func (c Column) isList() bool { return c.Ragged() && (c.Kind == "number" || c.Kind == "bool") }
 
-// Sizes returns the size of a row of each column in bytes, or of an item if the
-// column is ragged, and reports whether any column is ragged.
+// Sizes returns each field's size in bytes per row, or per list item if the field is ragged. It also reports whether
+// any field is ragged.
 func Sizes(fields []batch.Field) (sizes []int, ragged bool) {
 	for _, f := range fields {
 		if f.Ragged() {
@@ -33,8 +36,7 @@ func Sizes(fields []batch.Field) (sizes []int, ragged bool) {
 	return sizes, ragged
 }
 
-// SameFields returns an error that shows the first difference between the columns
-// of two files.
+// CheckSameFields compares the fields of two files, and returns an error that describes the first difference, if any.
 func SameFields(first string, want []batch.Field, name string, got []batch.Field) error {
 	if slices.EqualFunc(want, got, batch.Field.Equal) {
 		return nil
@@ -54,7 +56,7 @@ func SameFields(first string, want []batch.Field, name string, got []batch.Field
 	return nil
 }
 
-// Ragged returns the index of a variable-length column.
+// FindRagged returns the index of the named variable-length column in fields, or an error if there is none.
 func Ragged(fields []batch.Field, column string) (int, error) {
 	i := slices.IndexFunc(fields, func(f batch.Field) bool { return f.Name == column && f.Ragged() })
 	if i < 0 {

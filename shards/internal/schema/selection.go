@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// Selection says which columns batches have, and how their rows are filled, padded and
-// truncated. shards.Options describes the fields.
+// Selection specifies which columns a batch contains, and how their rows are filled, padded and truncated. The fields
+// are documented in shards.Options.
 type Selection struct {
 	Columns     []string
 	AsLists     []string
@@ -27,26 +27,28 @@ type Selection struct {
 	Nulls       bool
 	Whole       bool
 
-	partial bool // whether batches have other columns too: see Split
+	partial bool // whether this selection covers only a subset of the batch's columns; see Split
 }
 
-// Nested reports whether Whole leaves the nulls and lists in a kind of column to the caller.
+// KeepsNested reports whether columns of the given kind are delivered as nested values because Whole is set. The
+// caller is then responsible for their nulls and lists.
 func (o Selection) Nested(kind string) bool { return o.Whole && (kind == "value" || kind == "json") }
 
-// WantsLists reports whether a column of a fixed shape is read as lists. oneLength says that it has
-// its shape only by chance.
+// WantsLists reports whether the named fixed-shape column should be read as variable-length lists. oneLength
+// indicates that its shape is only fixed because all of its lists happen to have the same length.
 func (o Selection) WantsLists(column string, oneLength bool) bool {
-	if o.Whole { // single rows have the values that were written
+	if o.Whole { // individual rows are returned as they were written
 		return oneLength
 	}
 	_, padded := o.Pad[column]
 	return padded || slices.Contains(o.AsLists, column) || oneLength && (o.MaxLength > 0 || slices.Contains(o.AsLists, Others))
 }
 
-// unnamedIndex matches the names that pandas gives an index without one.
+// unnamedIndex matches the column names that pandas generates for an unnamed index.
 var unnamedIndex = lazy.Regexp(`^(__index_level_\d+__|Unnamed: 0)$`)
 
-// MatrixOfOthers returns the matrix that has all columns which aren't named, or "".
+// CatchAllMatrix returns the name of the matrix that collects all columns not selected elsewhere, or "" if there is
+// none.
 func (o Selection) MatrixOfOthers() string {
 	for _, name := range slices.Sorted(maps.Keys(o.Matrices)) {
 		if len(o.Matrices[name]) == 0 {
@@ -56,9 +58,9 @@ func (o Selection) MatrixOfOthers() string {
 	return ""
 }
 
-// Names returns the names of the columns of batches, or none for all columns of the
-// file, and the columns of each matrix. all returns the columns of the file, and index has
-// those that its metadata calls an index.
+// Names returns the names of the batch columns, and the member columns of each matrix. An empty names result selects
+// every column in the file. fileColumns lists the file's columns. index lists its pandas index columns, which a
+// catch-all matrix excludes.
 func (o Selection) Names(index []string, all func() ([]string, error)) (names []string, matrices map[string][]string, err error) {
 	if len(o.Matrices) == 0 {
 		return o.Columns, nil, nil
@@ -103,7 +105,7 @@ func (o Selection) Names(index []string, all func() ([]string, error)) (names []
 	return names, matrices, nil
 }
 
-// Matrix returns the field for a matrix of some columns.
+// Matrix returns the field for a matrix that concatenates the columns at the indexes in members.
 func Matrix(name string, columns []batch.Field, members []int) (batch.Field, error) {
 	f, values := batch.Field{Name: name, Type: columns[members[0]].Type}, 0
 	for _, i := range members {
@@ -121,15 +123,15 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 	return f, nil
 }
 
-// List says how lists become rows of a batch.
+// List specifies how the rows of a list column are truncated and padded.
 type List struct {
-	Most     int    // longer ones are truncated
-	Pad      []byte // an item that fills the shorter rows of a batch, or nil
-	Multiple int    // of the length of padded rows, or 0
-	Warning  string // if Pad is rounded
+	Most     int    // longer lists are truncated to this length
+	Pad      []byte // the encoded padding value, or nil for no padding
+	Multiple int    // if not 0, the padded length is a multiple of this number
+	Warning  string // set if the padding value had to be rounded
 }
 
-// Lists returns how the rows of each column are truncated and padded.
+// Lists returns the truncation and padding settings for each column.
 func (o Selection) Lists(columns []Column) ([]List, error) {
 	lists, some := make([]List, len(columns)), false
 	for i, c := range columns {

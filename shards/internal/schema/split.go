@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Split divides a selection between two tables with the same rows, which give the columns own and rest of
-// its batches. matrices has the columns of each matrix. Options for unknown columns stay in the first
-// result, so that they are errors once.
+// Split divides the selection between two tables that have the same rows. One provides the batch columns listed in
+// mapped, and the other those in decoded. matrices lists the members of each matrix. Options for unknown columns go
+// to the first result only, so that each error is reported once.
 func (o Selection) Split(own, rest []string, matrices map[string][]string) (ofOwn, ofRest Selection) {
 	uses := func(names []string, column string) bool {
 		return slices.ContainsFunc(names, func(name string) bool {
@@ -23,7 +23,8 @@ func (o Selection) Split(own, rest []string, matrices map[string][]string) (ofOw
 	return ofOwn, ofRest
 }
 
-// only returns the selection with the fill and pad values of some columns.
+// filterOptions returns a copy of o that retains fill and padding values only for the columns accepted by keep.
+// Wildcard fill values are always retained.
 func (o Selection) only(keep func(column string) bool) Selection {
 	keepFill := func(column string) bool { return column == Others || keep(column) }
 	o.Fill = entries(o.Fill, keepFill)
@@ -32,7 +33,7 @@ func (o Selection) only(keep func(column string) bool) Selection {
 	return o
 }
 
-// entries returns a copy of a map with some of its keys.
+// filterKeys returns a copy of m that contains only the keys for which keep returns true.
 func entries[V any](all map[string]V, keep func(key string) bool) map[string]V {
 	some := maps.Clone(all)
 	maps.DeleteFunc(some, func(key string, _ V) bool { return !keep(key) })

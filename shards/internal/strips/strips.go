@@ -1,6 +1,7 @@
-// Package strips copies columns out of rows, and into them.
+// Package strips copies data between row-major and column-major layouts.
 //
-// The fastest way is a strip: 16 bytes of each row, with four columns of 4 bytes or two of 8.
+// The fastest routines operate on a "strip": 16 adjacent bytes of each row, which hold either four 4-byte columns or
+// two 8-byte columns.
 package strips
 
 import (
@@ -10,11 +11,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 )
 
-// Size is the size of a strip in a row.
+// Size is the width of a strip in bytes.
 const Size = 16
 
-// Columns returns how many columns a strip has if their values have a size, or 1 if there are
-// no such strips.
+// Columns returns the number of columns in a strip whose values are size bytes wide, or 1 if strips do not support
+// that size.
 func Columns(size int) int {
 	if size == 4 || size == 8 {
 		return Size / size
@@ -22,21 +23,22 @@ func Columns(size int) int {
 	return 1
 }
 
-// Row is the address of a row. Its memory must stay valid, and have all bytes that are copied.
+// Row is the address of a row. Accesses are not bounds-checked, so the memory must remain valid and include every
+// byte that is copied.
 type Row struct{ at unsafe.Pointer }
 
-// At returns the row that b begins with.
+// At returns the Row that starts at the first byte of b.
 func At(b []byte) Row { return Row{unsafe.Pointer(unsafe.SliceData(b))} }
 
 // Add returns the row that begins n bytes later.
 func (r Row) Add(n int) Row { return Row{unsafe.Add(r.at, n)} }
 
-// Bytes returns some bytes of the row.
+// Bytes returns size bytes of the row, starting at the given offset.
 func (r Row) Bytes(from, size int) []byte { return values[byte](r, from, size) }
 
-// Split copies a strip from some rows to its columns, whose values have 4 or 8 bytes. It
-// begins at byte from of each row. With bypass, the writes may bypass the CPU's caches: call
-// Fence after the last ones.
+// Split copies the strip at the given byte offset of each row into separate columns. size is the width of a value,
+// either 4 or 8 bytes. If bypass is set, the writes may bypass the CPU caches, and the caller must call Fence after
+// the last Split.
 func Split(columns [][]byte, rows []Row, from, size int, bypass bool, ahead Ahead) {
 	var to [Size / 4]unsafe.Pointer
 	for i, c := range columns {
@@ -55,7 +57,8 @@ func Split(columns [][]byte, rows []Row, from, size int, bypass bool, ahead Ahea
 	}
 }
 
-// Join copies columns to a strip of some rows, which begin stride bytes apart.
+// Join is the inverse of Split: it interleaves columns into strip, whose rows are stride bytes apart. size is the
+// width of a value in bytes.
 func Join(strip []byte, stride int, columns [][]byte, size int) {
 	n := len(columns[0]) / size
 	if n == 0 {
@@ -75,7 +78,7 @@ func Join(strip []byte, stride int, columns [][]byte, size int) {
 	}
 }
 
-// Spread copies a column to some rows, which begin stride bytes apart. Its values have a size.
+// Spread copies the values in column, which are size bytes each, to positions stride bytes apart in dst.
 func Spread(dst []byte, stride int, column []byte, size int) {
 	switch size {
 	case 1:
@@ -99,8 +102,7 @@ func spreadValues[T uint8 | uint16 | uint32 | uint64](dst []byte, stride int, co
 	}
 }
 
-// Copy copies size bytes from each row, from byte from on. In dst they begin stride bytes
-// apart.
+// Copy copies size bytes from the given offset of each row to positions stride bytes apart in dst.
 func Copy(dst []byte, stride int, rows []Row, from, size int, ahead Ahead) {
 	if !copyVectors(dst, stride, rows, from, size, ahead) {
 		ahead.during(len(rows), func(begin, end int) { copyPlain(dst[begin*stride:], stride, rows[begin:end], from, size) })
@@ -132,13 +134,12 @@ func copyValues[T uint8 | uint16 | uint32 | uint64](dst []byte, stride int, rows
 	}
 }
 
-// values returns the values in size bytes of a row.
+// rowSlice reinterprets size bytes of row, starting at the given byte offset, as a []T without copying.
 func values[T any](row Row, from, size int) []T {
 	return unsafe.Slice((*T)(unsafe.Add(row.at, from)), size/int(unsafe.Sizeof(*new(T))))
 }
 
-// Floats is Copy for numbers of a type, which it converts to float32. In dst, they begin
-// stride numbers apart.
+// Floats is like Copy, but converts the values from typ to float32. stride is measured in float32 elements.
 func Floats(dst []float32, stride int, rows []Row, from, size int, typ batch.Type, ahead Ahead) {
 	if !convertVectors(dst, stride, rows, from, size, typ, ahead) {
 		ahead.during(len(rows), func(begin, end int) { convertPlain(dst[begin*stride:], stride, rows[begin:end], from, size, typ) })

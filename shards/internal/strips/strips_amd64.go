@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Prefetch starts loading the first bytes of some rows into the CPU's cache.
+// Prefetch starts loading the first size bytes of each row into the CPU cache.
 //
 //go:noescape
 func Prefetch(rows []Row, size int)
@@ -16,7 +16,8 @@ func Prefetch(rows []Row, size int)
 // Fence makes the uncached writes of Split visible to other cores.
 func Fence()
 
-// split splits as many rows as fill cache lines, and returns how many those are.
+// split is the AVX implementation of Split. It returns the number of rows copied, which is rounded down to a multiple
+// of 16 to fill whole cache lines, or 0 if the CPU lacks AVX.
 func split(columns *[4]unsafe.Pointer, rows []Row, from, size int, bypass bool, ahead Ahead) int {
 	n := len(rows) &^ 15
 	if !cpu.X86.HasAVX || n == 0 {
@@ -30,7 +31,8 @@ func split(columns *[4]unsafe.Pointer, rows []Row, from, size int, bypass bool, 
 	return n
 }
 
-// copyVectors is Copy. It returns false if it doesn't suit the rows or the CPU.
+// copyVectors is the AVX implementation of Copy. It does nothing and returns false if the CPU lacks AVX, rows is
+// empty, or size is smaller than one vector.
 func copyVectors(dst []byte, stride int, rows []Row, from, size int, ahead Ahead) bool {
 	if !cpu.X86.HasAVX || len(rows) == 0 || size < 32 {
 		return false
@@ -39,7 +41,8 @@ func copyVectors(dst []byte, stride int, rows []Row, from, size int, ahead Ahead
 	return true
 }
 
-// convertVectors is Floats. It returns false if it doesn't suit the rows or the CPU.
+// convertVectors is the AVX implementation of Floats. It does nothing and returns false if the CPU or the type is
+// unsupported, or if there are too few values.
 func convertVectors(dst []float32, stride int, rows []Row, from, size int, typ batch.Type, ahead Ahead) bool {
 	n := size / typ.Size()
 	if !cpu.X86.HasAVX || len(rows) == 0 || n < 4 {
@@ -59,7 +62,8 @@ func convertVectors(dst []float32, stride int, rows []Row, from, size int, typ b
 	return true
 }
 
-// join joins as many rows as fit into registers, and returns how many those are.
+// join is the AVX implementation of Join. It returns the number of rows copied, which is n rounded down to a multiple
+// of 8, or 0 if the CPU lacks AVX.
 func join(strip unsafe.Pointer, stride int, columns *[4]unsafe.Pointer, n, size int) int {
 	n &^= 7
 	if !cpu.X86.HasAVX || n == 0 {
@@ -73,7 +77,8 @@ func join(strip unsafe.Pointer, stride int, columns *[4]unsafe.Pointer, n, size 
 	return n
 }
 
-// These functions copy n values of each row, at least one vector. There is at least one row.
+// The following functions copy n values from each row. The values must fill at least one vector, and rows must not be
+// empty.
 
 //go:noescape
 func copy32(dst unsafe.Pointer, stride int, rows []Row, from, n int, ahead Ahead, pace int)
@@ -87,7 +92,7 @@ func fromInt64(dst unsafe.Pointer, stride int, rows []Row, from, n int, ahead Ah
 //go:noescape
 func fromFloat64(dst unsafe.Pointer, stride int, rows []Row, from, n int, ahead Ahead, pace int)
 
-// These functions copy n rows: a multiple of 16 to split and of 8 to join, and not 0.
+// The following functions copy n rows. n must be a positive multiple of 16 for splitting, and of 8 for joining.
 
 //go:noescape
 func split4(columns *[4]unsafe.Pointer, bypass bool, rows []Row, from, n int, ahead Ahead, pace int)

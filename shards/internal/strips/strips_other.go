@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/cpucache"
 )
 
-// Prefetch starts loading the first bytes of some rows into the CPU's cache.
+// Prefetch starts loading the first size bytes of each row into the CPU cache.
 func Prefetch(rows []Row, size int) {
 	for _, row := range rows {
 		cpucache.Prefetch(row.Bytes(0, size))
