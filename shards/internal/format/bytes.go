@@ -12,14 +12,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-// SwapBytes reverses the bytes of each value.
+// SwapBytes reverses, in place, the byte order of each size-byte value in data.
 func SwapBytes(data []byte, size int) {
 	for ; len(data) >= size; data = data[size:] {
 		slices.Reverse(data[:size])
 	}
 }
 
-// NoEOF returns the error of a read that had to succeed.
+// NoEOF converts io.EOF to io.ErrUnexpectedEOF. It returns other errors unchanged.
 func NoEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
@@ -27,7 +27,8 @@ func NoEOF(err error) error {
 	return err
 }
 
-// ReadMost appends n bytes to b. It doesn't allocate much more than there is to read.
+// ReadMost reads exactly n bytes from in and appends them to b. It grows b as the data arrives, so a corrupt length
+// cannot cause a huge allocation.
 func ReadMost(in io.Reader, b []byte, n int) ([]byte, error) {
 	for want := n; want > 0; {
 		step := min(want, max(BlockBytes, len(b)))
@@ -41,7 +42,7 @@ func ReadMost(in io.Reader, b []byte, n int) ([]byte, error) {
 	return b, nil
 }
 
-// AppendJSON appends a value as JSON, with < and & as they are.
+// AppendJSON appends the JSON encoding of v to dst, without escaping HTML characters such as < and &.
 func AppendJSON(to []byte, v any) ([]byte, error) {
 	out := bytes.NewBuffer(to)
 	encoder := json.NewEncoder(out)
@@ -50,7 +51,8 @@ func AppendJSON(to []byte, v any) ([]byte, error) {
 	return bytes.TrimSuffix(out.Bytes(), []byte("\n")), err
 }
 
-// LittleEndian returns the array with little-endian data, which it may change.
+// FromLittleEndian returns the column a with data, which is little-endian, as its only row. It fails if the size of
+// data does not match a's type and shape. On big-endian machines, it swaps the bytes of data in place.
 func LittleEndian(a batch.Column, data []byte) (batch.Column, error) {
 	a.Name = "array"
 	if _, err := batch.NewLayout([]batch.Field{a.Field}, 1); err != nil || a.RowBytes() != len(data) {
@@ -63,17 +65,18 @@ func LittleEndian(a batch.Column, data []byte) (batch.Column, error) {
 	return a, nil
 }
 
-// Sized returns n values of any content, in the memory of b if that suffices.
+// ReuseOrMake returns a slice of length n with unspecified contents. It reuses the memory of b if b has enough
+// capacity.
 func Sized[T any](b []T, n int) []T {
 	if n <= cap(b) {
 		return b[:n]
 	}
-	b = make([]T, n, n+n/8) // the next may be a little larger
+	b = make([]T, n, n+n/8) // the next request may be slightly larger
 	if bytes, ok := any(b).([]byte); ok {
 		mmap.Huge(bytes)
 	}
 	return b
 }
 
-// BigEndian says whether this machine is big-endian.
+// BigEndian is true on big-endian machines.
 var BigEndian = binary.NativeEndian.Uint16([]byte{0, 1}) == 1

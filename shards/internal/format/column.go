@@ -14,46 +14,46 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Column is a column of some rows. Text, bytes, images and JSON are ragged columns of
-// uint8, and booleans are columns of uint8.
+// Column holds the type of one column and its values for a range of rows. Text, bytes, images and JSON are stored as
+// ragged (variable-length) columns of uint8, and booleans as columns of uint8.
 type Column struct {
 	batch.Column
 	Kind    ipcfile.Kind  // "" if all rows are null
-	Unit    time.Duration // of times, or 0 for other numbers
-	Classes []string      // the names of the classes, if the column has their numbers
-	// Null says which rows are null. Such a row is zero, or empty if the column is
-	// ragged. It is nil if no row is null.
+	Unit    time.Duration // the unit of time values, or 0 for other types
+	Classes []string      // the class names, if the values are class indices
+	// Null marks the null rows, or is nil if there are none. A null row is stored as zeros, or is empty if the column
+	// is ragged.
 	Null []bool
-	// NullValues says which values in lists are null, and zero. It is nil if none is.
+	// NullValues marks the null items within lists, which are stored as zeros. It is nil if there are none.
 	NullValues []bool
 
-	Encodings traits.Encodings
-	Keys      []Key // of the whole block or table: see KeysOf
+	Encodings traits.Encodings // which values had a different type in the file, such as decimal
+	Keys      []Key            // the JSON keys of the whole block or table; see KeysOf
 
-	Path  []string // see ipcfile.Paths
-	Index bool     // whether it is the index of a pandas DataFrame
-	Photo bool     // see value.Meaning
-	// OneLength says that its lists have one length only by chance.
+	Path  []string // the field path, if the column is a struct field; see ipcfile.Paths
+	Index bool     // whether the column is the index of a pandas DataFrame
+	Photo bool     // whether the column's images come from class directories, as in ImageFolder
+	// OneLength indicates that the column holds variable-length lists that happen to be equally long.
 	OneLength bool
-	// LooseUnit says that only the metadata of the file has the Unit. The same column may then be plain
-	// numbers in other files, and in the indexes of earlier releases.
+	// LooseUnit indicates that Unit comes from the file's metadata, not from the column's type. The same column may
+	// then hold plain numbers in other files, and in indexes written by earlier releases.
 	LooseUnit bool
-	// Unsure is set in Part.Columns if some rows may need another type.
+	// IsProvisional is set in Part.Columns if reading the rows may show that the column needs a different type.
 	Unsure bool
-	// Fault says why the column can't be read, and Note how its values were changed. Only a
-	// user who asks for the column gets the error or the warning.
+	// Fault is the error message if the column cannot be read. Note is a warning that its values were altered, for
+	// example rounded. Both are reported only if the user selects the column.
 	Fault, Note string
-	// PassageEnds is set in all columns of a block that has several passages of a text file. It has
-	// the row at which each ends. Shards end as if each passage were a block.
+	// PassageEnds is set in every column of a block that combines several passages (runs of lines) of a text file. It
+	// lists the row at which each passage ends. Shard boundaries are placed as if each passage were a separate block.
 	PassageEnds []int
 
-	// Exact says that lists that become JSON keep NaN, and keep 1.0 apart from 1.
+	// ExactFloats indicates that converting the column's lists to JSON must preserve NaN, and distinguish 1.0 from 1.
 	Exact bool
 
 	nullLists *nullLists // see WithNullLists
 }
 
-// String returns the type of the column as errors show it.
+// String describes the column's type for error messages.
 func (c Column) String() string {
 	if c.Kind == "" {
 		return "null"
@@ -90,24 +90,26 @@ func Nulls(name string, n int) Column {
 	return Column{Column: batch.Column{Field: batch.Field{Name: name}, Rows: n}, Null: slices.Repeat([]bool{true}, n)}
 }
 
-// Faulty returns n rows of a column that can't be read. They are null.
+// UnreadableColumn returns a placeholder for a column that cannot be read. It has n null rows, and the text of cause
+// as its Fault.
 func Faulty(name string, n int, why error) Column {
 	c := Nulls(name, n)
 	c.Fault = why.Error()
 	return c
 }
 
-// Refs reports whether the rows are references: see Ref.
+// HasRefs reports whether the rows contain references to byte ranges in a file, instead of the bytes themselves. See
+// [Ref].
 func (c Column) Refs() bool {
 	return c.Field.Type == batch.Int64 && (c.Kind == ipcfile.Image || c.Kind == ipcfile.Bytes)
 }
 
-// Empty returns the column without its rows.
+// Empty returns a column with the same name and type as c, but no rows.
 func (c Column) Empty() Column {
 	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, OneLength: c.OneLength, LooseUnit: c.LooseUnit, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact, Encodings: c.Encodings}
 }
 
-// WithoutLooseUnit returns the column as the type of its file describes it.
+// WithoutLooseUnit returns c without its time unit if that unit comes only from file metadata. See Column.LooseUnit.
 func (c Column) WithoutLooseUnit() Column {
 	if c.LooseUnit {
 		c.Unit = 0
@@ -116,8 +118,8 @@ func (c Column) WithoutLooseUnit() Column {
 	return c
 }
 
-// Merge returns a type that holds the values of both columns: a wider number, lists of
-// any length, or JSON for lists of different types. It fails if there is none.
+// Merge returns an empty column whose type can represent the values of both a and b: a wider numeric type,
+// variable-length lists, or JSON for lists of different types. It fails if the types are incompatible.
 func Merge(a, b Column) (Column, error) {
 	if a.Kind != "" && b.Kind != "" && !a.empty() && !b.empty() {
 		a.Encodings = a.Encodings.Merge(b.Encodings)
@@ -130,7 +132,7 @@ func Merge(a, b Column) (Column, error) {
 		return b.Empty(), nil
 	case b.Kind == "":
 		return a.Empty(), nil
-	case a.Kind == b.Kind && b.Refs(): // a has no rows yet, and the type of batches
+	case a.Kind == b.Kind && b.Refs(): // a has no rows yet, so it still has the type used in batches
 		return b.Empty(), nil
 	case a.empty() && (b.empty() || b.IsList()):
 		return b.Empty(), nil
@@ -172,8 +174,8 @@ func Merge(a, b Column) (Column, error) {
 	return to, nil
 }
 
-// MergeGuessed is Merge for columns of parts with the function Typed, which can read the
-// values as another type: numbers as text, and single values as lists.
+// MergeInferred is like Merge for columns whose types were inferred from their values. It allows more conversions,
+// because Part.WithTypes can read the values again as another type: numbers as text, and scalars as lists.
 func MergeGuessed(a, b Column) (Column, error) {
 	to, err := Merge(a, b)
 	if err == nil {
@@ -181,7 +183,7 @@ func MergeGuessed(a, b Column) (Column, error) {
 	}
 	for _, kind := range []ipcfile.Kind{ipcfile.JSON, ipcfile.Bytes, ipcfile.Image, ipcfile.Text} {
 		if a.Kind == kind || b.Kind == kind {
-			if kind == ipcfile.Image { // and text
+			if kind == ipcfile.Image { // a mix of images and text becomes bytes
 				kind = ipcfile.Bytes
 			}
 			to.Field.Type = batch.Uint8
@@ -190,7 +192,7 @@ func MergeGuessed(a, b Column) (Column, error) {
 			return to, nil
 		}
 	}
-	if a.Kind != b.Kind { // booleans and numbers
+	if a.Kind != b.Kind { // a mix of booleans and numbers becomes text
 		to.Field.Type = batch.Uint8
 		to.Shape = Ragged
 		to.Kind = ipcfile.Text
@@ -203,7 +205,8 @@ func MergeGuessed(a, b Column) (Column, error) {
 	return Merge(a, b)
 }
 
-// IsList reports whether the rows are lists. Lists whose types differ become JSON.
+// IsList reports whether the rows are variable-length lists of numbers, or JSON. JSON counts because lists of mixed
+// types are stored as JSON.
 func (c Column) IsList() bool {
 	return c.Kind == ipcfile.JSON || c.Kind == ipcfile.Number && c.Ragged()
 }
@@ -216,20 +219,21 @@ func (c Column) IsNested() bool {
 // hasNestedBools reports whether the rows are lists of lists of booleans.
 func (c Column) hasNestedBools() bool { return c.Kind == ipcfile.Bool && len(c.Shape) > 1 }
 
-// fitsValue reports whether other files may have the column with the kind Value.
+// canMergeWithValue reports whether c can be merged with a column of kind ipcfile.Value, which is how other files may
+// represent the same column.
 func (c Column) fitsValue() bool {
 	return c.IsNested() || c.Kind == ipcfile.Image || c.Kind == ipcfile.Bool && len(c.Shape) > 0
 }
 
-// empty reports whether all rows are lists without items, which can become any lists.
+// hasOnlyEmptyLists reports whether every row is an empty list, in which case c is compatible with any list type.
 func (c Column) empty() bool {
 	return c.Kind == ipcfile.Number && len(c.Shape) == 1 && c.Shape[0] == 0
 }
 
-// wider returns the smallest type that holds the numbers of both types. Integers and
-// fractions become float64, which rounds integers above 2⁵³.
+// promoteTypes returns the smallest numeric type that can represent the values of both a and b. A mix of integers and
+// floats, or of signed integers and uint64, becomes float64, which rounds integers above 2⁵³.
 func wider(a, b batch.Type) batch.Type {
-	group := func(t batch.Type) int { // signed, unsigned, or with fractions
+	group := func(t batch.Type) int { // signed, unsigned or floating-point
 		return int(t-batch.Int8) / 4
 	}
 	if a > b {
@@ -244,7 +248,7 @@ func wider(a, b batch.Type) batch.Type {
 	return batch.Float64
 }
 
-// As returns the column with another type, which Merge has returned.
+// As converts c to the type of target, which must be a result of Merge.
 func (c Column) As(to Column) Column {
 	if c.HasNullLists() && (to.Kind == ipcfile.JSON || to.Kind == ipcfile.Value) {
 		c = c.nullLists.json
@@ -279,7 +283,7 @@ func (c Column) As(to Column) Column {
 	return c
 }
 
-// convert returns the numbers of a column as another type.
+// convert converts the numbers in c to the given type, and returns their raw bytes.
 func convert(c batch.Column, to batch.Type) []byte {
 	switch to {
 	case batch.Int8:
@@ -308,7 +312,8 @@ func converted[T batch.Element](c batch.Column) []byte {
 	return batch.Values("", batch.Append([]T(nil), c)).Data
 }
 
-// listsAsJSON returns lists of numbers or booleans as JSON. Nulls stay empty.
+// listsAsJSON encodes each row of c, a list of numbers or booleans, as JSON. Null rows stay empty. If exact is set,
+// NaN and infinities are preserved, and 1.0 stays distinct from 1.
 func listsAsJSON(c Column, exact bool) batch.Column {
 	to, null := batch.Column{Rows: c.Rows, Offsets: make([]int32, 1, c.Rows+1)}, c.NullValues
 	c.Bool = c.Kind == ipcfile.Bool
@@ -323,9 +328,8 @@ func listsAsJSON(c Column, exact bool) batch.Column {
 	return to
 }
 
-// appendList appends a list of numbers, or of lists of them, as JSON. Numbers that JSON
-// doesn't have become null, unless exact is set. It removes from null what it says about these
-// values.
+// appendList appends list, which may be nested, to dst as a JSON array. NaN and infinities become null unless exact
+// is set. *null is nil or holds a null flag for each value, and is advanced past the values written.
 func appendList(to []byte, list batch.Column, null *[]bool, exact bool) []byte {
 	to = append(to, '[')
 	for i := range list.Rows {
@@ -362,17 +366,18 @@ func appendList(to []byte, list batch.Column, null *[]bool, exact bool) []byte {
 	return append(to, ']')
 }
 
-// NumberColumn returns a column of numbers, without rows. A shape that begins with -1 means lists.
+// NumberColumn returns an empty numeric column. If shape begins with -1, the rows are variable-length lists.
 func NumberColumn(name string, typ batch.Type, shape ...int) Column {
 	return Column{Column: batch.Column{Field: batch.Field{Name: name, Type: typ, Shape: shape}}, Kind: ipcfile.Number}
 }
 
-// BytesColumn returns a column of text, bytes, images or JSON, without rows.
+// BytesColumn returns an empty column for text, bytes, images or JSON, depending on kind.
 func BytesColumn(name string, kind ipcfile.Kind) Column {
 	return Column{Column: batch.Column{Field: batch.Field{Name: name, Type: batch.Uint8, Shape: Ragged}}, Kind: kind}
 }
 
-// Value returns the value of a row for Rows.Set. That of a column of the kind Value is a value.Buffer.
+// Value returns the value of the given row in a form that Rows.Set accepts. For a column of kind ipcfile.Value, it
+// returns a value.Buffer instead.
 func (c Column) Value(row int) any {
 	if c.Null != nil && c.Null[row] || c.Kind == "" {
 		return nil
@@ -395,5 +400,5 @@ func (c Column) Value(row int) any {
 	return batch.Column{Field: c.Field, Rows: 1, Data: items.Data}
 }
 
-// Ragged is the shape of text and bytes.
+// Ragged is the shape of a one-dimensional, variable-length column, such as text or bytes.
 var Ragged = []int{-1}

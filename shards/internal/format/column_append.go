@@ -1,6 +1,6 @@
 package format
 
-// AppendRows appends a copy of some rows to a column of the same type.
+// AppendRows appends a copy of the rows of src to dst. Both columns must have the same type.
 func AppendRows(to, rows *Column) {
 	to.Null = AppendFlags(to.Null, to.Rows, rows.Null, rows.Rows)
 	to.Rows += rows.Rows
@@ -19,7 +19,8 @@ func AppendRows(to, rows *Column) {
 	}
 }
 
-// AppendFlags appends m flags to n others. A slice is nil if all its flags are false.
+// AppendFlags appends the m flags in src to the n flags in dst. In the arguments and the result, a nil slice means
+// that all flags are false.
 func AppendFlags(to []bool, n int, more []bool, m int) []bool {
 	if to == nil && more == nil {
 		return nil

@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Names returns the value of each row as the name of a category, and which rows are null or NaN.
+// CategoryNames formats the value of each row as a category name. null marks the rows that are null, NaN or an
+// invalid class index.
 func (c Column) Names() (names []string, null []bool, err error) {
 	names, null = make([]string, c.Rows), make([]bool, c.Rows)
 	copy(null, c.Null)
@@ -52,7 +53,7 @@ func (c Column) Names() (names []string, null []bool, err error) {
 	return names, null, nil
 }
 
-// nameOf returns text, bytes or JSON as the name of a category.
+// categoryName converts a text, bytes or JSON value to a category name. JSON strings are unquoted.
 func nameOf(data []byte, kind ipcfile.Kind) (name string, err error) {
 	if !utf8.Valid(data) {
 		return "", errors.New("a category name is not valid UTF-8")
@@ -64,7 +65,7 @@ func nameOf(data []byte, kind ipcfile.Kind) (name string, err error) {
 	return name, err
 }
 
-// SortNames sorts the names of categories: by value if all are numbers, and else as text.
+// SortCategories sorts category names numerically if they are all numbers, and lexicographically otherwise.
 func SortNames(names []string) {
 	slices.Sort(names)
 	values := map[string]*big.Float{}

@@ -10,12 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// numbersOf returns a copy of all numbers in a column.
+// numbersOf returns a copy of all numbers in c, converted to T.
 func numbersOf[T batch.Element](c Column) []T {
 	return batch.Append([]T(nil), batch.Column{Field: batch.Field{Type: c.Type}, Rows: len(c.Data) / c.Type.Size(), Data: c.Data})
 }
 
-// Fits reports whether a type of 64 bits holds all numbers of the column exactly.
+// Fits reports whether the 64-bit type t can represent every number in c exactly.
 func (c Column) Fits(t batch.Type) bool {
 	switch {
 	case c.Kind != ipcfile.Number || c.Type == t || t == batch.Float64 && c.Type.Size() < 8:
@@ -36,7 +36,7 @@ func (c Column) Fits(t batch.Type) bool {
 	return true
 }
 
-// FitsExactly is Fits for a type of any size. It is slower.
+// FitsExactly is like Fits, but accepts a type of any size, and is slower.
 func (c Column) FitsExactly(t batch.Type) bool {
 	if c.Type == t {
 		return true
@@ -54,7 +54,7 @@ func (c Column) FitsExactly(t batch.Type) bool {
 	return slices.EqualFunc(numbersOf[float64](c), numbersOf[float64](changed), same)
 }
 
-// FinestUnit returns the finest unit in which int64 holds all times of the column.
+// FinestUnit returns the smallest time unit in which all of c's time values fit in an int64.
 func (c Column) FinestUnit() time.Duration {
 	unit := time.Nanosecond
 	for _, t := range numbersOf[int64](c) {
@@ -65,7 +65,8 @@ func (c Column) FinestUnit() time.Duration {
 	return unit
 }
 
-// Convert is like As, and also converts the unit of times. It sets Note if it rounds numbers.
+// Convert is like As, but also converts time units, and fails if a value does not fit. If integers are rounded to
+// float64, it puts a warning in the result's Note.
 func (c Column) Convert(to Column) (Column, error) {
 	if c.Kind != ipcfile.Number || to.Kind != ipcfile.Number {
 		return c.As(to), nil

@@ -9,9 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Stored is the type of a Column in the cache and in indexes. The fields mean the same as in Column:
-// Unit is the unit of times, stored in nanoseconds, Path is the column's path in a struct, and Fault says why the
-// column can't be read.
+// Stored is the serialized form of a Column's type, as saved in the cache and in indexes. Its fields correspond to
+// those of Column: Unit is the time unit in nanoseconds, Path is the field path within a struct, Unsure is
+// Column.IsProvisional, and Fault explains why the column cannot be read.
 type Stored struct {
 	Name    string        `json:"name"`
 	Type    batch.Type    `json:"type"`
@@ -30,15 +30,16 @@ type Stored struct {
 	LooseUnit bool `json:"loose_unit,omitempty"`
 
 	Encodings traits.Encodings `json:"encodings,omitempty"`
-	Keys      []Key            `json:"keys,omitempty"` // only the first column has them
+	Keys      []Key            `json:"keys,omitempty"` // the table's JSON keys; set only in the first column
 }
 
-// Store returns the types of columns. References get the type of their values.
+// ToStored returns the types of columns in serializable form. A column of references (see [Ref]) gets the type of the
+// bytes that it refers to.
 func Store(columns []Column) (types []Stored) {
 	types = slices.Grow(types, len(columns))
 	for _, c := range columns {
 		if c.Kind == "" {
-			c.Type = batch.Float64 // JSON needs one
+			c.Type = batch.Float64 // only a valid type can be marshaled
 		} else if c.Refs() {
 			c.Type, c.Shape = batch.Uint8, Ragged
 		}
@@ -50,7 +51,7 @@ func Store(columns []Column) (types []Stored) {
 	return types
 }
 
-// Photos returns the columns whose images are those of a class folder.
+// FolderImageColumns returns the names of the columns whose images come from class directories, as in ImageFolder.
 func Photos(columns []Column) (names []string) {
 	for _, c := range columns {
 		if c.Photo {
@@ -60,17 +61,17 @@ func Photos(columns []Column) (names []string) {
 	return names
 }
 
-// OneLength returns the columns whose lists have one length only by chance.
+// EqualLengthColumns returns the names of the columns that hold variable-length lists that happen to be equally long.
 func OneLength(columns []Column) (names []string) {
 	for _, c := range columns {
-		if c.OneLength && (!c.Ragged() || c.Kind == ipcfile.Value) { // other files may have had other lengths
+		if c.OneLength && (!c.Ragged() || c.Kind == ipcfile.Value) { // merging with other files may have made the column ragged
 			names = append(names, c.Name)
 		}
 	}
 	return names
 }
 
-// Restore returns columns without rows.
+// FromStored is the inverse of ToStored. It returns an empty column for each stored type.
 func Restore(types []Stored) (columns []Column) {
 	columns = slices.Grow(columns, len(types))
 	for _, t := range types {

@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// Encode sets the rows of a column of the kind Value.
+// Encode fills c, a column of kind ipcfile.Value, by calling add to encode each of its c.Rows rows.
 func Encode(c Column, add func(to *value.Buffer, row int)) Column {
 	var values value.Buffer
 	c.Offsets = make([]int32, c.Rows+1)
@@ -22,7 +22,7 @@ func Encode(c Column, add func(to *value.Buffer, row int)) Column {
 	return c
 }
 
-// asValues returns the rows of a column as those of the kind Value.
+// asValues re-encodes the rows of c for a column of kind ipcfile.Value.
 func asValues(c Column) batch.Column {
 	first := 0
 	var null value.Nulls

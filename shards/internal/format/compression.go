@@ -15,10 +15,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// decompressor returns a reader of the uncompressed data.
+// A decompressor wraps a reader of compressed data, and returns a reader of the uncompressed data.
 type decompressor func(io.Reader) (io.ReadCloser, error)
 
-// decompressorOf returns the decompressor that the first 4 bytes of a file suggest, or nil.
+// detectDecompressor returns the decompressor whose magic number matches head, the first 4 bytes of a file, or nil if
+// none matches.
 func decompressorOf(head []byte) decompressor {
 	switch {
 	case IsGzip(head):
@@ -37,11 +38,12 @@ func decompressorOf(head []byte) decompressor {
 	return nil
 }
 
-// tarRecord is the size to a multiple of which bsdtar pads its standard output, after compressing it.
+// tarRecordBytes is tar's record size. When bsdtar writes to standard output, it pads the compressed data to a
+// multiple of this size.
 const tarRecord = 10240
 
-// isPadding reads the rest of a file, and reports whether it is some zeros, but fewer than tarRecord.
-// More zeros suggest an interrupted download into a preallocated file.
+// isPadding reads from in, and reports whether the remaining input is a non-empty run of zeros shorter than
+// tarRecordBytes. A longer run suggests an interrupted download into a preallocated file.
 func isPadding(in io.Reader) bool {
 	rest, err := io.ReadAll(io.LimitReader(in, tarRecord))
 	isShort := len(rest) > 0 && len(rest) < tarRecord
@@ -89,11 +91,10 @@ func (z *gzipReader) nextMember() error {
 
 func (z *gzipReader) Close() error { return z.member.Close() }
 
-// IsGzip reports whether a file begins like gzip.
+// IsGzip reports whether head starts with the gzip magic number.
 func IsGzip(head []byte) bool { return bytes.HasPrefix(head, []byte{0x1f, 0x8b}) }
 
-// isZstd reports whether a file begins with a frame of zstd. That may be a skippable one, as in
-// the files of pzstd.
+// isZstd reports whether head starts with a zstd frame. This includes the skippable frames that pzstd writes.
 func isZstd(head []byte) bool {
 	if len(head) < 4 {
 		return false
@@ -102,17 +103,18 @@ func isZstd(head []byte) bool {
 	return magic == 0xfd2fb528 || magic&^0xf == 0x184d2a50
 }
 
-// maxWindow limits the memory for each zstd file that is being read.
+// maxWindow is the largest supported zstd window. It limits the memory needed to decompress one file.
 const maxWindow = 1 << 30
 
 var errWindow = errors.New("cannot decompress the file because its zstd window is larger than 1 GiB; " +
 	"recompress it with the default settings: zstd -dc --long=31 old.zst | zstd -o new.zst")
 
-// zstdReader explains the error for a large window, and accepts padding after the last frame.
+// zstdReader wraps a zstd decoder. It accepts zero padding after the last frame, and returns a more helpful error if
+// the window is too large.
 type zstdReader struct {
 	io.ReadCloser
 	in    io.Reader
-	ended bool // whether the padding was read
+	ended bool // whether the trailing padding has been read
 }
 
 func (z *zstdReader) Read(b []byte) (int, error) {
@@ -129,20 +131,21 @@ func (z *zstdReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// needsTrial reports whether a file may begin with a magic number by chance. Text may begin
-// like zlib, with x^.
+// isMagicAmbiguous reports whether the compression magic number in head could be a coincidence, so that a trial
+// decompression is needed. For example, text that starts with "x^" looks like zlib data.
 func needsTrial(name string, head []byte) bool {
 	return head[0] == 'x' || !startsAlike().MatchString(name)
 }
 
-// startsAlike matches the names of files that are compressed, or begin with text or a magic number.
+// unambiguousName matches the names of files that cannot start with a gzip or zstd magic number by coincidence,
+// because they are compressed, or start with text or with their format's magic number.
 var startsAlike = lazy.Regexp(`(\.(t?gz|zstd?|idx|[ct]sv|jsonl?|txt|tar)|-ubyte)$`)
 
-// trialBytes is more than a block of zstd.
+// trialBytes is the amount of input used for a trial decompression. It is larger than a zstd block.
 const trialBytes = 256 << 10
 
-// accepts reports whether the first trialBytes of a file are compressed data. Tokens, TFRecord
-// and MDS begin with any number, which may equal a magic number.
+// accepts reports whether start, the first trialBytes of a file, really is compressed data, by trying to decompress
+// it. Token, TFRecord and MDS files begin with an arbitrary number, which may equal a magic number.
 func (d decompressor) accepts(start []byte) bool {
 	z, err := d(bytes.NewReader(start))
 	if err != nil {
@@ -150,14 +153,14 @@ func (d decompressor) accepts(start []byte) bool {
 	}
 	defer z.Close()
 	n, err := io.Copy(io.Discard, io.LimitReader(z, trialBytes/4))
-	// A file that is compressed and damaged must stay an error.
+	// Accept compressed data that is truncated or corrupt, so that reading it reports an error.
 	return err == nil || n >= 1024 && errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, gzip.ErrChecksum) && n >= 64
 }
 
-// Compressions are the ends that compressed files have in their names.
+// CompressionSuffixes lists the file name suffixes of the supported compression formats, and "" for no compression.
 var Compressions = []string{"", ".gz", ".zst"}
 
-// Uncompressed returns the name that a file has without its compression.
+// TrimCompression removes any compression suffix from a file name. It replaces .tgz with .tar.
 func Uncompressed(name string) string {
 	if strings.HasSuffix(name, ".tgz") {
 		return strings.TrimSuffix(name, ".tgz") + ".tar"

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// Truncated returns a clearer error if a file ends early.
+// ExplainEOF replaces io.EOF and io.ErrUnexpectedEOF with an error saying that the file is truncated. It returns
+// other errors unchanged.
 func Truncated(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("the file is truncated; copy it again")
@@ -17,17 +18,18 @@ func Truncated(err error) error {
 	return err
 }
 
-// BeginsLike reports whether a file begins with a magic number, or ends within it. It returns false if reading fails.
+// MatchesMagic reports whether file starts with magic, or is a truncated prefix of magic. It returns false if reading
+// fails.
 func BeginsLike(file io.ReaderAt, magic string) bool {
 	head := make([]byte, len(magic))
 	n, err := file.ReadAt(head, 0)
 	return (err == nil || err == io.EOF) && string(head[:n]) == magic[:n]
 }
 
-// RowError is an error in a row.
+// RowError records an error, and the file and row in which it occurred.
 type RowError struct {
 	File string
-	Row  int // counted from 0
+	Row  int // zero-based row number
 	Err  error
 }
 
@@ -37,15 +39,15 @@ func (e *RowError) Error() string { return fmt.Sprintf("%s: row %d: %v", e.File,
 // Unwrap returns the cause.
 func (e *RowError) Unwrap() error { return e.Err }
 
-// ErrAgain is the error of Part.Read if it needs another type for a column than it has
-// guessed. The next call has the right one.
+// ErrAgain is returned by Part.Read if a column's inferred type turns out to be wrong. The next call to Read uses the
+// corrected type.
 var ErrAgain = errors.New("column type does not match the type inferred from the first rows")
 
-// ErrType marks the error for a value that needs another type than was guessed: see [Guess]. Its row is
-// good, and is never skipped.
+// ErrType indicates that a value does not match its column's inferred type: see [TypeInference]. The row itself is
+// valid, so it is never skipped.
 var ErrType = errors.New("value does not match the type inferred from the first rows")
 
-// TypeError is an ErrType that tells its column.
+// TypeError is an ErrType that identifies the affected column.
 type TypeError struct {
 	Column string
 	Err    error
@@ -57,7 +59,7 @@ func (e *TypeError) Error() string { return e.Err.Error() }
 // Unwrap returns Err and ErrType.
 func (e *TypeError) Unwrap() []error { return []error{e.Err, ErrType} }
 
-// marked is an error that also matches another one.
+// markedError wraps an error so that errors.Is also matches a sentinel error. The message is unchanged.
 type marked struct {
 	error
 	as error
@@ -65,7 +67,7 @@ type marked struct {
 
 func (m *marked) Unwrap() []error { return []error{m.error, m.as} }
 
-// Mark returns an error with the text of err that also matches as. It returns nil if err is nil.
+// Mark wraps err so that errors.Is also matches sentinel, without changing the message. It returns nil if err is nil.
 func Mark(err, as error) error {
 	if err == nil {
 		return nil
@@ -73,7 +75,7 @@ func Mark(err, as error) error {
 	return &marked{err, as}
 }
 
-// lineError is an error in a line of text.
+// lineError records an error and its line number in a text file.
 type lineError struct {
 	line int
 	err  error
@@ -83,10 +85,10 @@ func (e *lineError) Error() string { return fmt.Sprintf("line %d: %v", e.line, e
 
 func (e *lineError) Unwrap() error { return e.err }
 
-// ErrChecksum is the error for data that differs from its checksum.
+// ErrChecksum indicates that data does not match its checksum.
 var ErrChecksum = errors.New("checksum mismatch: the file is corrupt; copy the file again")
 
-// markingUnreadable returns the part with errors that unreadableFile has marked.
+// wrapReadErrors returns a copy of p whose Read function passes its errors through markUnreadable.
 func (p Part) markingUnreadable() Part {
 	read, typed := p.Read, p.Typed
 	p.Read = func(ctx context.Context, write func([]Column) error) error { return unreadableFile(read(ctx, write)) }
@@ -96,7 +98,8 @@ func (p Part) markingUnreadable() Part {
 	return p
 }
 
-// unreadableFile marks an error as an unreadable file, unless it is about the text of a line, which options may fix.
+// markUnreadable classifies err as caused by an unreadable file. An error in a line of text is returned unchanged,
+// because different parsing options may fix it.
 func unreadableFile(err error) error {
 	if _, ok := errors.AsType[*lineError](err); ok {
 		return err
@@ -105,10 +108,10 @@ func unreadableFile(err error) error {
 }
 
 var (
-	// ErrWholeRow marks an error that spoils its whole row, and not just one column: see [Faults].
+	// ErrWholeRow marks an error that affects an entire row, not just one column. See [ColumnErrors].
 	ErrWholeRow = errors.New("the row is corrupt, so none of its columns can be read")
-	// ErrUnstreamable marks the error for a good file that can't be read with Mode.Streamed.
+	// ErrUnstreamable indicates that a file is valid, but cannot be read with Mode.Streamed.
 	ErrUnstreamable = errors.New("the file cannot be streamed because its data is not stored in row order")
-	// ErrRest marks an error that spoils the rest of its file, so that skipping a row doesn't help.
+	// ErrRestOfFile marks an error that makes the rest of the file unreadable, so skipping the row does not help.
 	ErrRest = errors.New("the rest of the file cannot be read")
 )

@@ -7,12 +7,13 @@ import (
 	"strings"
 )
 
-// Faults has the first error of each column with a value that can't be read. Only a user who asks
-// for the column gets it.
+// ColumnErrors maps the name of each column that contains an unreadable value to its first error. The error is
+// reported only if the user selects that column.
 type Faults map[string]error
 
-// Add notes an error in the current row, and returns nil. It returns the error if that isn't
-// about one column, if reading again avoids it, or if bad rows are left out instead.
+// Add records that err occurred in the given column of the current row, and returns nil so that reading can continue.
+// It returns err instead if the error affects more than one column, if reading the part again would avoid it, or if
+// mode skips bad rows.
 func (f Faults) Add(mode Mode, rows *Rows, column string, err error) error {
 	again := errors.Is(err, ErrAgain) || errors.Is(err, ErrIrregular) || errors.Is(err, ErrInColumn)
 	if err == nil || mode.Skip != nil || again || errors.Is(err, ErrWholeRow) || rows.bytes > MaxBlockBytes {
@@ -25,8 +26,8 @@ func (f Faults) Add(mode Mode, rows *Rows, column string, err error) error {
 	return nil
 }
 
-// Marking returns a function that passes rows to write, with the faults. The fault of a column of
-// JSON also holds for its fields.
+// WrapWrite returns a function that replaces the failed columns of a block with UnreadableColumn placeholders, and
+// then calls write. An error in a JSON column also applies to the columns of its fields.
 func (f Faults) Marking(write func([]Column) error) func([]Column) error {
 	return func(columns []Column) error {
 		for name, err := range f {
@@ -40,7 +41,7 @@ func (f Faults) Marking(write func([]Column) error) func([]Column) error {
 	}
 }
 
-// WithFaulty returns the part with more columns, which can't be read.
+// WithUnreadable returns a copy of p that appends the given unreadable columns to its schema and to every block.
 func (p Part) WithFaulty(faulty []Column) Part {
 	read := p.Read
 	p.Columns = slices.Concat(p.Columns, faulty)

@@ -15,12 +15,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// File is a file of a data set. If it is compressed with gzip, zlib or zstd, it is read as
-// if it weren't.
+// File is one file of a dataset. Its methods transparently decompress gzip, zlib and zstd.
 type File struct{ source.File }
 
-// OpenSequential returns a reader of the whole file from its start. It is an io.Seeker, which skips
-// bytes if the file is local and isn't compressed.
+// OpenSequential opens the file for reading from start to end. The result also implements io.Seeker, which can skip
+// bytes if the file is local and uncompressed.
 func (f *File) OpenSequential(ctx context.Context) (io.ReadCloser, error) {
 	in, err := f.openListed(ctx)
 	if !errors.Is(err, source.ErrDecoded) {
@@ -33,7 +32,8 @@ func (f *File) OpenSequential(ctx context.Context) (io.ReadCloser, error) {
 	return (&File{sent}).openListed(ctx)
 }
 
-// openListed is OpenSequential for a file that arrives with its listed size.
+// openWithKnownSize implements OpenSequential, assuming that f.Size is the size of the download. It returns
+// source.ErrDecoded if the size differs.
 func (f *File) openListed(ctx context.Context) (io.ReadCloser, error) {
 	if guessed().MatchString(BareName(f.Name)) {
 		ctx = source.Scanning(ctx)
@@ -54,7 +54,7 @@ func (f *File) openListed(ctx context.Context) (io.ReadCloser, error) {
 	}
 	encoded := source.IsRemote(f.Name) && IsGzip(head)
 	err = f.decompress(s, needsTrial(f.Name, head))
-	if err == nil && encoded { // Content-Encoding may wrap the file's own compression
+	if err == nil && encoded { // HTTP Content-Encoding may add gzip on top of an already compressed file
 		err = f.decompress(s, true)
 	}
 	if err != nil {
@@ -63,7 +63,8 @@ func (f *File) openListed(ctx context.Context) (io.ReadCloser, error) {
 	return s, nil
 }
 
-// decompress removes a layer of compression from s, if it has one. See needsTrial for trial.
+// decompress wraps s.Reader in a decompressor if the data starts with a compression magic number. If verify is set,
+// it does so only if a trial decompression succeeds.
 func (f *File) decompress(s *reader, trial bool) error {
 	in := bufio.NewReader(s.Reader)
 	s.Reader = in
@@ -88,11 +89,12 @@ func (f *File) decompress(s *reader, trial bool) error {
 		return f.Err(Truncated(err))
 	}
 	s.Reader = z
-	s.close = append(s.close, func() error { z.Close(); return nil }) // Read has returned its error
+	s.close = append(s.close, func() error { z.Close(); return nil }) // Read has already reported any error
 	return nil
 }
 
-// EndsWithinCompression reports whether the file is compressed, and ends within the first blocks of its compressed data.
+// HasTruncatedCompression reports whether the file is compressed, and is cut off before trialBytes bytes can be
+// decompressed.
 func (f *File) EndsWithinCompression(ctx context.Context) bool {
 	raw, err := source.OpenSequential(source.Peeking(ctx), f.File)
 	if err != nil {
@@ -113,17 +115,18 @@ func (f *File) EndsWithinCompression(ctx context.Context) bool {
 	return errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// guessed matches the names of files that are read again if a late row needs another type.
+// csvOrJSONName matches the names of CSV, TSV and JSON files. These files are read again if a later row does not
+// match the inferred column types.
 var guessed = lazy.Regexp(`\.([ct]sv|jsonl?|ndjson)$`)
 
-// reader is the result of OpenSequential.
+// sequentialReader is the io.ReadCloser that File.OpenSequential returns.
 type reader struct {
 	io.Reader
 	close []func() error
-	file  io.Seeker // that Reader buffers, or nil
+	file  io.Seeker // the underlying file, or nil if seeking is not supported
 }
 
-// Seek works with io.SeekCurrent only.
+// Seek implements io.Seeker. It supports only io.SeekCurrent.
 func (s *reader) Seek(offset int64, whence int) (int64, error) {
 	if s.file == nil {
 		return 0, errors.ErrUnsupported
@@ -141,8 +144,8 @@ func (s *reader) Close() (err error) {
 	return err
 }
 
-// Open returns a reader for any part of the file, and the size of the file. A
-// compressed file is decompressed into a temporary one.
+// Open opens the file for random access, and also returns its uncompressed size. A compressed file is first
+// decompressed into a temporary file.
 func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	r, err := source.Open(ctx, f.File)
 	if err != nil {
@@ -151,7 +154,7 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	head := make([]byte, 4)
 	n, err := r.ReadAt(head, 0)
 	switch {
-	case errors.Is(err, source.ErrDecoded): // OpenSequential reads it
+	case errors.Is(err, source.ErrDecoded): // OpenSequential handles this case
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, 0, errors.Join(err, r.Close())
 	case decompressorOf(head[:n]) == nil:
@@ -160,7 +163,7 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	if err := r.Close(); err != nil {
 		return nil, 0, err
 	}
-	in, err := f.OpenSequential(source.Scanning(ctx)) // each part of the file opens it
+	in, err := f.OpenSequential(source.Scanning(ctx)) // the file is opened again for each of its parts
 	if err != nil {
 		return nil, 0, err
 	}
@@ -172,20 +175,21 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	return temp, size, nil
 }
 
-// Temporary returns a temporary file with what in has, and its size.
+// CopyToTempFile copies its input to a temporary file, and returns the file and its size. The file is deleted when it
+// is closed.
 func Temporary(in io.Reader) (*os.File, int64, error) {
 	temp, err := os.CreateTemp("", "shardfeed-*")
 	if err != nil {
 		return nil, 0, err
 	}
 	size, err := io.Copy(temp, in)
-	if err = errors.Join(err, os.Remove(temp.Name())); err != nil { // it stays until it is closed
+	if err = errors.Join(err, os.Remove(temp.Name())); err != nil { // the data stays readable until temp is closed
 		return nil, 0, errors.Join(err, temp.Close())
 	}
 	return temp, size, nil
 }
 
-// Beside returns a file in the same directory, which may be compressed.
+// Sibling finds the file with the given name in f's directory. It also tries the name with each compression suffix.
 func (f *File) Beside(ctx context.Context, name string) (*File, error) {
 	for _, suffix := range Compressions {
 		if file, err := source.Beside(ctx, f.File, name+suffix); err == nil {
@@ -197,11 +201,11 @@ func (f *File) Beside(ctx context.Context, name string) (*File, error) {
 	return nil, fmt.Errorf("%s requires the file %s in the same directory: %w", f.Name, name, fs.ErrNotExist)
 }
 
-// Err adds the name of the file to an error.
+// Err prefixes err with the file name.
 func (f *File) Err(err error) error { return fmt.Errorf("%s: %w", f.Name, err) }
 
-// ErrInRow adds the name of the file to an error in one of its rows, or in those after
-// row. Rows in the error are counted from there.
+// ErrInRow wraps err in a RowError for the given row of f. If err already contains a RowError, its row number is
+// taken as relative to row.
 func (f *File) ErrInRow(err error, row int) error {
 	if e, ok := errors.AsType[*RowError](err); ok {
 		return &RowError{f.Name, row + e.Row, e.Err}
@@ -209,7 +213,7 @@ func (f *File) ErrInRow(err error, row int) error {
 	return &RowError{f.Name, row, err}
 }
 
-// Head returns the first bytes of a file, at most 4 KiB. Text is in UTF-8.
+// Head returns up to the first 4 KiB of file, after decompression. UTF-16 text is converted to UTF-8.
 func Head(ctx context.Context, file source.File) ([]byte, error) {
 	return source.Head(ctx, file, func() ([]byte, error) { return readHead(source.Peeking(ctx), &File{file}) })
 }
@@ -225,13 +229,14 @@ func readHead(ctx context.Context, f *File) ([]byte, error) {
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, f.Err(err)
 	}
-	if IsUTF16(head[:n]) && (n < 12 || binary.LittleEndian.Uint32(head[4:]) != 0) { // no text has these zeros, but a 64-bit length has
+	// four zero bytes indicate a 64-bit length, not text
+	if IsUTF16(head[:n]) && (n < 12 || binary.LittleEndian.Uint32(head[4:]) != 0) {
 		return io.ReadAll(UTF8Reader(bytes.NewReader(head[:n]), n))
 	}
 	return head[:n], nil
 }
 
-// ReadCloser returns a reader of r whose Close closes all closers.
+// ReadCloser returns an io.ReadCloser that reads from r, and whose Close method closes all closers.
 func ReadCloser(r io.Reader, closers ...io.Closer) io.ReadCloser {
 	s := &reader{Reader: r}
 	for _, c := range closers {

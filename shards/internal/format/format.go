@@ -6,165 +6,172 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Format reads data sets of one kind. It needs only Name, Suffixes and Open. The other fields say
-// what else it can do, so that no other package has to know it by name.
+// Format describes how to recognize and read one file format. Only Name, Suffixes and Open are required. The other
+// fields declare optional capabilities, so that no other package has to special-case a format by name.
 type Format struct {
-	// Name has lower-case letters and digits. Indexes store it, so it must not change. Formats
-	// with the same name differ only in how their files are recognized.
+	// Name consists of lower-case letters and digits. It is stored in indexes, so it must not change. Formats with
+	// the same name differ only in how their files are recognized.
 	Name string
 
-	// Version must increase when the same files give other rows. It is part of the key of
-	// cache entries. Add the versions of the other formats whose code this one calls.
+	// Version must be increased whenever a change makes the same files produce different rows. It is part of the
+	// cache key. Add the versions of any other formats whose code this format calls.
 	Version int
 
-	// ChecksVersion must increase when reading the same rows detects more kinds of damage, or corrects
-	// rare values. The cache then reads the files again. Unlike a new Version, it lets unfinished writes continue.
+	// ChecksVersion must be increased when the reader detects more kinds of corruption, or corrects rare values. The
+	// cache then reads the files again. Unlike a new Version, it lets unfinished write jobs resume.
 	ChecksVersion int
 
-	// Suffixes are the file extensions, in lower case and without .gz or .zst. In a directory,
-	// only files with these are read.
+	// Suffixes lists the file extensions, in lower case and without .gz or .zst. In a directory, only files with
+	// these extensions are read.
 	Suffixes []string
 
-	// Sniff reports whether a file has this format. head has its first 4 KiB, and may be shorter
-	// or empty. If Sniff is nil, the name of the file decides.
+	// Sniff reports whether a file is in this format. head contains up to the first 4 KiB of the file, and may be
+	// empty. If Sniff is nil, only the file name is checked.
 	Sniff func(head []byte) bool
 
-	// ShortMagic says that other binary data may pass Sniff by chance.
+	// ShortMagic indicates that the magic number is so short that unrelated binary data may pass Sniff.
 	ShortMagic bool
 
-	// Open returns the parts of a data set, in the order of their rows. Use [EachFile] if each
-	// file can be read alone. Otherwise the files are always opened together.
+	// Open returns the parts of a dataset in row order. Use [EachFile] if each file can be read independently.
+	// Otherwise the files are always opened together.
 	Open func(ctx context.Context, set *Set) ([]Part, error)
 
-	// RichTypes says that rows may have values that batches turn into plain numbers, such as times.
+	// RichTypes indicates that rows may contain values, such as timestamps, that become plain numbers in batches.
 	RichTypes bool
 
-	// The next fields choose the files.
+	// The following fields control which files are read.
 
-	// Sidecars are the names of files that describe the others. Open gets them with the data files.
+	// Sidecars lists the names of metadata files that are passed to Open along with the data files.
 	Sidecars []string
 
-	// MayBeMetadata reports whether some files may only describe other data in their directory.
-	// They are then read only if there is no other. head is the start of one of them.
+	// MayBeMetadata reports whether files might merely describe other data in their directory. If so, they are read
+	// only if no other data is found. head is the start of one of the files.
 	MayBeMetadata func(files []source.File, hasReadme bool, head []byte) bool
 
-	// LastResort says that the files are always such, since their extension tells little.
+	// LastResort indicates that the files are always treated as possible metadata, because their extension is too
+	// generic.
 	LastResort bool
 
-	// Select corrects the files that Suffixes and Sniff have found among all. It returns nil if
-	// they don't have this format after all.
+	// Select adjusts found, the subset of all files that matched Suffixes and Sniff, and returns the files to read.
+	// It returns nil if the files turn out not to be in this format.
 	Select func(ctx context.Context, all, found []source.File) []source.File
 
-	// HasRows reports whether a file has rows, unlike a caption or an index. If it is nil, all do.
+	// HasRows reports whether the named file contains rows, as opposed to a caption or an index. If HasRows is nil,
+	// all files contain rows.
 	HasRows func(name string) bool
 
-	// Folder says that each file is one sample, whose class is its directory. It needs OneGroup.
+	// Folder indicates that each file is one sample, whose directory determines its class. It requires OneGroup.
 	Folder bool
 
-	// ArchiveClasses returns the classes of the folders inside some archives, in the order of their
-	// numbers. It is nil for formats without such folders.
+	// ArchiveClasses returns the names of the class directories inside the archives, ordered by class index. It is
+	// nil for formats without class directories.
 	ArchiveClasses func(ctx context.Context, archives []source.File) ([]string, error)
 
-	// Archive says that each row is made of several files, so a null is a file that its sample lacks.
+	// Archive indicates that each row is assembled from several archive members, so a null means that a member is
+	// missing.
 	Archive bool
 
-	// Listed says that the files without rows list the others, as index.json of MDS does. Sniff gets
-	// such a list, which also decides the order. Each part reads only the file that it is named after.
+	// HasManifest indicates that the files without rows are manifests that list the data files, like the index.json
+	// of MDS. Sniff is called on a manifest, which also determines the file order. Each part reads only the file that
+	// it is named after.
 	Listed bool
 
-	// Beside says that Open looks for more files with [File.Beside].
+	// ReadsSiblings indicates that Open looks for additional files with [File.Sibling].
 	Beside bool
-	// Companion returns the name of the file that describes another, if it exists. It may be nil.
+	// Companion, if not nil, returns the name of the metadata file for the named data file. The metadata file need
+	// not exist.
 	Companion func(name string) string
 
-	// Native says that the files are Arrow files, which may have the manifest and the lengths of a
-	// shards.Writer beside them.
+	// Native indicates that the files are Arrow files, which may be accompanied by the manifest and row lengths that
+	// shards.Writer saves.
 	Native bool
 
-	// TableLogs says that the files may belong to a table whose log says which are live, as in
+	// TableLogs indicates that the files may belong to a table whose transaction log lists the live files, as in
 	// Delta Lake.
 	TableLogs bool
 
-	// Wids says that a list in the format of WebDataset's widsindex may count the rows of the files.
+	// Wids indicates that the files' row counts may come from a shard list in the format of WebDataset's widsindex.
 	Wids bool
 
-	// The next fields say how the files are divided into [Groups].
+	// The following fields control how the files are divided into [Groups].
 
-	// Footers says that Open uses EachFile, and reads the number of rows and the columns from each
-	// file. The cache remembers them. The name of a part must begin with its file's name, and all
-	// parts of a file must have the same columns.
+	// Footers indicates that Open uses EachFile, and reads the row count and schema from each file's metadata. The
+	// cache saves both. A part's name must begin with its file's name, and all parts of a file must have the same
+	// columns.
 	Footers bool
 
-	// Uncounted says that only reading a whole file tells its number of rows, and that each file is a group.
+	// Uncounted indicates that a file must be read completely to count its rows, and that each file is a group.
 	Uncounted bool
 
-	// Divide returns the numbers of the files in each group, if some files belong together. Each group
-	// must have one of the parts that Open returns, and those that continue it.
+	// Divide is set if certain files belong together, and returns the indices of the files in each group. Open must
+	// return one part per group, optionally followed by parts with Continues set.
 	Divide func(files []source.File) [][]int
 
-	// OneGroup says that the files are always opened together, and that a part depends only on the
-	// files that its Name or FileOf tells, and on those without rows.
+	// OneGroup indicates that the files are always opened together. A part depends only on the files identified by
+	// its Name or FileOf, and on the files without rows.
 	OneGroup bool
 
-	// The next fields describe the rows.
+	// The following fields describe the rows.
 
-	// Takes has the options that the format reads. Users get a warning if they set others.
+	// Takes is the set of options that the format supports. Setting any other option causes a warning.
 	Takes OptionSet
 
-	// DefaultTokens is the length of a row if Options.Tokens is 0.
+	// DefaultTokens is the number of tokens per row if Options.Tokens is 0.
 	DefaultTokens int
 
-	// Flat reports whether Mode.Whole is sure to have no effect on some files.
+	// Flat reports whether Mode.Whole is guaranteed to have no effect on files.
 	Flat func(files []source.File) bool
 
-	// JSON reports whether some files may have JSON that becomes columns, which may need a [Plan].
+	// JSON reports whether files may contain JSON that is expanded into columns, which may require a [Plan].
 	JSON func(files []source.File) bool
 
-	// OnlyJSONNests says that Mode.Whole has an effect only if reading sets Mode.Nested.
+	// OnlyJSONNests indicates that only JSON values can be nested, so Mode.Whole has an effect only if reading sets
+	// Mode.Nested.
 	OnlyJSONNests bool
 
-	// Refs says that large values may stay in Part.File: see [Ref].
+	// Refs indicates that large values may be returned as references into Part.File. See [Ref].
 	Refs bool
 
-	// FileNames says that the format has the column [FileName] on request.
+	// FileNames indicates that the format provides the [FileName] column on request.
 	FileNames bool
 
-	// ImageFolder says that a column of classes labels the images as torchvision's ImageFolder does.
+	// ImageFolder indicates that a class column labels the images, as in torchvision's ImageFolder.
 	ImageFolder bool
 
-	// ExplainsNulls reports whether one of the format's warnings is the likely cause of nulls.
+	// ExplainsNulls reports whether warning, which the format has issued, describes a likely cause of null values.
 	ExplainsNulls func(warning string) bool
 
-	// OldRows says how to get the rows that the first release read from some data files. It
-	// returns "" if they are the same.
+	// LegacyRowsHint returns advice on how to get the rows that shardfeed's first release read from files. It returns
+	// "" if the rows are unchanged.
 	OldRows func(opts Options, files []source.File) string
 }
 
-// Always returns true. It is for Format.Flat and Format.JSON.
+// Always returns true for any files. It can be assigned to Format.Flat and Format.JSON.
 func Always([]source.File) bool { return true }
 
 // HasSuffix reports whether a file has one of the format's extensions.
 func (f *Format) HasSuffix(name string) bool { return HasSuffix(name, f.Suffixes) }
 
-// IsFlat calls f.Flat. It returns false if that is nil.
+// IsFlat returns f.Flat(files), or false if f.Flat is nil.
 func (f *Format) IsFlat(files []source.File) bool { return f.Flat != nil && f.Flat(files) }
 
-// HasJSON calls f.JSON. It returns false if that is nil.
+// HasJSON returns f.JSON(files), or false if f.JSON is nil.
 func (f *Format) HasJSON(files []source.File) bool { return f.JSON != nil && f.JSON(files) }
 
-// RowFiles returns the files without those that describe others: captions, metadata and indexes.
+// RowFiles returns the files that contain rows, omitting captions, metadata and indexes.
 func (f *Format) RowFiles(files []source.File) []source.File {
 	if f.HasRows == nil {
 		return files
 	}
 	rows := FilesWith(files, ByExt(f.HasRows))
-	if rows == nil { // their content has told the format
+	if rows == nil { // the format was detected by content, not by file name
 		return files
 	}
 	return rows
 }
 
-// Parts calls f.Open, and completes the parts. Their errors are marked as those of unreadable files.
+// Parts calls f.Open, and fills in the default fields of the resulting parts. Errors from opening or reading the
+// parts are classified as unreadable-file errors.
 func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
 	parts, err := f.Open(source.Peeking(ctx), set)
 	if err != nil {
@@ -179,5 +186,5 @@ func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
 	return parts, nil
 }
 
-// TokenColumn is the only column of a file of tokens.
+// TokenColumn is the name of the only column in a token file.
 const TokenColumn = "tokens"

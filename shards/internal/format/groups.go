@@ -5,40 +5,42 @@ import (
 	"fmt"
 )
 
-// Groups divide the files of a data set. Each group can be opened without touching the others.
-// If All and Lists aren't set, each file is a group.
+// Groups partitions the files of a dataset into groups that can be opened independently. If neither All nor Lists is
+// set, each file is a group.
 type Groups struct {
-	All    bool    `json:"all,omitempty"`   // whether all files are one group
-	Lists  [][]int `json:"lists,omitempty"` // the numbers of the files in each group
+	All    bool    `json:"all,omitempty"`   // whether all files form a single group
+	Lists  [][]int `json:"lists,omitempty"` // the indices of the files in each group
 	Shared *Shared `json:"shared,omitempty"`
 }
 
-// Shared is what a group must know about the other files. Indexes store it, so its meaning must
-// not change.
+// Shared holds the dataset-wide information that is needed to open one group of files without reading the rest. It is
+// stored in indexes, so the meaning of its fields must not change. Their names are part of cache keys.
 type Shared struct {
-	Several     bool            `json:"several,omitempty"` // whether there are several JSON files
-	HiveTexts   map[string]bool `json:"hive_texts,omitempty"`
-	Tokens      bool            `json:"tokens,omitempty"` // whether the files are read as tokens
-	MarkerFirst bool            `json:"marker_first,omitempty"`
-	MDSImages   [][]string      `json:"mds_images,omitempty"` // the columns, for each index.json
+	Several     bool            `json:"several,omitempty"`      // whether the dataset has more than one JSON file
+	HiveTexts   map[string]bool `json:"hive_texts,omitempty"`   // whether each Hive partition column is text
+	Tokens      bool            `json:"tokens,omitempty"`       // whether the files are read as tokens
+	MarkerFirst bool            `json:"marker_first,omitempty"` // whether the EndOfText token starts a document
+	MDSImages   [][]string      `json:"mds_images,omitempty"`   // the names of the image columns, for each MDS index.json
 	Tar         SharedTar       `json:"tar,omitzero"`
 	CSV         SharedCSV       `json:"csv,omitzero"`
 }
 
-// SharedTar is what the first samples of WebDataset archives tell about the columns.
+// SharedTar holds the column information that was inferred from the first samples of a WebDataset.
 type SharedTar struct {
-	Usual  []string        `json:"usual,omitempty"`
-	Images map[string]bool `json:"images,omitempty"`
-	Texts  map[string]bool `json:"texts,omitempty"`
-	Raw    map[string]bool `json:"raw,omitempty"`
+	Usual  []string        `json:"usual,omitempty"`  // the columns that also receive media files with other extensions
+	Images map[string]bool `json:"images,omitempty"` // the columns recognized as images by their content
+	Texts  map[string]bool `json:"texts,omitempty"`  // columns whose extension suggests integers, but that hold text
+	Raw    map[string]bool `json:"raw,omitempty"`    // like Texts, for columns that hold binary data
 }
 
-// SharedCSV is what comparing the first lines of CSV files has found.
+// SharedCSV holds the result of comparing the first lines of a dataset's CSV files.
 type SharedCSV struct {
-	Agree    bool              `json:"agree,omitempty"`
-	Differ   bool              `json:"differ,omitempty"`
-	Headless bool              `json:"headless,omitempty"`
-	Large    map[string]uint16 `json:"-"` // it only helps to find the types, which an index has
+	Agree    bool `json:"agree,omitempty"`    // there are several files, all with the same first line
+	Differ   bool `json:"differ,omitempty"`   // the first lines differ
+	Headless bool `json:"headless,omitempty"` // Spark wrote the files without a header
+	// Large holds type inference flags for each column that contains large numbers. It is not stored, because an
+	// index already records the resulting types.
+	Large map[string]uint16 `json:"-"`
 }
 
 // Len returns the number of groups, given the number of files.
@@ -52,7 +54,7 @@ func (g Groups) Len(files int) int {
 	return files
 }
 
-// Of returns the numbers of the files in group i.
+// FileIndices returns the indices of the files in group i, given the total number of files.
 func (g Groups) Of(i, files int) []int {
 	if g.Lists != nil {
 		return g.Lists[i]
@@ -67,8 +69,8 @@ func (g Groups) Of(i, files int) []int {
 	return all
 }
 
-// Groups divides the files of a data set. It also returns the parts of each group, unless the format
-// has Footers.
+// Groups partitions the files of set into groups that can be opened independently. Unless f.Footers is set, it also
+// opens the files and returns the parts of each group.
 func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part, err error) {
 	if !f.OneGroup {
 		g.Shared = &Shared{HiveTexts: HiveTexts(set.Files)}
@@ -99,7 +101,8 @@ func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part,
 	return g, parts, nil
 }
 
-// splitByCounts returns groups that have the given numbers of parts, or nil if the counts don't add up.
+// splitByCounts splits parts into consecutive groups, with counts[i] parts in group i. It returns nil if the counts
+// do not add up to len(parts).
 func splitByCounts(parts []Part, counts []int) [][]Part {
 	groups := make([][]Part, len(counts))
 	for i, n := range counts {
@@ -114,7 +117,8 @@ func splitByCounts(parts []Part, counts []int) [][]Part {
 	return groups
 }
 
-// splitAtStarts returns a group for each part, with those that continue it.
+// splitAtStarts splits parts into consecutive groups, starting a new group at each part whose Continues field is
+// false.
 func splitAtStarts(parts []Part) (groups [][]Part) {
 	for _, p := range parts {
 		if !p.Continues || groups == nil {

@@ -7,23 +7,23 @@ import (
 	"sync"
 )
 
-// Guess reads a part whose values tell the types of the columns. It guesses them from
-// the first MiB. If a later value has another type, it looks at all values.
+// TypeInference reads a file whose column types, represented by T, must be inferred from its values. It infers them
+// from the first MiB, and scans the whole file only if a later value does not match.
 type Guess[T any] struct {
-	// Look returns the types in about the first limit bytes.
+	// Infer infers the types from approximately the first limit bytes.
 	Look func(ctx context.Context, limit int) (T, error)
-	// Rows reads the rows. It fails with ErrType if a value has another type.
+	// ReadRows reads all rows with the given types. It returns ErrType if a value does not match.
 	Rows func(ctx context.Context, types T, write func([]Column) error) error
-	// Of returns the types that give these columns.
+	// FromColumns returns the types with which ReadRows produces the given columns.
 	Of func(columns []Column) T
-	// Final says that the first guess stays, so that Read fails with ErrType. See Mode.Streamed.
+	// NoRescan disables the full scan, so that a mismatch makes Part.Read fail with ErrType. See Mode.Streamed.
 	Final bool
 
 	mutex sync.Mutex
-	types *T // nil before all values were looked at
+	types *T // the result of the full scan, or nil if there has been none
 }
 
-// Part returns the part, which is a file.
+// Part returns a Part with the given name that reads the whole file.
 func (g *Guess[T]) Part(name string) Part {
 	return Part{Name: name, Rows: -1, Read: g.read, Typed: func(columns []Column) Part {
 		types := g.Of(columns)

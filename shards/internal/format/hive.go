@@ -13,17 +13,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Spark, pandas and others write a directory for each value of a column, such as
-// year=2026/label=cat/0.parquet. These columns are not in the files.
+// This file implements Hive partitioning. Spark, pandas and other tools write one directory per value of a partition
+// column, as in year=2026/label=cat/0.parquet. Partition columns are not stored in the files.
 
-// pair is a column and its value in the name of a directory.
+// partition is a Hive partition: a column name and value, parsed from a directory name such as year=2026.
 type pair struct{ column, value string }
 
-// null is what Hive writes for a null.
+// hiveNull represents a null value in the name of a partition directory.
 const null = "__HIVE_DEFAULT_PARTITION__"
 
-// pairs returns the columns in the directories of a file: those below the directory that the
-// user has named, and those just above. So year=2026 gives the same alone as with others.
+// parsePartitions returns the Hive partitions in the path of f. It includes those below the directory that the user
+// specified, and any at the end of that directory's path. Opening year=2026 directly therefore yields the same
+// columns as opening its parent.
 func pairs(f source.File) (all []pair) {
 	dirs := strings.Split(path.Dir(f.FirstName()), "/")
 	first := len(dirs) - strings.Count(f.Below(), "/")
@@ -43,8 +44,8 @@ func pairs(f source.File) (all []pair) {
 	return all
 }
 
-// isPair reports whether a directory has the name of a column and its value. A URL may have
-// others after a question mark.
+// isPartitionDir reports whether dir has the form column=value. It rejects URL query parameters, which follow a
+// question mark.
 func isPair(dir string) bool {
 	column, _, ok := strings.Cut(dir, "=")
 	return ok && column != "" && !strings.Contains(column, "?")
@@ -57,7 +58,8 @@ func (s *Set) hiveTexts() map[string]bool {
 	return HiveTexts(s.Files)
 }
 
-// HiveTexts says which columns in directories are text. They are numbers if all their values are.
+// TextPartitions reports, for each Hive partition column in the paths of files, whether it is a text column. A column
+// is numeric only if all its non-null values are integers.
 func HiveTexts(files []source.File) map[string]bool {
 	texts := map[string]bool{}
 	for _, f := range files {
@@ -69,7 +71,7 @@ func HiveTexts(files []source.File) map[string]bool {
 	return texts
 }
 
-// addPartitions adds the columns in directories to the parts of each file.
+// addPartitions adds the Hive partition columns to all parts, where parts[i] holds the parts of s.Files[i].
 func (s *Set) addPartitions(parts [][]Part) {
 	texts := s.hiveTexts()
 	for i, f := range s.Files {
@@ -93,8 +95,8 @@ func (s *Set) addPartitions(parts [][]Part) {
 	}
 }
 
-// with returns the part with other columns, which have the same value in each row. Those that
-// the part has itself stay as they are.
+// withConstants returns a copy of p with additional columns that have the same value in every row. Each column in
+// constants holds one row, and is ignored if p already has a column with that name.
 func (p Part) with(same []Column) Part {
 	read, typed := p.Read, p.Typed
 	add := func(columns []Column, rows int) []Column {
@@ -118,7 +120,7 @@ func (p Part) with(same []Column) Part {
 	return p
 }
 
-// repeat returns a column with n times the first row.
+// repeat returns a column that contains n copies of c's only row.
 func (c Column) repeat(n int) Column {
 	if c.Kind == "" {
 		return Nulls(c.Name, n)

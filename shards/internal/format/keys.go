@@ -5,18 +5,19 @@ import (
 	"slices"
 )
 
-// Key is the name of a column or of an object in rows that have JSON.
+// Key is a JSON object key that occurs in a dataset's rows. It names either a column or a nested object.
 //
-// A member of JSON gets a column at its first value, since a null has no type. Blocks, the cache and indexes keep
-// their columns in that order, and the boundaries of shards may depend on it. Users must get the order of the
-// keys instead, which nulls don't change. So each block also lists the keys that its rows have had, and
-// these lists are merged along with the types. [OrderOf] then gives the order in which a table presents its columns.
+// A JSON member becomes a column at its first non-null value, because a null has no type. Blocks, the cache and
+// indexes keep their columns in that order, and shard boundaries may depend on it. Users, however, must see the
+// columns in key order, which does not depend on nulls. Each block therefore also lists the keys seen in its rows,
+// and these lists are merged along with the types. [ColumnOrder] then determines the order in which a table presents
+// its columns.
 type Key struct {
-	Name   string `json:"name"`             // such as meta.url
-	Parent string `json:"parent,omitempty"` // the Name of the object that has it, or "" for the row
+	Name   string `json:"name"`             // the dotted path, such as meta.url
+	Parent string `json:"parent,omitempty"` // the Name of the enclosing object, or "" at the top level
 }
 
-// KeysOf returns the keys of a block or a table, or nil if it has no JSON.
+// KeysOf returns the JSON keys recorded in the columns of a block or table, or nil if the data contains no JSON.
 func KeysOf(columns []Column) []Key {
 	for i := range columns {
 		if columns[i].Keys != nil {
@@ -26,14 +27,14 @@ func KeysOf(columns []Column) []Key {
 	return nil
 }
 
-// SetKeys gives the keys to all columns, so that they remain if some columns are replaced.
+// SetKeys stores keys in every column, so that they are not lost when a column is replaced.
 func SetKeys(columns []Column, keys []Key) {
 	for i := range columns {
 		columns[i].Keys = keys
 	}
 }
 
-// MergeKeys returns the keys of a, followed by the new ones of b. It changes neither.
+// MergeKeys returns the keys in a, followed by the keys that occur only in b. It does not modify a or b.
 func MergeKeys(a, b []Key) []Key {
 	if len(b) <= len(a) && slices.Equal(a[:len(b)], b) {
 		return a
@@ -49,13 +50,14 @@ func MergeKeys(a, b []Key) []Key {
 	return all
 }
 
-// OrderOf returns a function that compares the names of columns, or nil if there are no keys. The members of an
-// object stay together, at the place of its key. Columns without a key come last, such as those of directories.
+// ColumnOrder returns a comparison function that sorts column names in the order of keys, or nil if keys is nil. The
+// members of an object stay together, at the position of the object's key. Columns without a key, such as Hive
+// partition columns, come last.
 func OrderOf(keys []Key) func(a, b string) int {
 	if keys == nil {
 		return nil
 	}
-	places := map[string][]int{} // of the objects around a key, and of the key itself
+	places := map[string][]int{} // for each key, the indices of its ancestors and of the key itself
 	for i, key := range keys {
 		places[key.Name] = append(slices.Clip(places[key.Parent]), i)
 	}
@@ -67,11 +69,11 @@ func OrderOf(keys []Key) func(a, b string) int {
 	}
 }
 
-// ListKeys is for rows that have other columns beside JSON. It makes each of these a key too.
+// TrackColumnKeys makes r record a Key for every new column. Call it if the rows mix JSON with other columns.
 func (r *Rows) ListKeys() { r.listsKeys = true }
 
-// AddKey notes a key of the current row, and returns its index. Pass that again with the same key, so
-// that the list doesn't grow with each row.
+// AddKey records that key occurs in the current row, and returns its position in the key list. Pass that position as
+// index when the key occurs again, so that the list does not grow with every row.
 func (r *Rows) AddKey(key Key, index int) int {
 	if index >= 0 && index < len(r.keys) && r.keys[index].Name == key.Name {
 		return index

@@ -2,8 +2,8 @@ package format
 
 import "sort"
 
-// Locate returns the file that has a row of a part, and the number of the row there. It is for
-// formats whose files were opened as one group: see Groups.All.
+// Locate returns the name of the file that contains the given row of p, and the row's number within that file. Use it
+// for formats whose files were opened as a single group: see Groups.All.
 func (f *Format) Locate(p *Part, row int) (file string, rowThere int) {
 	if p.FileOf == nil {
 		return p.Name, row
@@ -15,10 +15,10 @@ func (f *Format) Locate(p *Part, row int) (file string, rowThere int) {
 	return file, rowThere
 }
 
-// BadRows has the numbers of the rows that were left out of a file, in ascending order.
+// BadRows lists the numbers of the rows that were skipped in a file, in ascending order.
 type BadRows []int
 
-// InFile returns the number that a row has in the file. kept is its number among the other good rows.
+// RowInFile converts kept, a row number that excludes the skipped rows, to the original row number in the file.
 func (b BadRows) InFile(kept int) int {
 	// b[i]-i good rows come before bad row i.
 	return kept + sort.Search(len(b), func(i int) bool { return b[i]-i > kept })

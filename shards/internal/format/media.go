@@ -9,11 +9,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// The file extensions of samples are those that the folders of Python's datasets allow.
+// The extensions of media files, as accepted by the folder loaders of Python's datasets library.
 var (
 	ImageExts    = strings.Fields(".jpg .jpeg .jfif .png .ppm .bmp .pgm .tif .tiff .webp .gif")
-	ImageAliases = strings.Fields(".jpe .apng .pnm .pbm") // of the same formats
-	// Package images can't decode these, but Pillow can.
+	ImageAliases = strings.Fields(".jpe .apng .pnm .pbm") // alternative extensions for the formats in ImageExts
+	// PillowExts lists the image formats that Pillow can decode, but package images cannot.
 	PillowExts = strings.Fields(`.avif .blp .bufr .bw .cur .dcx .dds .dib .emf .eps .fit .fits .flc .fli .ftc .ftu .gbr .grib .icb .icns .ico
 		.iim .im .j2c .j2k .jp2 .jpc .jpf .jpx .msp .pcd .pcx .ps .psd .pxr .ras .rgb .rgba .sgi .tga .vda .vst .wmf .xbm .xpm`)
 	AudioExts = strings.Fields(`.aac .aif .aiff .au .avr .caf .flac .htk .ircam .m4a .mat4 .mat5 .mp3 .mpc2k .nist .ogg .opus .paf .pvf
@@ -21,14 +21,14 @@ var (
 	VideoExts = strings.Fields(".3g2 .3gp .asf .avi .f4v .flv .m4v .mkv .mov .mp4 .mpeg .mpg .mxf .nut .ogm .webm .wmv")
 )
 
-// Medium is images, audio or video.
+// MediaType is a category of media files: images, audio or video.
 type Medium struct {
-	Column string
+	Column string // the name of the column that holds the files
 	Kind   ipcfile.Kind
-	number int
+	number int // a unique index from 0 to 2
 }
 
-// The media.
+// The supported media types.
 var (
 	ImageMedium = &Medium{"image", ipcfile.Image, 0}
 	AudioMedium = &Medium{"audio", ipcfile.Bytes, 1}
@@ -47,17 +47,17 @@ var mediaByExt = func() map[string]*Medium {
 	return all
 }()
 
-// MediumOf returns the medium of a file by its name, or nil.
+// MediaTypeOf returns the media type that the extension of name indicates, or nil if it is not a media file.
 func MediumOf(name string) *Medium { return mediaByExt[Ext(name)] }
 
-// IsCommonImage reports whether package images decodes files with this name.
+// IsCommonImage reports whether name has the extension of an image format that package images can decode.
 func IsCommonImage(name string) bool {
 	ext := Ext(name)
 	return slices.Contains(ImageExts, ext) || slices.Contains(ImageAliases, ext)
 }
 
-// ByExt returns a faster f for one goroutine. For media files and captions, the result of f
-// must depend only on the extension, and f is called once for each extension.
+// MemoizeByExt wraps f to cache its results for media and caption files by extension. For those files, the result of
+// f must depend only on the extension. The returned function is not safe for concurrent use.
 func ByExt[T any](f func(name string) T) func(name string) T {
 	var exts []string
 	var results []T
@@ -75,7 +75,7 @@ func ByExt[T any](f func(name string) T) func(name string) T {
 	}
 }
 
-// MainMedium returns the medium with the most files, or nil if none has any.
+// MainMediaType returns the most common media type among files, or nil if there are no media files.
 func MainMedium(files []source.File) (most *Medium) {
 	var counts [3]int
 	of := ByExt(MediumOf)
@@ -90,23 +90,24 @@ func MainMedium(files []source.File) (most *Medium) {
 	return most
 }
 
-// Has reports whether a file is a sample in a folder of m. Video containers also hold audio.
+// Matches reports whether the named file is of media type m. Video files also match the audio type, because video
+// containers can hold audio.
 func (m *Medium) Has(name string) bool {
 	own := MediumOf(name)
 	return own == m || m == AudioMedium && own == VideoMedium
 }
 
-// IsSample reports whether a file is an image, audio or video, by its name.
+// IsMediaFile reports whether name has an image, audio or video extension.
 func IsSample(name string) bool { return MediumOf(name) != nil }
 
-// IsCaption reports whether a file may be the caption of a sample.
+// IsCaption reports whether name has the extension of a caption file: .txt or .caption.
 func IsCaption(name string) bool {
 	ext := path.Ext(name)
 	return strings.EqualFold(ext, ".txt") || strings.EqualFold(ext, ".caption")
 }
 
-// IsImage reports whether a file is an image. Those without a magic number are found
-// by name only.
+// IsImage reports whether head starts with the magic number of a common image format. Formats without a magic number
+// can be recognized only by file name.
 func IsImage(head []byte) bool {
 	text := string(head[:min(len(head), 16)])
 	return slices.ContainsFunc([]string{"\xff\xd8\xff", "\x89PNG\r\n", "GIF8", "II*\x00", "MM\x00*", "P5\n", "P6\n"}, func(magic string) bool {

@@ -6,21 +6,22 @@ import (
 	"strings"
 )
 
-// One of these phrases follows the name of the file in each warning that makes shards.Verify fail. The cache and
-// indexes store warnings as text, so they must not change.
+// Every warning that makes shards.Verify fail has one of these phrases after the file name. The phrases must not
+// change, because the cache and indexes store warnings as text.
 const (
 	disagrees    = ": it doesn't agree with "
 	rowsMissing  = ": rows may be missing: "
 	rowsRepeated = ": rows may be stale or repeated: "
 )
 
-// WarnOfMismatch tells the user that a file differs from its header or index. Its rows are read all the same, since
-// saved positions rely on them. But shards.Verify counts the file as bad.
+// WarnMismatch warns that file is inconsistent with the header or index named by metadata. The file's rows are still
+// read, because saved states rely on them, but shards.Verify counts the file as bad.
 func WarnOfMismatch(ctx context.Context, file, describer, how string) {
 	Warn(ctx, fmt.Sprintf("%s%s%s: %s; copy the data again", file, disagrees, describer, how))
 }
 
-// CompareSize calls WarnOfMismatch unless a file has the size that is described.
+// CompareSize calls WarnMismatch if the file's size differs from expected. metadata names the header or index that
+// declares the expected size.
 func CompareSize(ctx context.Context, file string, size int64, describer string, described int64) {
 	if size < described {
 		WarnOfMismatch(ctx, file, describer, fmt.Sprintf("the file has only %d of %d bytes, so it may be truncated",
@@ -30,18 +31,20 @@ func CompareSize(ctx context.Context, file string, size int64, describer string,
 	}
 }
 
-// MissingRows returns the warning for evidence that a file, or a series of files, is incomplete. It has the
-// same consequences as WarnOfMismatch.
+// MissingRowsWarning formats a warning that a file, or a series of files, appears to be incomplete. The warning makes
+// shards.Verify fail.
 func MissingRows(file, evidence, advice string) string {
 	return file + rowsMissing + evidence + "; " + advice
 }
 
-// RepeatedRows is MissingRows for evidence that some files don't belong to the data set.
+// RepeatedRowsWarning formats a warning that the dataset appears to include stale or duplicate files. The warning
+// makes shards.Verify fail.
 func RepeatedRows(file, evidence, advice string) string {
 	return file + rowsRepeated + evidence + "; " + advice
 }
 
-// Mismatched returns the file of a warning, if that is from WarnOfMismatch, MissingRows or RepeatedRows.
+// ParseMismatch extracts the file name from a warning created by WarnMismatch, MissingRowsWarning or
+// RepeatedRowsWarning. ok is false for any other warning.
 func Mismatched(warning string) (file string, ok bool) {
 	for _, phrase := range []string{disagrees, rowsMissing, rowsRepeated} {
 		if file, _, ok := strings.Cut(warning, phrase); ok {
@@ -51,7 +54,7 @@ func Mismatched(warning string) (file string, ok bool) {
 	return "", false
 }
 
-// Mismatches returns the warnings that Mismatched accepts.
+// Mismatches returns the warnings that report inconsistent files, as recognized by ParseMismatch.
 func Mismatches(warnings []string) (mismatches []string) {
 	for _, warning := range warnings {
 		if _, ok := Mismatched(warning); ok {

@@ -10,14 +10,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// metaDir matches the files in directories that describe the data, such as meta/ of LeRobot.
+// metaDir matches paths inside a metadata directory, such as LeRobot's meta/.
 var metaDir = lazy.Regexp(`(^|/)meta(data)?/`)
 
-// InMetaDir reports whether a file is in a directory with descriptions of the data.
+// InMetaDir reports whether f is inside a meta/ or metadata/ directory of the dataset.
 func InMetaDir(f source.File) bool { return metaDir().MatchString(f.Below()) }
 
-// PatternOf returns a pattern for some files of one format, without those that InMetaDir finds
-// beside others.
+// GlobPattern returns a glob pattern that matches files, which must all have the same format. Files in metadata
+// directories are ignored unless there are no other files.
 func PatternOf(files []source.File) string {
 	data := slices.DeleteFunc(slices.Clone(files), InMetaDir)
 	if len(data) > 0 {
@@ -41,13 +41,13 @@ func PatternOf(files []source.File) string {
 	return dir + deep + "*" + ending
 }
 
-// FilesWith returns the files whose names pass a test. The result may share their memory.
+// FilterByName returns the files whose names satisfy keep. The result may share memory with files.
 func FilesWith(files []source.File, test func(name string) bool) []source.File {
 	return source.Filter(files, func(f *source.File) bool { return test(f.Name) })
 }
 
-// ByDir returns a function that calls f with the directory of a path, as path.Split gives it. It
-// remembers the last result, since many files in a row have the same directory.
+// MemoizeByDir returns a function that applies f to the directory of a path, as returned by path.Split. It caches the
+// last result, because consecutive files are usually in the same directory.
 func ByDir[T any](f func(dir string) T) func(name string) T {
 	last, result := "", f("")
 	return func(name string) T {
@@ -59,7 +59,7 @@ func ByDir[T any](f func(dir string) T) func(name string) T {
 	}
 }
 
-// FirstAndMore names the first of n files.
+// SummarizeNames abbreviates a list of n names for a message, as in "a.csv and 2 more".
 func FirstAndMore(first string, n int) string {
 	if n == 1 {
 		return first
@@ -70,21 +70,22 @@ func FirstAndMore(first string, n int) string {
 // TrimExt returns a name without its extension.
 func TrimExt(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
 
-// IsNote reports whether a file says something about the data beside it, or has a copy of
-// some.
+// IsAuxiliary reports whether name is a well-known file that accompanies a dataset without being part of it, such as
+// a README, a configuration file or a cached copy of the data.
 func IsNote(name string) bool {
 	name = path.Base(name)
-	copied := strings.HasPrefix(name, "cache-") && strings.HasSuffix(name, ".arrow") // by Python's datasets
+	copied := strings.HasPrefix(name, "cache-") && strings.HasSuffix(name, ".arrow") // written by Python's datasets library
 	return copied || slices.Contains(notes, name)
 }
 
 var notes = []string{
 	"columns.json", "config.json", "dataset_dict.json", "dataset_info.json", "dataset_infos.json", "state.json",
 	"LICENSE", "LICENSE.txt", "README.md", "README.txt", "requirements.txt",
-	"Thumbs.db", "desktop.ini", // of Windows
+	"Thumbs.db", "desktop.ini", // created by Windows
 }
 
-// BareName returns the last part of a name in lower case, without compression and numbers.
+// BareName returns the last element of a path in lower case, without a compression suffix or a shard number such as
+// -00001-of-00128.
 func BareName(name string) string {
 	if name = Uncompressed(path.Base(name)); strings.Contains(name, "-of-") {
 		name = partNumber().ReplaceAllString(name, "")
@@ -92,13 +93,13 @@ func BareName(name string) string {
 	return strings.ToLower(Uncompressed(name))
 }
 
-// partNumber is at the end of names such as train.tfrecord-00001-of-00128.
+// shardNumber matches the numeric suffix of names such as train.tfrecord-00001-of-00128.
 var partNumber = lazy.Regexp(`-\d+-of-\d+$`)
 
 // Ext returns the extension of a name in lower case, without .gz or .zst.
 func Ext(name string) string { return strings.ToLower(path.Ext(Uncompressed(name))) }
 
-// HasSuffix reports whether the BareName of a file ends in one of some suffixes.
+// HasSuffix reports whether BareName(name) ends with any of the suffixes.
 func HasSuffix(name string, suffixes []string) bool {
 	name = BareName(name)
 	return slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) })

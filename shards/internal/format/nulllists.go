@@ -2,22 +2,22 @@ package format
 
 import "fmt"
 
-// nullLists holds the exact form of a block of tensors in which some inner lists are null.
+// nullLists holds a JSON copy of a tensor column that contains null inner lists, which a tensor cannot represent.
 type nullLists struct {
 	json Column
-	data []byte // the values of the tensors, which identify the block
+	data []byte // the tensor column's Data, used to check that the copy still belongs to that column
 }
 
-// WithNullLists returns a block of tensors in which some inner lists are null. A tensor can only have a list of
-// nulls in their place, so the block also keeps the same rows as JSON. [Column.As] uses those if the column becomes
-// JSON. Otherwise the block's Note warns the user.
+// WithNullLists attaches json, a lossless copy of the same rows, to a tensor column that contains null inner lists.
+// The tensor itself can only represent a null list as a list of nulls. [Column.As] uses the copy if the column is
+// later converted to JSON. Otherwise the result's Note warns the user.
 func (c Column) WithNullLists(json Column) Column {
 	c.nullLists = &nullLists{json: json, data: c.Data}
 	c.Note = fmt.Sprintf("column %q: null lists within its lists are read as lists of nulls, because the column is read as tensors of the shape %v; to keep them, store the column as JSON text", c.Name, c.Shape)
 	return c
 }
 
-// HasNullLists reports whether the column comes from WithNullLists, and still has the same rows.
+// HasNullLists reports whether c was returned by WithNullLists, and its rows have not been replaced since.
 func (c Column) HasNullLists() bool {
 	if c.nullLists == nil || len(c.Data) == 0 {
 		return false

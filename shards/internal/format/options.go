@@ -10,10 +10,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// FileName is the column that folders have only with Options.FileNames.
+// FileName is the name of the column that Options.FileNames adds to a folder dataset.
 const FileName = "file_name"
 
-// WithFileName returns the columns of a folder with FileName.
+// WithFileName returns columns with the FileName column appended, unless it is already present.
 func WithFileName(columns []Stored) []Stored {
 	if slices.ContainsFunc(columns, func(c Stored) bool { return c.Name == FileName }) {
 		return columns
@@ -21,46 +21,48 @@ func WithFileName(columns []Stored) []Stored {
 	return slices.Concat(columns, Store([]Column{BytesColumn(FileName, ipcfile.Text)}))
 }
 
-// Options say how to read formats that don't say it themselves.
+// Options holds the settings for formats whose files are not self-describing. The field names must not change,
+// because they are hashed into stored keys.
 type Options struct {
-	// Tokens is the number of tokens in a row, for files that have only tokens.
-	// 0 means 1024.
+	// Tokens is the number of tokens per row in token files. 0 means 1024.
 	Tokens int `json:"tokens,omitempty"`
-	// TokenType is the type of the tokens in files that don't say it. 0 means uint16 for
-	// nanoGPT's train.bin and val.bin, and an error for others.
+	// TokenType is the type of the tokens in files that do not declare it. 0 means uint16 for nanoGPT's train.bin and
+	// val.bin, and is an error for other files.
 	TokenType batch.Type `json:"token_type,omitempty"`
-	// Documents ends rows of tokens at document boundaries. Rows are shorter then. If no index
-	// has the lengths of the documents, they end with the token EndOfText.
+	// Documents ends token rows at document boundaries, so rows may be shorter than Tokens. If no index lists the
+	// document lengths, the token EndOfText separates the documents.
 	Documents bool `json:"documents,omitempty"`
 	EndOfText int  `json:"end_of_text,omitempty"`
-	// Marker says whether EndOfText comes "first" or "last" in a document. "" means to guess.
+	// Marker specifies whether EndOfText comes "first" or "last" in a document. If it is empty, the position is
+	// inferred.
 	Marker string `json:"marker,omitempty"`
-	// Types has the types of some columns of CSV files.
+	// Types specifies the types of CSV columns, by column name.
 	Types map[string]string `json:"types,omitempty"`
-	// CSV has settings for CSV files, by the names of pandas.read_csv.
+	// CSV holds settings for CSV files, named after the arguments of pandas.read_csv.
 	CSV map[string]string `json:"csv,omitempty"`
-	// Field and Orient say which member of a JSON file holds the rows, and in which layout.
+	// Field selects the member of a JSON file that holds the rows, and Orient specifies their layout.
 	Field  string `json:"field,omitempty"`
 	Orient string `json:"orient,omitempty"`
-	// Refs allows references to values in files of this machine: see Ref.
+	// Refs allows values in local files to be referenced instead of copied. See Ref.
 	Refs bool `json:"refs,omitempty"`
-	// Classes has the classes of a folder in the order of their numbers, with those that only
-	// other splits have. If it is nil, the directories of the files decide.
+	// Classes lists the classes of a folder dataset by class index, including those that occur only in other splits.
+	// If it is nil, the classes are derived from the files' directories.
 	Classes []string `json:"classes,omitempty"`
-	// EveryIndex also reads the MDS indexes that another one has merged.
+	// EveryIndex also reads the MDS indexes that were merged into a parent directory's index.
 	EveryIndex bool `json:"every_index,omitempty"`
-	// FileNames gives folders the column FileName.
+	// FileNames adds the FileName column to folder datasets.
 	FileNames bool `json:"-"`
-	// ImageNames keeps the names of image files in the columns that stay whole: see value.Named.
+	// ImageNames preserves image file names in the columns that are not flattened. See value.Named.
 	ImageNames bool `json:"-"`
-	// Required has the columns that the user has asked a folder for, if bad rows are skipped. A row is
-	// bad if the file for one of them is missing. So unlike Wanted, this can change the rows.
+	// Required lists the columns that the user selected from a folder dataset, if bad rows are skipped. A row is bad
+	// if the file for a required column is missing. Unlike Wanted, Required can therefore change which rows are
+	// returned.
 	Required []string `json:"-"`
-	// Wanted has the columns that are read.
+	// Wanted lists the columns to read.
 	Wanted Wanted `json:"-"`
 }
 
-// TokenOptions lists the options for tokens that are set, for a message.
+// TokenOptions returns the comma-separated names of the token options that are set, for use in messages.
 func (o Options) TokenOptions() string {
 	var names []string
 	for name, set := range map[string]bool{
@@ -74,17 +76,17 @@ func (o Options) TokenOptions() string {
 	return strings.Join(names, ", ")
 }
 
-// OptionSet is a set of fields of Options.
+// OptionSet is a bit set in which each bit stands for a group of Options fields.
 type OptionSet uint8
 
-// The options that only some formats read.
+// The groups of format-specific options.
 const (
 	TakesTokens OptionSet = 1 << iota // Tokens, TokenType, Documents, EndOfText and Marker
 	TakesJSON                         // Field and Orient
 	TakesCSV                          // CSV and Types
 )
 
-// WarnUnused warns of options for tokens or JSON that are set, and that the format doesn't read.
+// WarnUnused warns if o sets token or JSON options that the format does not support.
 func (f *Format) WarnUnused(ctx context.Context, o Options) {
 	if f.Takes&TakesJSON == 0 && o.Field+o.Orient != "" {
 		Warn(ctx, fmt.Sprintf("ignoring Options.Field and Options.Orient: these options apply only to JSON files, "+

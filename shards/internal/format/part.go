@@ -9,64 +9,67 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Part is a run of rows that is read from first to last, such as a file or a row group. It needs only
-// Rows and Read. Parts may be read in any order, at the same time, and more than once.
+// Part is a range of rows that is read sequentially, such as a file or a Parquet row group. Only Rows and Read are
+// required. Parts may be read in any order, concurrently, and more than once.
 type Part struct {
-	// Name identifies the part in errors: the name of its file, and more if that has several
-	// parts. The default is the name of the file.
+	// Name identifies the part in error messages. It is the file name, with a suffix if the file has several parts.
+	// It defaults to the file name.
 	Name string
 
 	// Rows is the number of rows, or -1 if it is unknown until they are read.
 	Rows int
 
-	// Columns has the columns, without rows. It is nil if they are unknown until the rows are read.
+	// Columns is the schema, as a list of empty columns. It is nil if the schema is unknown until the rows are read.
 	Columns []Column
 
-	// Read reads all rows, and calls write with each block of about [BlockBytes]. write doesn't keep
-	// the block. All blocks have the same column names in the same order, except that new ones may
-	// follow. The type of a column may differ between blocks: see [Merge].
+	// Read reads all rows, and calls write for each block of about [BlockBytes]. write must not retain the block. All
+	// blocks have the same column names in the same order, except that later blocks may append new columns. A
+	// column's type may differ between blocks: see [Merge].
 	//
-	// Read stops at the first error of write, and when ctx ends. If it fails with [ErrAgain], drop
-	// its rows and call it again.
+	// Read stops when write fails or ctx is done. If it returns [ErrAgain], discard the rows written so far and call
+	// it again.
 	Read func(ctx context.Context, write func([]Column) error) error
 
-	// Bytes is about how much memory the rows take. The default is the part's share of the file size.
+	// Bytes estimates the size of the rows in memory. It defaults to the part's share of the file size.
 	Bytes int64
 
-	// Skipped is how many of Bytes belong to columns that Read skips: see [Wanted].
+	// SkippedBytes is the portion of Bytes that belongs to columns that Read skips. See [Wanted].
 	Skipped int64
 
-	// Input is about how many bytes Read takes from the files. The default is Bytes-Skipped.
+	// InputBytes estimates how many bytes Read fetches from the files. It defaults to Bytes-SkippedBytes.
 	Input int64
 
-	// Continues says that the part has the next rows of the one before it, and belongs to the same shard.
+	// Continues indicates that the part continues the previous part, and belongs to the same shard.
 	Continues bool
 
-	// Flat says that Mode.Whole and Options.ImageNames are sure to change none of its columns.
+	// Flat guarantees that Mode.Whole and Options.ImageNames do not affect the part's columns.
 	Flat bool
 
-	// Unplanned is set by the cache if the part has JSON and no [Plan]. Blocks that need one are an error then.
+	// LacksPlan is set by the cache if the part contains JSON that is read without a [Plan]. A block that needs a
+	// Plan then causes an error.
 	Unplanned bool
 
-	// File is the file that references refer to: see [Ref].
+	// File is the file that the part's [Ref] values point into.
 	File source.File
 
-	// Raw describes the part's whole file, if its rows can be read in place. The slices of a file all have it.
+	// Raw describes the layout of the whole file, if its rows can be read in place. It is set in every part of that
+	// file.
 	Raw *ipcfile.Raw
 
-	// FileOf returns the file that has a row, and the number of the row there. It is nil if
-	// Name tells the file.
+	// FileOf returns the file that contains a row, and the row's number within that file. It is nil if Name
+	// identifies the file.
 	FileOf func(row int) (file string, rowThere int)
 
-	// Declared returns the types that the file declares for the keys of its rows. It may be nil.
+	// DeclaredTypes, if not nil, returns the types that the file declares for the top-level fields of its rows.
 	Declared func() ([]coltype.Type, error)
 
-	// Typed returns the part with these columns. It is nil if the part doesn't guess their
-	// types. See [Guess].
+	// WithTypes returns a version of the part that uses the types of the given columns instead of inferring them. It
+	// is nil if the part does not infer types. See [TypeInference].
 	Typed func(columns []Column) Part
 }
 
-// complete sets the defaults of the parts that some files have.
+// setPartDefaults fills in the Name and Bytes of each part where they are unset. Name defaults to the first file's
+// name, and Bytes to an equal share of the total size of files.
 func complete(parts []Part, files []source.File) {
 	var size int64
 	for i := range files {

@@ -12,64 +12,64 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// ErrNoValue says that no row had a value.
+// ErrNoValue indicates that none of the rows contains a value.
 var ErrNoValue = Mark(errors.New("all rows are empty; add data to the file, or exclude it"), ErrIrregular)
 
-// Rows makes columns of single rows, for formats that have one row after the other.
-// Call Set for each value of a row, then End. Call Flush after the last row.
+// Rows builds blocks of columns from individual rows, for row-oriented formats. Call Set for each value of a row,
+// then End. Call Flush after the last row.
 //
-// Rows without a value are null. A column gets a wider type if a row needs it.
+// Values that are not set are null. A column's type is widened when a value requires it.
 type Rows struct {
-	file    string               // for errors
-	write   func([]Column) error // or nil for all rows together: see Take
+	file    string               // the file name, for error messages
+	write   func([]Column) error // receives each block; if nil, rows accumulate until Take is called
 	columns []*Builder
 	byName  map[string]*Builder
-	next    int // the column after the last one that was set: rows usually have the same order
-	row     int // the number of rows that were written
-	rows    int // the number of complete rows since then
-	bytes   int // their size
+	next    int // the index of the column expected next; rows usually set columns in the same order
+	row     int // the number of rows already written or skipped
+	rows    int // the number of complete rows not yet written
+	bytes   int // the size of the values not yet written
 	scratch [16]byte
-	old     []*Builder // whose memory can be used again
+	old     []*Builder // builders from before Reset, kept to reuse their memory
 
-	listsKeys bool
-	keys      []Key // some may come twice
-	endedKeys int   // how many of them are from complete rows
+	listsKeys bool  // whether each new column is added to keys
+	keys      []Key // the JSON keys seen so far, possibly with duplicates
+	endedKeys int   // the number of keys that come from complete rows
 }
 
-// Builder is a column that grows by one row at a time.
+// Builder builds a Column one row at a time.
 type Builder struct {
 	Column
-	at      int    // its index
-	since   int    // the row that had it first
-	data    []byte // memory for the first value
-	offsets []int32
+	at      int     // the position in Rows.columns
+	since   int     // the row in which the column first appeared
+	data    []byte  // a recycled buffer that becomes Data when the first value is added
+	offsets []int32 // a recycled buffer for Offsets
 }
 
-// Types of values for Set. Text is a string in another memory, Image an image file,
-// and JSON a value that no column can have, such as a list of texts.
+// Value types for Rows.Set. Text is a string held in a byte slice, and Image is an encoded image file. JSON encodes a
+// value that no other column type can represent, such as a list of strings.
 type (
 	Text  []byte
 	Image []byte
 	JSON  []byte
 )
 
-// Ref refers to bytes that stay in Part.File, which isn't compressed. If a column has a
-// reference, all its values must be references of that kind: ipcfile.Image or Bytes.
+// Ref is a reference to a byte range in Part.File, which must be uncompressed. If a column contains a Ref, all its
+// values must be Refs of the same Kind: ipcfile.Image or ipcfile.Bytes.
 //
-// In a folder, it refers to a whole file: Begin is its index in Set.Files, and End-Begin its size.
+// In a folder dataset, a Ref refers to a whole file: Begin is the file's index in Set.Files, and End-Begin is its
+// size.
 type Ref struct {
 	Kind       ipcfile.Kind
 	Begin, End int64
 }
 
-// NewRows returns Rows of a file. They are passed to write, about 1 MiB at a time.
+// NewRows returns a Rows that passes blocks of about 1 MiB to write. file is the name used in error messages.
 func NewRows(file string, write func([]Column) error) *Rows {
 	return &Rows{file: file, write: write, byName: map[string]*Builder{}}
 }
 
-// Set sets the value of a column in the current row. The value is nil, a bool, an
-// int64, a float64, a string, Text, bytes, an Image, JSON, a Ref, or a batch.Column
-// with one row, which is a tensor or a list. Set doesn't keep its memory.
+// Set sets the named column of the current row to a copy of value. The value must be nil, a bool, int64, float64,
+// string, Text, []byte, Image, JSON or Ref, or a single-row batch.Column that holds a tensor or list.
 func (r *Rows) Set(name string, value any) error {
 	b := r.Column(name)
 	if b.Rows > r.rows {
@@ -119,7 +119,7 @@ func (r *Rows) Set(name string, value any) error {
 		field.Shape = v.Shape
 		data = v.Data
 	default:
-		panic("format: unsupported value type " + reflect.TypeOf(value).String()) // with %T, each value would be allocated
+		panic("format: unsupported value type " + reflect.TypeOf(value).String()) // %T would make every value escape to the heap
 	}
 	r.bytes += len(data)
 	if r.bytes > MaxBlockBytes {
@@ -129,13 +129,13 @@ func (r *Rows) Set(name string, value any) error {
 }
 
 const (
-	// BlockBytes is the usual size of a block. Stored shard boundaries depend on it.
+	// BlockBytes is the target size of a block. Stored shard boundaries depend on it.
 	BlockBytes = 1 << 20
-	// MaxBlockBytes limits the size of a block, and so of a row.
+	// MaxBlockBytes is the maximum size of a block, and therefore also of a row.
 	MaxBlockBytes = 1 << 30
 )
 
-// End ends a row.
+// End completes the current row, and writes the block if it is full.
 func (r *Rows) End() error {
 	r.next = 0
 	r.rows++
@@ -146,7 +146,7 @@ func (r *Rows) End() error {
 	return r.Flush()
 }
 
-// Flush writes the rows that were not written yet.
+// Flush writes the buffered rows as a block.
 func (r *Rows) Flush() error {
 	columns, err := r.Take()
 	if len(columns) == 0 || err != nil {
@@ -164,7 +164,7 @@ func (r *Rows) Flush() error {
 	return nil
 }
 
-// Take returns the rows that were not written yet.
+// Take returns the buffered rows as a block, without clearing the buffer.
 func (r *Rows) Take() ([]Column, error) {
 	if r.rows == 0 {
 		return nil, nil
@@ -181,14 +181,16 @@ func (r *Rows) Take() ([]Column, error) {
 	return columns, nil
 }
 
-// Reset starts anew with a row of a file. It reuses the memory of the old rows.
+// Reset discards r's rows, columns and write function, and restarts it at the given row of file. It keeps the column
+// buffers for reuse.
 func (r *Rows) Reset(file string, row int) {
 	r.old = append(r.old[:0], r.columns...)
 	clear(r.byName)
 	*r = Rows{file: file, columns: r.columns[:0], byName: r.byName, row: row, old: r.old}
 }
 
-// Err adds the current row to an error, unless that has one. It returns nil if err is nil.
+// Err wraps err in a RowError for the current row. It returns err unchanged if it is nil or already contains a
+// RowError.
 func (r *Rows) Err(err error) error {
 	if _, ok := errors.AsType[*RowError](err); ok || err == nil {
 		return err
@@ -204,7 +206,7 @@ func (r *Rows) ErrAt(line int, err error) error {
 	return r.Err(&lineError{line, err})
 }
 
-// Column returns the column with the name. It adds a new one if there is none.
+// Column returns the builder for the named column, creating it if necessary.
 func (r *Rows) Column(name string) *Builder {
 	if r.next < len(r.columns) && r.columns[r.next].Name == name {
 		r.next++
@@ -228,7 +230,7 @@ func (r *Rows) Column(name string) *Builder {
 	return b
 }
 
-// AddNulls adds n rows that are null.
+// AddNulls appends n null rows.
 func (b *Builder) AddNulls(n int) {
 	if n <= 0 {
 		return
@@ -249,9 +251,9 @@ func (b *Builder) AddNulls(n int) {
 	}
 }
 
-// add adds a row with a value.
+// add appends a non-null row with the given type and data, widening the column's type if necessary.
 func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
-	if b.Kind == "" && b.Rows == 0 { // wide rows begin many columns, so this has to be fast
+	if b.Kind == "" && b.Rows == 0 { // a fast path, because wide rows create many columns
 		b.Field = field
 		b.Kind = kind
 		b.Data = b.data[:0]
@@ -285,7 +287,7 @@ func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 	return nil
 }
 
-// clear removes all rows, and keeps the type and the memory.
+// clear removes all rows, but keeps the column's type and buffers.
 func (b *Builder) clear() {
 	b.Rows = 0
 	b.Data = b.Data[:0]
@@ -295,11 +297,11 @@ func (b *Builder) clear() {
 	}
 }
 
-// MaxAbsent limits the columns that even the widest row of a file lacks. Their nulls would take
-// time and memory for the square of the rows.
+// MaxAbsent limits how many more columns a file may have than its widest row. If every row introduced new columns,
+// the nulls would take time and memory quadratic in the number of rows.
 const MaxAbsent = 2048
 
-// Truncate removes the rows from n on.
+// Truncate discards all but the first n rows.
 func (b *Builder) Truncate(n int) {
 	if b.Null != nil {
 		b.Null = b.Null[:n]
@@ -313,7 +315,7 @@ func (b *Builder) Truncate(n int) {
 	b.Rows = n
 }
 
-// The next methods are for decoders that append to a Builder themselves.
+// The following methods are for decoders that append to a Builder directly.
 
 // File returns the name of the file.
 func (r *Rows) File() string { return r.file }
@@ -321,14 +323,15 @@ func (r *Rows) File() string { return r.file }
 // Row returns the number of the current row in the file.
 func (r *Rows) Row() int { return r.row + r.rows }
 
-// Len returns the number of complete rows that weren't written yet.
+// Len returns the number of complete rows that have not been written yet.
 func (r *Rows) Len() int { return r.rows }
 
 // Width returns the number of columns.
 func (r *Rows) Width() int { return len(r.columns) }
 
-// Lookup returns the column with a name, or nil.
+// Lookup returns the builder for the named column, or nil if there is none.
 func (r *Rows) Lookup(name string) *Builder { return r.byName[name] }
 
-// Advance ends n rows that the caller has appended to the columns. It writes nothing.
+// Advance completes n rows that the caller has appended directly to the builders. Unlike End, it never writes a
+// block.
 func (r *Rows) Advance(n int) { r.rows += n }

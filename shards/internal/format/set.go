@@ -11,55 +11,59 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Set is the files of a data set, in order, and how to read them. All have the same format.
+// Set holds the ordered files of a dataset, which all have the same format, and the settings for reading them.
 type Set struct {
 	Files []source.File
 	Options
 	Mode Mode
 
-	// Shared is set if Files is only one of the [Groups]. It replaces looking at the other files.
+	// Shared is set if Files is only one of the dataset's [Groups]. Format.Open uses it instead of inspecting the
+	// other files.
 	Shared *Shared
-	// Learned is set while Format.Groups opens all files. Open fills in what the groups need as Shared.
+	// SharedOut is set while Format.Groups opens all files. Format.Open fills it with the information that each group
+	// later receives as Shared.
 	Learned *Shared
 
 	partsPerFile []int // set by Concat
 }
 
-// Mode is what changes the decoded rows, besides Options. Unlike those, indexes don't store it.
+// Mode holds settings that affect the decoded rows, but that, unlike Options, are not stored in indexes.
 type Mode struct {
-	// Whole has the columns that aren't flattened. Those of Arrow and Parquet get the kind Value,
-	// and objects stay JSON.
+	// Whole selects the columns that are not flattened. In Arrow and Parquet files, they get the kind ipcfile.Value.
+	// JSON objects are kept as JSON text.
 	Whole ipcfile.Whole
 
-	// Nested, unless it is nil, is set to true if JSON has a value whose column may change with
-	// Whole: an object or a null.
+	// Nested, if not nil, is set to true when a JSON object or null is read, because Whole may affect the columns of
+	// those values.
 	Nested *atomic.Bool
 
-	// Plan says how to read irregular JSON. It may be nil.
+	// Plan specifies how to read irregular JSON. It may be nil.
 	Plan *Plan
 
-	// Survey is set while package json makes a Plan. JSON values then go there, and not into rows.
+	// SchemaInference is set while package json builds a Plan. JSON values are then passed to it instead of being
+	// added to rows.
 	Survey any
 
-	// Skip, unless it is nil, lets parts leave out bad rows. It is called for each, and again if the
-	// part is read again. If it returns an error, reading ends with that. See [Rows.Skip].
+	// Skip, if not nil, allows parts to omit bad rows. It is called for each bad row, every time the part is read. If
+	// it returns an error, reading stops with that error. See [Rows.Skip].
 	Skip func(*RowError) error
 
-	// Streamed says that each row is used as soon as it is written, and that write may block for any
-	// time. Read must then hold little memory, and nothing that other parts wait for. It must not scan a
-	// whole file to find types, and may fail with ErrAgain only if the written rows stay the same.
+	// Streamed indicates that each row is consumed as soon as it is written, and that write may block indefinitely.
+	// Part.Read must then use little memory, and hold no resource that other parts wait for. It must not scan a whole
+	// file to infer types, and may return ErrAgain only if the rows already written remain the same.
 	Streamed bool
 
-	// Exact says that a streamed value is an error if it could give its column another type in a table.
+	// Exact makes a stream reject any value that could give its column a different type if the data were opened as a
+	// table.
 	Exact bool
 
-	// StaysJSON, unless it is nil, reports whether a member of a JSON object is a column of JSON,
-	// regardless of its values. Streams use it in place of a Plan.
+	// StaysJSON, if not nil, reports whether an object member is kept as JSON text regardless of its values. Streams
+	// use it instead of a Plan.
 	StaysJSON func(column string) bool
 }
 
-// EachFile returns a function for Format.Open that calls open for each file, several at a time. open
-// may return any number of parts. They must not depend on the other files of the set.
+// EachFile returns an implementation of Format.Open that calls open concurrently for each file. open may return any
+// number of parts, which must not depend on the other files in the set.
 func EachFile(open func(ctx context.Context, in *File, set *Set) ([]Part, error)) func(context.Context, *Set) ([]Part, error) {
 	return func(ctx context.Context, set *Set) ([]Part, error) {
 		parts := make([][]Part, len(set.Files))
@@ -74,8 +78,8 @@ func EachFile(open func(ctx context.Context, in *File, set *Set) ([]Part, error)
 	}
 }
 
-// Concat joins the parts of each file for Format.Open, and makes each file a group. It adds the
-// columns that directories such as year=2026 stand for. EachFile calls it.
+// Concat concatenates parts, which has one slice per file, into a result for Format.Open, and makes each file a
+// separate group. It also adds the columns of Hive partition directories such as year=2026. EachFile calls it.
 func (s *Set) Concat(parts [][]Part) []Part {
 	s.partsPerFile = make([]int, len(parts))
 	for i := range parts {

@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// Skip discards the current row if mode allows to leave it out. Otherwise it returns an error. err
-// must come from Err or ErrAt.
+// Skip discards the current row, which failed with err, and returns nil. It returns an error instead if mode does not
+// allow skipping the row. err must come from Err or ErrAt.
 func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 	row, ok := errors.AsType[*RowError](err)
 	if mode.Skip == nil || !ok || errors.Is(err, ErrType) || errors.Is(err, ErrRest) {
@@ -19,7 +19,7 @@ func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 		return err
 	}
 	for i, b := range r.columns {
-		if b.since == r.row+r.rows { // so are those after it
+		if b.since == r.row+r.rows { // the bad row created this column and all later ones
 			for _, b := range r.columns[i:] {
 				delete(r.byName, b.Name)
 			}
@@ -32,14 +32,14 @@ func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 	}
 	r.keys = r.keys[:r.endedKeys]
 	r.next = 0
-	r.row++ // the next one is still the next row of the file
+	r.row++ // row numbers include skipped rows
 	return nil
 }
 
 type skippedKey struct{}
 
-// WatchSkipped returns a context in which Rows.Skip passes the rows that it leaves out to see, which
-// counts them. It doesn't change the rows.
+// WithSkipObserver returns a context that makes Rows.Skip call onSkip for each skipped row, so that the caller can
+// count them. It does not affect which rows are skipped.
 func WatchSkipped(ctx context.Context, see func(*RowError)) context.Context {
 	return context.WithValue(ctx, skippedKey{}, see)
 }

@@ -2,7 +2,7 @@ package format
 
 import "time"
 
-// TimeUnits returns the unit of each column that has times.
+// TimeUnits returns the unit of each time-valued column, by column name.
 func TimeUnits(columns []Column) map[string]time.Duration {
 	units := map[string]time.Duration{}
 	for _, c := range columns {

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// UTF8Reader returns the text in UTF-8, with lines that end in \n. Excel also writes UTF-16. It
-// looks at the first size bytes.
+// UTF8Reader returns a reader that converts UTF-16 input, which Excel can write, to UTF-8, and converts \r line
+// endings to \n. It detects both from the first size bytes.
 func UTF8Reader(in io.Reader, size int) io.Reader {
 	text := bufio.NewReaderSize(in, size)
 	head, _ := text.Peek(size) // Read returns the error
@@ -22,12 +22,12 @@ func UTF8Reader(in io.Reader, size int) io.Reader {
 	return text
 }
 
-// IsUTF16 reports whether a text begins with a byte order mark of UTF-16.
+// IsUTF16 reports whether head starts with a UTF-16 byte order mark.
 func IsUTF16(head []byte) bool {
 	return bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff"))
 }
 
-// oldLines has \n instead of \r.
+// crToLFReader is a reader that replaces each carriage return with a line feed.
 type oldLines struct{ io.Reader }
 
 func (l oldLines) Read(p []byte) (int, error) {
@@ -40,5 +40,5 @@ func (l oldLines) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ByteOrderMark is at the start of some text files, and means that they are UTF-8.
+// ByteOrderMark is the UTF-8 byte order mark, which may appear at the start of a text file.
 var ByteOrderMark = []byte("\xef\xbb\xbf")

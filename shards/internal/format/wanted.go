@@ -8,14 +8,14 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Wanted has the sorted names of the columns that are read, or is nil for all. The name of a struct
-// stands for its fields.
+// Wanted is a sorted list of the names of the columns to read, or nil for all columns. The name of a struct selects
+// all of its fields.
 //
-// Parts have the same rows, columns and size for any Wanted. Those that know their rows and
-// columns may skip the other columns, whose values are then null.
+// Wanted does not affect a part's row count, schema or size. A part that knows its row count and schema in advance
+// may skip the unwanted columns, and return nulls for them.
 type Wanted []string
 
-// Has reports whether a column is wanted.
+// Has reports whether w selects column, either directly or through an enclosing struct.
 func (w Wanted) Has(column string) bool {
 	for w != nil {
 		if _, ok := slices.BinarySearch(w, column); ok {
@@ -30,10 +30,11 @@ func (w Wanted) Has(column string) bool {
 	return true
 }
 
-// String quotes the names, which are a part of the cache's key.
+// String returns the quoted names. The result is part of the cache key.
 func (w Wanted) String() string { return fmt.Sprintf("%q", []string(w)) }
 
-// Of returns the wanted columns. If there are none, it returns the first, which counts the rows.
+// Filter returns the columns that w selects. If there are none, it returns the first column, to preserve the row
+// count.
 func (w Wanted) Of(columns []Column) []Column {
 	if w == nil {
 		return columns
@@ -50,7 +51,8 @@ func (w Wanted) Of(columns []Column) []Column {
 	return some
 }
 
-// Skipped returns a function that returns n rows of a column that isn't read. They share their memory.
+// NullColumnFactory returns a function that creates placeholders for skipped columns. Each placeholder has n null
+// rows, and all of them share one Null slice.
 func Skipped(n int) func(name string) Column {
 	var null []bool
 	return func(name string) Column {

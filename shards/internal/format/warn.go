@@ -14,17 +14,17 @@ func WithWarn(ctx context.Context, warn func(message string)) context.Context {
 	return context.WithValue(ctx, warnKey{}, warn)
 }
 
-// Warn tells the user something about the data. ctx is the context of Format.Open or Part.Read.
-// The user gets equal messages once, and gets them again when the rows come from the cache.
-// Warnings of a Part.Read that fails are dropped.
+// Warn reports a warning about the data to the user. ctx must come from Format.Open or Part.Read. Warnings are
+// deduplicated, and are replayed when the rows are later read from the cache. If Part.Read fails, its warnings are
+// dropped.
 func Warn(ctx context.Context, message string) {
 	if warn, ok := ctx.Value(warnKey{}).(func(string)); ok {
 		warn(message)
 	}
 }
 
-// Collect returns a context that keeps warnings, and a function that returns them: sorted, and
-// each once.
+// CollectWarnings returns a context that collects the messages passed to Warn, and a function that returns them
+// sorted and deduplicated.
 func Collect(ctx context.Context) (context.Context, func() []string) {
 	var mu sync.Mutex
 	seen := map[string]bool{}

@@ -7,13 +7,13 @@ import (
 	"io"
 )
 
-// Zip is an open archive.
+// Zip is an open zip archive.
 type Zip struct {
 	*zip.Reader
 	io.Closer
 }
 
-// zipMagic begins the first file in an archive.
+// zipMagic is the signature of a local file header, with which a zip archive starts.
 const zipMagic = "PK\x03\x04"
 
 var errNoZipDirectory = errors.New("the file doesn't end with a valid zip directory, so it is probably truncated or its writer wasn't closed; copy or write it again")

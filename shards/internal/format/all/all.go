@@ -1,4 +1,7 @@
-// Package all has the list of formats, and finds the one that some files have.
+// Package all lists the supported file formats, and detects the format of a dataset's files.
+//
+// To "sniff" a file is to recognize its format from its first bytes. A "fallback" is a format that is chosen only if
+// no regular format matches.
 package all
 
 import (
@@ -17,9 +20,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 )
 
-// Formats returns the formats, in the order in which Find tries them. A test replaces it.
+// Formats returns the regular formats, in the order in which Find tries them. It is a variable so that a test can
+// replace it.
 //
-// The lists are functions, since every program links all that the initialization of a package mentions.
+// The format lists are functions, because anything that package initialization refers to is linked into every
+// program.
 var Formats = func() []*format.Format {
 	return []*format.Format{
 		parquet.Format,
@@ -40,8 +45,8 @@ var Formats = func() []*format.Format {
 	}
 }
 
-// Fallbacks returns the formats of files that are often stored beside a data set without belonging to it.
-// Choose takes them only if none of Formats fits.
+// Fallbacks returns the formats of files that are often stored next to a dataset without belonging to it. Choose
+// considers them only if none of Formats matches.
 func Fallbacks() []*format.Format {
 	return []*format.Format{
 		folder.Audio(),
@@ -54,7 +59,7 @@ func Fallbacks() []*format.Format {
 	}
 }
 
-// Named returns the first format with a name, or nil.
+// Lookup returns the first format with the given name, or nil if there is none.
 func Named(name string) *format.Format {
 	for _, f := range slices.Concat(Formats(), Fallbacks()) {
 		if f.Name == name {
@@ -64,7 +69,7 @@ func Named(name string) *format.Format {
 	return nil
 }
 
-// Names returns the names of the formats, each once.
+// Names returns the distinct names of all formats.
 func Names() (names []string) {
 	for _, f := range slices.Concat(Formats(), Fallbacks()) {
 		if !slices.Contains(names, f.Name) {

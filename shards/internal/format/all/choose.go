@@ -13,9 +13,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Choose is Find with the Fallbacks. It also adds the captions and the metadata of a folder of
-// images, audio or video. With Options.TokenType, files of no known format are tokens. So are
-// .npy files without a header; opening one fails unless that option is set.
+// Choose detects the format of files, and returns it with the files to read. Unlike Find, it also considers the
+// Fallbacks, and includes the captions and metadata of an image, audio or video folder.
+//
+// If opts.TokenType is set, files of unknown format are treated as token files. Headerless .npy files are treated as
+// token files even without that option, but opening them then fails.
 func Choose(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	f, read, err := choose(ctx, files, opts)
 	if err != nil && !errors.Is(err, ErrUnknown) {
@@ -31,9 +33,9 @@ func Choose(ctx context.Context, files []source.File, opts format.Options) (*for
 	return array.Tokens, npy, nil
 }
 
-// yieldsToRawNPY reports whether .npy files without a header count more than the files that were found in
-// the format f. They do if these are the same files, whose numbers look like text or IDX by chance. They
-// also do if the user asks for tokens: Dolma lists the documents of each file in a CSV file.
+// prefersRawNPY reports whether headerless .npy files should be read instead of matched, the files that were detected
+// as format f. That is the case if matched are the .npy files themselves, and only happen to look like text or IDX.
+// It is also the case if opts asks for tokens, because Dolma stores a CSV list of documents next to each token file.
 func yieldsToRawNPY(f *format.Format, read []source.File, opts format.Options) bool {
 	if array.NPY.HasSuffix(read[0].Name) {
 		return f.Uncounted || f.ShortMagic
@@ -41,7 +43,7 @@ func yieldsToRawNPY(f *format.Format, read []source.File, opts format.Options) b
 	return opts.TokenOptions() != "" && f.Takes&format.TakesTokens == 0
 }
 
-// choose is Choose without the rule for .npy files that have no header.
+// choose implements Choose, except for the special handling of headerless .npy files.
 func choose(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	find := func(files []source.File) (*format.Format, []source.File, error) { return Find(ctx, files, false) }
 	if f, read := folder.Described(files, find); f != nil {
@@ -63,8 +65,8 @@ func choose(ctx context.Context, files []source.File, opts format.Options) (*for
 	return fallBack(format.FilesWith(files, func(name string) bool { return named || !format.IsNote(name) }), opts)
 }
 
-// namedOtherwise reports whether only its content says that a file has the format f, and its extension
-// belongs to a fallback. The extension counts more then.
+// hasFallbackExtension reports whether the named file, which was detected as format f, has the extension of a
+// fallback format and not of f. In that case the extension takes precedence over the content.
 func namedOtherwise(f *format.Format, name string) bool {
 	if f.HasSuffix(name) || f.Folder && f.HasRows(name) {
 		return false
@@ -72,7 +74,8 @@ func namedOtherwise(f *format.Format, name string) bool {
 	return slices.ContainsFunc(Fallbacks(), func(other *format.Format) bool { return !other.LastResort && other.HasSuffix(name) })
 }
 
-// fallBack returns the one of Fallbacks that some files have, and the files to read.
+// chooseFallback returns the fallback format that matches files, and the files to read. It returns ErrUnknown if none
+// matches.
 func fallBack(files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	if opts.TokenType != 0 && len(files) > 0 && len(format.FilesWith(files, array.RawTokens.HasSuffix)) == 0 {
 		largest := slices.MaxFunc(files, func(a, b source.File) int { return cmp.Compare(a.Size, b.Size) })
@@ -82,7 +85,7 @@ func fallBack(files []source.File, opts format.Options) (*format.Format, []sourc
 	}
 	if f, read := folder.Samples(files); f != nil {
 		texts := format.FilesWith(files, format.ByExt(text.Format.HasSuffix))
-		if 2*len(read) > len(texts) { // else they illustrate a corpus
+		if 2*len(read) > len(texts) { // otherwise the media files merely illustrate a text corpus
 			return f, read, nil
 		}
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// ErrUnknown is the error of Find and Choose if no format fits.
+// ErrUnknown is returned by Find and Choose if no format matches.
 var ErrUnknown = errors.New("unknown file format")
 
-// Find returns the one of Formats that some files have, and the files to read. It looks into the
-// first files of each extension. If named is true, the user has named the files, so that none is
-// left out as a README or the like.
+// Find detects which of Formats the files are in, and returns that format and the files to read. It inspects the
+// first few files with each extension. explicit indicates that the user specified the files by name, so READMEs and
+// similar files are not excluded.
 //
-// Find leaves out files that describe the data. It fails if others have rows in several formats,
-// since some rows would be missing.
+// Find omits metadata files. It fails if the data files are in more than one format, because choosing one format
+// would lose rows.
 func Find(ctx context.Context, files []source.File, named bool) (*format.Format, []source.File, error) {
 	s := search{files: files, pointers: map[string]error{}}
 	s.others = format.FilesWith(files, format.ByExt(func(name string) bool { return !format.IsSample(name) }))
@@ -39,29 +39,30 @@ func Find(ctx context.Context, files []source.File, named bool) (*format.Format,
 		return nil, nil, s.pointer
 	case s.found == nil:
 		return byContent(ctx, s.files)
-	case s.pointers[s.found.Name] != nil: // these would be read, too
+	case s.pointers[s.found.Name] != nil: // the Git LFS pointers are among the files to read
 		return nil, nil, s.pointers[s.found.Name]
 	}
 	return s.found, s.read, nil
 }
 
-// search is the state of Find.
+// detector holds the state of Find while it tries each format.
 type search struct {
 	files     []source.File
-	others    []source.File // those that aren't images, audio or video
+	others    []source.File // the files that are not images, audio or video
 	hasReadme bool
 
-	found *format.Format // the best so far
-	read  []source.File  // its files
-	sure  bool           // whether they have rows, and can't be metadata
+	found *format.Format // the best matching format so far
+	read  []source.File  // the files to read in that format
+	sure  bool           // whether bestFiles certainly contain data rather than metadata
 
-	// The errors for files that Git LFS hasn't downloaded. The user may have pulled only the files
-	// of another format.
-	pointer  error            // the first
-	pointers map[string]error // by the name of the format
+	// Errors for Git LFS pointer files whose content was not downloaded. They are deferred, because the user may have
+	// pulled only the files of another format.
+	pointer  error            // the first error
+	pointers map[string]error // the errors by format name
 }
 
-// try looks at the files that have the extensions of a format.
+// try inspects the files that have one of f's extensions, and updates the best match. It fails if it finds data in
+// two different formats.
 func (s *search) try(ctx context.Context, f *format.Format) error {
 	own := s.others
 	if f.Folder {
@@ -80,7 +81,7 @@ func (s *search) try(ctx context.Context, f *format.Format) error {
 	case err != nil:
 		return err
 	case !fits || mayBeMetadata && s.found != nil:
-	case s.sure && f.Name == s.found.Name: // such as .json beside .jsonl
+	case s.sure && f.Name == s.found.Name: // for example, both .json and .jsonl files
 		s.read = format.FilesWith(s.files, func(name string) bool { return s.found.HasSuffix(name) || f.HasSuffix(name) })
 	case s.sure:
 		return mixedFormats(s.found, s.read, f, own)
@@ -95,17 +96,17 @@ func isSidecar(f *format.Format, name string) bool {
 	return slices.Contains(f.Sidecars, path.Base(name))
 }
 
-// sniff reports whether files with the extensions of a format have it, and whether they may only
-// describe others.
+// sniff inspects the first few files, which have f's extensions. It reports whether they are in format f, and whether
+// they might be metadata rather than data.
 func (s *search) sniff(ctx context.Context, f *format.Format, files []source.File) (fits, mayBeMetadata bool, err error) {
 	some := source.Filter(files, func(file *source.File) bool { return file.Size != 0 })
 	if len(some) == 0 || f.Sniff == nil {
 		return len(files) > 0, len(some) == 0 || f.LastResort, nil
 	}
-	if f.Listed { // only the list tells
+	if f.Listed { // only the manifest identifies the format
 		some = some[max(0, slices.IndexFunc(some, func(file source.File) bool { return !f.HasRows(file.Name) })):]
 	}
-	for _, file := range some[:min(len(some), 10)] { // the first ones may be damaged
+	for _, file := range some[:min(len(some), 10)] { // the first files may be corrupt
 		head, err := format.Head(ctx, file)
 		if err != nil {
 			return false, false, err
@@ -117,7 +118,8 @@ func (s *search) sniff(ctx context.Context, f *format.Format, files []source.Fil
 	return false, false, nil
 }
 
-// byContent returns the format of the first file, and the files with the same extension.
+// detectByContent detects the format of the first file from its content. It returns that format, and all files with
+// the same extension.
 func byContent(ctx context.Context, files []source.File) (*format.Format, []source.File, error) {
 	if len(files) == 0 {
 		return nil, nil, ErrUnknown
@@ -134,7 +136,7 @@ func byContent(ctx context.Context, files []source.File) (*format.Format, []sour
 	return nil, nil, ErrUnknown
 }
 
-// withExtOf returns the files that have the same extension as model.
+// filterBySameExt returns the files that have the same extension as example.
 func withExtOf(model source.File, files []source.File) []source.File {
 	ext := path.Ext(format.BareName(model.Name))
 	return format.FilesWith(files, func(name string) bool { return path.Ext(format.BareName(name)) == ext })

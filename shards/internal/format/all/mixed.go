@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// mixedFormats returns the error for files of two formats. It suggests those that more likely have the rows.
+// mixedFormatsError returns the error for a dataset that has files in both formats a and b. The message suggests a
+// glob pattern for the files that are more likely to be the data.
 func mixedFormats(a *format.Format, filesA []source.File, b *format.Format, filesB []source.File) error {
 	likely := filesB
 	if !a.Folder && outweighs(filesA, filesB) {
@@ -24,7 +25,7 @@ func mixedFormats(a *format.Format, filesA []source.File, b *format.Format, file
 	return err
 }
 
-// outweighs reports whether a has more data than b.
+// hasMoreData reports whether the total size of the files in a exceeds that of b, ignoring metadata directories.
 func outweighs(a, b []source.File) bool {
 	weight := func(files []source.File) (bytes int64) {
 		for _, f := range files {

@@ -9,14 +9,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Sniff needs at least so many bytes to recognize a file.
+// The minimum number of bytes that Format.Sniff needs to recognize a file.
 const (
 	shortestHeader = 16
 	tarHeader      = 512
 )
 
-// FindTruncated explains why files with a known extension have no known format. It returns an error if one of the
-// first files ends before its format can be recognized, and otherwise nil.
+// FindTruncated checks whether truncation explains why files with a known extension were not recognized. It returns
+// an error if the first non-empty file of any format ends before the format can be detected, and nil otherwise.
 func FindTruncated(ctx context.Context, files []source.File) error {
 	formats := slices.DeleteFunc(Formats(), func(f *format.Format) bool { return f.Folder || f.LastResort })
 	for _, f := range formats {

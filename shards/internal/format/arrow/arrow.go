@@ -1,17 +1,24 @@
-// Package arrow reads Arrow files and streams, and Feather. Those without compression, and with
-// types that a table has, are memory-mapped by package mapped instead.
+// Package arrow reads Arrow IPC files and streams, including Feather files. Uncompressed files whose types a table
+// supports directly are memory-mapped by package mapped instead.
 //
-// [File] turns Arrow arrays into columns. Package parquet also uses that type.
+// [File] converts Arrow arrays to columns. Package parquet uses it too. The code uses these terms:
 //
-// Sometimes only the values tell which type holds a column. Data of up to 256 MiB is then read once more to
-// find out:
+//   - Flattening turns each field of a struct into a separate column.
+//   - A "whole" column is not flattened. Its nested values are encoded in the format of package value.
+//   - Hints are the column information in a schema's metadata, such as Hugging Face features.
+//   - A row key is a top-level key of the rows that were written to a shard file. Its value may be spread over
+//     several Arrow fields, each annotated with a value.Meaning.
 //
-//   - int64 beside uint64 or floats, decimals without a fraction and Int128 get the first of float64, int64
-//     and uint64 that is exact. In larger data they are float64.
-//   - Times beyond the range of their unit, such as the year 9999 in Spark's INT96, get a coarser unit,
-//     with a warning. In larger data they are an error.
-//   - Inner lists whose length changes late become JSON. In larger data they are an error.
-//   - Inner lists become JSON if one is null. In larger data, a late one is a list of nulls, with a warning.
+// Sometimes a column's type depends on its values. Datasets of up to 256 MiB are then scanned once more to determine
+// it:
+//
+//   - Columns that mix int64 with uint64 or floats, decimals with scale 0, and Int128 become the first of float64,
+//     int64 and uint64 that is exact. In larger datasets, they become float64.
+//   - Times that overflow their unit, such as the year 9999 in Spark's INT96, get a coarser unit, with a warning. In
+//     larger datasets, they cause an error.
+//   - Inner lists whose length changes in later rows become JSON. In larger datasets, they cause an error.
+//   - Inner lists become JSON if any of them is null. In larger datasets, a null list in later rows is read as a list
+//     of nulls, with a warning.
 //
 // The types decimal32 and decimal64, and Polars' UInt128, are unsupported in Arrow files.
 package arrow
@@ -32,7 +39,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Version is Format.Version.
+// Version is the version of this reader's output. See format.Format.Version.
 const Version = 0
 
 // ChecksVersion is the format.Format.ChecksVersion of all formats that read their columns with this package.
@@ -95,7 +102,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	}
 	n.Read = func(ctx context.Context, _ int, chosen ipcfile.Choice, use func([]arrow.Array, int) error) error {
 		if slices.ContainsFunc(n.columns, flatColumn.unknown) {
-			chosen = nil // the first rows tell some types, which must not depend on the choice
+			chosen = nil // types are inferred from the first block, which must not depend on the column selection
 		}
 		some, err := m.only(chosen)
 		if err != nil {
@@ -113,7 +120,8 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	return n.Parts(ctx, schema, hints)
 }
 
-// readRecords reads all rows, about 1 MiB at a time.
+// readRecords reads all record batches of an IPC stream. It calls use for each block of about 1 MiB, with the block's
+// arrays and the number of its first row.
 func (n *File) readRecords(in io.Reader, use func([]arrow.Array, int) error) error {
 	reader, row := (*ipc.Reader)(nil), 0
 	for {
@@ -151,12 +159,14 @@ func (n *File) readRecords(in io.Reader, use func([]arrow.Array, int) error) err
 	return nil
 }
 
-// rowsPerBlock returns how many rows of a record with size bytes have about blockBytes.
+// rowsPerBlock returns how many rows fit in about blockBytes, given a record batch's row count and size in bytes. The
+// result is at least 1.
 func rowsPerBlock(rows, size, blockBytes int) int {
 	return max(1, int(float64(rows)*float64(blockBytes)/float64(max(size, rows)+1)))
 }
 
-// useBlocks calls use with step rows at a time of the columns of a record, which begins at a row.
+// forEachBlock slices the columns of a record batch into blocks of blockRows rows. It calls use with each block and
+// its starting row number, counted from firstRow.
 func useBlocks(record []arrow.Array, rows, step, row int, use func([]arrow.Array, int) error) error {
 	for first := 0; first < rows; first += step {
 		columns := make([]arrow.Array, len(record))
@@ -170,7 +180,7 @@ func useBlocks(record []arrow.Array, rows, step, row int, use func([]arrow.Array
 	return nil
 }
 
-// sizeOf returns the number of bytes in an array.
+// sizeOf returns the total size in bytes of the buffers of d and its children.
 func sizeOf(d arrow.ArrayData) (size int) {
 	for _, b := range d.Buffers() {
 		if b != nil {

@@ -18,26 +18,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// flatColumn is a column that is made of Arrow arrays with nested types. The fields of
-// structs become columns of their own, also those of structs in lists.
+// flatColumn describes how to extract one output column from Arrow arrays that may be nested. Each struct field
+// becomes a separate column, even if the struct is inside a list.
 type flatColumn struct {
-	format.Column       // without rows; the length of lists in lists is 0 if it is unknown
-	path          []int // of a column of the record, and then of fields in structs
+	format.Column       // the column's type; inner list lengths are 0 in Shape while unknown
+	path          []int // the index of the top-level field, then of each nested struct field
 
-	asCounts bool // see value.Meaning.AsCount
-	asArrays bool // see value.Meaning.AsArrays
+	asCounts bool // whether durations are written to JSON as numbers
+	asArrays bool // whether JSON values are wrapped as {"$$arrays": value}
 
-	encoder *encoder // of a column of the kind Value
-	key     *key     // instead of encoder, if our shards have stored it
-	within  []string // if the column has a part of that key as JSON: the names of the fields down to it
-	whole   bool     // whether an image without bytes is empty instead of null
+	encoder *encoder // encodes the rows if the column's kind is ipcfile.Value
+	key     *key     // used instead of encoder for values written by shardfeed
+	within  []string // the path of the field to extract as JSON from the key's value, if any
+	whole   bool     // whether the field is not flattened; an image without bytes is then empty, not null
 
-	hasLargeIntegers bool // whether it has decimals without a fraction that float64 may not hold
+	hasLargeIntegers bool // whether the values are integer decimals that float64 may round
 
-	shapeWarning string // the Note of its rows, if they are tensors that lose their shape
+	shapeWarning string // the warning to issue if the rows are tensors whose shape is lost
 }
 
-// flatten returns the columns that a schema has. hints says more about them.
+// flatten returns the output columns for schema, expanding structs into one column per field unless n.Whole keeps
+// them intact. hints provides the schema's metadata, such as class names.
 func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []flatColumn, err error) {
 	names, index := map[string]int{}, hints.Index()
 	keep := func(c flatColumn) {
@@ -139,7 +140,8 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 	return columns, nil
 }
 
-// itemMeaning returns the meaning of a field. If its lists have structs, it says whether these are AsBytes.
+// itemMeaning returns the value.Meaning annotation of field. A list field inherits the AsBytes and AsCount flags from
+// its items.
 func itemMeaning(field arrow.Field) value.Meaning {
 	m := meaningOf(field)
 	if list, ok := field.Type.(arrow.ListLikeType); ok {
@@ -150,10 +152,11 @@ func itemMeaning(field arrow.Field) value.Meaning {
 	return m
 }
 
-// setType sets the type of the column. A remote file isn't downloaded only to look for null lists in its tensors.
+// setType derives the column's type, shape and kind from an Arrow field and its metadata h. If isRemote is set, it
+// does not request a scan for null inner lists, because that would download the file.
 func (f *flatColumn) setType(field arrow.Field, h ipcfile.Hints, isRemote bool) {
 	typ := field.Type
-	hasFixedInnerLists := false // any of which may be null
+	hasFixedInnerLists := false // fixed-size inner lists can still be null
 	for level := 0; ; level++ {
 		list, ok := typ.(arrow.ListLikeType)
 		if !ok || typ.ID() == arrow.MAP {
@@ -200,8 +203,8 @@ var numbers = map[arrow.Type]batch.Type{
 	arrow.TIMESTAMP: batch.Int64, arrow.DURATION: batch.Int64, arrow.DECIMAL128: batch.Float64, arrow.DECIMAL256: batch.Float64,
 }
 
-// valueType returns the type of a column of values. Types that no column can have become
-// JSON, and nulls have the kind "".
+// valueType maps an Arrow type to a column's element type and kind. Types without an equivalent map to JSON, and the
+// null type maps to the empty kind.
 func valueType(t arrow.DataType) (batch.Type, ipcfile.Kind) {
 	switch t.ID() {
 	case arrow.NULL:
@@ -223,8 +226,8 @@ func valueType(t arrow.DataType) (batch.Type, ipcfile.Kind) {
 	return batch.Uint8, ipcfile.JSON
 }
 
-// columnsOf returns the columns of some rows.
-// texts has a buffer for each column, which holds its rows if they become JSON.
+// readColumns converts a block of Arrow arrays to the columns that flats describes. Columns that are not wanted are
+// filled with nulls. jsonBuffers provides one reusable buffer per column, for rows that are converted to JSON.
 func columnsOf(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted, texts []bytes.Buffer) (columns []format.Column, err error) {
 	columns = make([]format.Column, len(flats))
 	err = ipcfile.Guard(func() (err error) {
@@ -234,7 +237,7 @@ func columnsOf(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted, t
 				columns[i] = skip(f.Name)
 			} else if columns[i], err = f.read(arrays, &texts[i]); err != nil {
 				return err
-			} else if columns[i].Note == "" { // a note about changed values matters more
+			} else if columns[i].Note == "" { // a warning about altered values takes precedence
 				columns[i].Note = f.shapeWarning
 			}
 		}
@@ -243,7 +246,8 @@ func columnsOf(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted, t
 	return columns, err
 }
 
-// find returns the array of the column in some columns, and which of its rows are null.
+// findArray follows f.path from the top-level arrays in columns. It returns the column's array and a null flag for
+// each row, or nil flags if no row is null.
 func (f *flatColumn) find(columns []arrow.Array) (arrow.Array, []bool) {
 	a := columns[f.path[0]]
 	null := addNulls(nil, a)
@@ -254,7 +258,8 @@ func (f *flatColumn) find(columns []arrow.Array) (arrow.Array, []bool) {
 	return a, null
 }
 
-// AddNulls adds the nulls of an array to those that are known.
+// addNulls sets null[i] for each null element i of a, and returns the updated slice. If null is nil, it is allocated
+// when needed.
 func addNulls(null []bool, a arrow.Array) []bool {
 	all := a.DataType().ID() == arrow.NULL
 	bitmap, offset := a.NullBitmapBytes(), a.Data().Offset()
@@ -263,7 +268,7 @@ func addNulls(null []bool, a arrow.Array) []bool {
 	}
 	if null == nil && !all {
 		null = make([]bool, a.Len())
-		for i := range null { // without branches, which nulls would make hard to predict
+		for i := range null { // branch-free, because nulls are hard to predict
 			null[i] = bitmap[(offset+i)/8]>>((offset+i)%8)&1 == 0
 		}
 		return null
@@ -277,7 +282,8 @@ func addNulls(null []bool, a arrow.Array) []bool {
 	return null
 }
 
-// read returns the column of some rows. It may share their memory.
+// read extracts f's column from the top-level arrays of a block. The result may share memory with the arrays, or with
+// jsonBuffer if the rows are converted to JSON.
 func (f *flatColumn) read(columns []arrow.Array, text *bytes.Buffer) (format.Column, error) {
 	if f.Fault != "" {
 		return format.Faulty(f.Name, columns[0].Len(), errors.New(f.Fault)), nil
@@ -304,7 +310,7 @@ func (f *flatColumn) read(columns []arrow.Array, text *bytes.Buffer) (format.Col
 	if f.Kind != ipcfile.Number && f.Kind != ipcfile.Bool || f.Shape == nil {
 		return readValues(c, a, null)
 	}
-	c.Shape = slices.Clone(f.Shape) // parts are read at the same time
+	c.Shape = slices.Clone(f.Shape) // parts are read concurrently
 	items := a
 	nulls := 0
 	at := null
@@ -321,7 +327,7 @@ func (f *flatColumn) read(columns []arrow.Array, text *bytes.Buffer) (format.Col
 		if items == nil {
 			return asJSON(c, a, null, f.asCounts, text)
 		}
-		placeholders := countTrue(at) * max(c.Shape[level], 0) // the items that itemsOf makes for null lists
+		placeholders := countTrue(at) * max(c.Shape[level], 0) // the items that listItems inserts for null lists
 		at = addNulls(nil, items)
 		if level < len(f.Shape)-1 && countTrue(at) > placeholders {
 			hasNullLists = true
@@ -339,10 +345,10 @@ func (f *flatColumn) read(columns []arrow.Array, text *bytes.Buffer) (format.Col
 			nulls--
 		}
 	}
-	if nulls < 0 { // there are nulls in lists
+	if nulls < 0 { // non-null lists contain null items
 		c.NullValues = at
 		for i, is := range null {
-			if is && !f.Ragged() { // so are its values
+			if is && !f.Ragged() { // c.Null already covers the items of a null row
 				clear(at[i*f.Values():][:f.Values()])
 			}
 		}
@@ -378,10 +384,11 @@ func (f *flatColumn) setJSON() {
 	f.Unsure = false
 }
 
-// unknown reports whether the lengths of lists in lists are unknown.
+// hasUnknownShape reports whether the length of any inner list dimension is still unknown.
 func (f flatColumn) unknown() bool { return slices.Contains(f.Shape, 0) }
 
-// measure finds unknown lengths of lists in lists in some rows.
+// inferShapesFromBlock fills in the unknown inner list lengths in flats from one block of arrays. A column whose
+// lists do not form a tensor becomes a JSON column.
 func measure(flats []flatColumn, columns []arrow.Array) error {
 	return ipcfile.Guard(func() error {
 		for i := range flats {
@@ -403,7 +410,7 @@ func measure(flats []flatColumn, columns []arrow.Array) error {
 				if err != nil {
 					return err
 				}
-				if c.Kind == ipcfile.JSON || c.HasNullLists() { // no tensor holds these lists
+				if c.Kind == ipcfile.JSON || c.HasNullLists() { // a tensor cannot represent these lists
 					f.setJSON()
 				}
 			}
@@ -412,13 +419,15 @@ func measure(flats []flatColumn, columns []arrow.Array) error {
 	})
 }
 
-// itemsOf returns the items of all lists, or nil if a length isn't size. Lists that are
-// null have none if size is -1, and otherwise nulls. The offsets of a ragged column are
-// appended.
+// listItems returns the concatenated items of all lists in a. null marks the null lists.
+//
+// If size is positive, each null list contributes size null items, and the result is nil if any other list has a
+// different length. If size is -1, lengths may vary, null lists are empty, and the end offset of each list is
+// appended to *offsets.
 func itemsOf(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.Array, error) {
 	values := a.ListValues()
 	var parts []arrow.Array
-	first, next := int64(0), int64(0) // a part
+	first, next := int64(0), int64(0) // the current contiguous range of values
 	add := func() {
 		if next > first {
 			parts = append(parts, arrays.NewSlice(values, first, next))

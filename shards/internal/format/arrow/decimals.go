@@ -10,10 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// floatDigits is the number of decimal digits that float64 always keeps.
+// floatDigits is the number of significant decimal digits that a float64 always preserves.
 const floatDigits = 15
 
-// decimal returns the float64 that is nearest to v / 10^scale, and whether it has the same digits.
+// decimalToFloat returns the float64 nearest to v / 10^scale, and reports whether it preserves all significant
+// digits.
 func decimal(v *big.Int, scale int32) (f float64, exact bool) {
 	if scale == 0 {
 		f, accuracy := v.Float64()
@@ -28,7 +29,8 @@ func decimal(v *big.Int, scale int32) (f float64, exact bool) {
 	return f, strings.Replace(shortest, ".", "", 1) == digits
 }
 
-// readDecimals sets the values of a column to float64, or to integers if only those are exact.
+// readDecimals fills c with the decimals value(i) / 10^scale. It stores them as float64, or as 64-bit integers if
+// only those are exact. If precision is lost, it puts a warning in the result's Note.
 func readDecimals(c format.Column, value func(i int) *big.Int, scale int32) format.Column {
 	floats, integers := make([]float64, c.Rows), make([]uint64, c.Rows)
 	exact := true

@@ -11,8 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// declared implements format.Part.Declared. It leaves out the keys that earlier releases have stored as
-// flat columns with an exact one.
+// declaredTypes returns the types of the schema's top-level fields, for format.Part.DeclaredTypes. It omits
+// unsupported fields, and values that earlier releases stored as flattened columns plus a lossless JSON column.
 func (n *File) declared(schema *arrow.Schema, hints *ipcfile.File) (types []coltype.Type, err error) {
 	err = ipcfile.Guard(func() error {
 		for i, field := range schema.Fields() {
@@ -42,13 +42,13 @@ var kinds = map[value.Tag]coltype.Kind{
 	value.Timestamp: coltype.Timestamp, value.Date: coltype.Date, value.Time: coltype.Time, value.Duration: coltype.Duration,
 }
 
-// declared returns the type of the encoder's values.
+// declaredType returns the type of the values that e encodes.
 func (e *encoder) declared() coltype.Type {
 	t := coltype.Type{Base: coltype.Base{Name: e.name, Kind: kinds[e.tag], Unit: e.unit, Zone: e.zone}, Facts: e.facts()}
 	if e.meaning.Tagged && e.meaning.Hidden {
 		return coltype.Type{Base: coltype.Base{Name: e.name}, Facts: t.Facts}
 	}
-	if _, isKnown := kinds[e.tag]; !isKnown || e.meaning.Tagged { // or a union or an interval
+	if _, isKnown := kinds[e.tag]; !isKnown || e.meaning.Tagged { // unions and intervals have no coltype.Kind
 		return coltype.Type{Base: coltype.Base{Name: e.name}, Facts: coltype.AsJSON}
 	}
 	t.Notes = e.notes()
@@ -76,7 +76,7 @@ func (e *encoder) declared() coltype.Type {
 		if t.Number = e.number; e.number == value.Bool {
 			t.Kind = coltype.Bool
 		}
-	case value.Numbers: // earlier releases have stored such lists as bytes
+	case value.Numbers: // earlier releases stored these lists as bytes
 		t.Of = []coltype.Type{{}}
 	case value.List, value.Struct:
 		for _, below := range e.below {
@@ -89,7 +89,8 @@ func (e *encoder) declared() coltype.Type {
 	return t
 }
 
-// markMade says that booleans are to be stored as uint8 again.
+// markFromPython flags t and its nested types as created by Python, so that their booleans are stored as uint8 when
+// they are written again.
 func markMade(t *coltype.Type) {
 	t.Facts |= coltype.Made
 	for i := range t.Of {
@@ -117,7 +118,8 @@ func (e *encoder) facts() (facts coltype.Facts) {
 	return facts
 }
 
-// notes returns the extension of the encoder's own type, and its feature unless the Arrow type says the same.
+// annotations returns the Arrow extension type and the Hugging Face feature of e's field. The feature is omitted if
+// it adds nothing to the Arrow type.
 func (e *encoder) notes() (notes coltype.Notes) {
 	if name, _ := e.written.Metadata.GetValue(ipcfile.Extension); name != ipcfile.JSONType && stripped(e.written.Type) == e.written.Type {
 		notes.Extension = name
@@ -126,11 +128,11 @@ func (e *encoder) notes() (notes coltype.Notes) {
 	var feature struct {
 		Type string `json:"_type"`
 	}
-	isOwn := e.tag != value.List || notes.Extension != "" // a list has the feature of its items
+	isOwn := e.tag != value.List || notes.Extension != "" // a plain list's feature describes its items
 	if json.Unmarshal(e.feature.Text, &feature) == nil && feature.Type != "Value" && isOwn {
 		var members any
-		_ = json.Unmarshal(e.feature.Text, &members) // it was parsed
-		text, _ := json.Marshal(members)             // in one spelling, so that equal features are equal text
+		_ = json.Unmarshal(e.feature.Text, &members) // cannot fail: the text was parsed above
+		text, _ := json.Marshal(members)             // normalize, so that equal features have equal text
 		notes.Feature = string(text)
 	}
 	return notes

@@ -16,27 +16,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// encoder encodes the items of Arrow arrays of one type as package value does.
+// encoder converts the elements of Arrow arrays of one type to the binary encoding of package value.
 type encoder struct {
 	tag    value.Tag
-	number batch.Type    // of numbers, and of the counts of times
-	unit   time.Duration // of times, unless an array has its own
+	number batch.Type    // the storage type of numbers and time values
+	unit   time.Duration // the time unit, unless the array specifies one
 	zone   string
-	fixed  bool // whether the type gives the length of the lists
+	fixed  bool // whether the type is a fixed-size list
 	name   string
 	below  []*encoder
-	mapped bool // whether the arrays may be on disk
+	mapped bool // whether the arrays are memory-mapped
 
-	meaning value.Meaning
-	named   bool // whether images keep the names of their files
+	meaning value.Meaning // shardfeed's annotation in the field's metadata
+	named   bool          // whether images keep their file names
 
-	// These are for the method declared.
+	// The remaining fields are used to report the declared type.
 	stored  arrow.DataType
-	written arrow.Field
-	feature ipcfile.Feature
+	written arrow.Field     // the field before it was converted to Parquet, if it was
+	feature ipcfile.Feature // the Hugging Face feature
 }
 
-// stripped returns a type without its encodings.
+// underlyingType returns t without any dictionary encoding, run-end encoding or extension type wrapper.
 func stripped(t arrow.DataType) arrow.DataType {
 	switch t := t.(type) {
 	case *arrow.DictionaryType:
@@ -49,8 +49,9 @@ func stripped(t arrow.DataType) arrow.DataType {
 	return t
 }
 
-// newEncoder returns the encoder for a field, whose name in batches is path. writtenField is the
-// field before it was written to Parquet, which loses some of it, or else the same.
+// newEncoder returns an encoder for field, whose dotted column name is path. f provides the schema's metadata. For
+// Parquet, which loses type details, originalField is the field in the writer's Arrow schema. Otherwise it equals
+// field.
 func newEncoder(f *ipcfile.File, path string, field, writtenField arrow.Field) (*encoder, error) {
 	typ, written := stripped(field.Type), stripped(writtenField.Type)
 	isCount := typ.ID() == arrow.INT64 && written.ID() == arrow.DURATION
@@ -102,7 +103,7 @@ func meaningOf(field arrow.Field) value.Meaning {
 	return value.ParseMeaning(text)
 }
 
-// keepNames lets all images keep the names of their files.
+// keepFileNames makes e and its children encode each image together with its file name, if one is stored.
 func (e *encoder) keepNames() {
 	e.named = e.tag == value.Image && len(e.below) == 2
 	for _, below := range e.below {
@@ -137,7 +138,7 @@ func (e *encoder) setType(t arrow.DataType) {
 	}
 }
 
-// unitOf returns the unit of times, or 0 for other types.
+// unitOf returns the unit of a date, time or duration type, or 0 for other types.
 func unitOf(t arrow.DataType) time.Duration {
 	switch t := stripped(t).(type) {
 	case *arrow.Date32Type:
@@ -150,11 +151,12 @@ func unitOf(t arrow.DataType) time.Duration {
 	return 0
 }
 
-// add adds item i of an array. It panics if the array is malformed: see ipcfile.Guard.
+// add encodes element i of a, and appends it to the buffer. It panics if the array is malformed; use ipcfile.Guard to
+// recover.
 func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 	if i < 0 || i >= a.Len() {
 		panic(fmt.Sprintf("index %d is out of range for an Arrow array of length %d", i, a.Len()))
-	} else if len(*to) > format.MaxBlockBytes { // a small file can have lists of a billion nulls
+	} else if len(*to) > format.MaxBlockBytes { // a small file can encode lists of a billion nulls
 		panic(fmt.Sprintf("a block of rows exceeds the size limit of %d bytes", format.MaxBlockBytes))
 	}
 	if e.tag == value.Null || a.IsNull(i) {
@@ -205,7 +207,8 @@ func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 	}
 }
 
-// toTensor replaces the lists from begin on by a tensor, unless they have nulls.
+// toTensor re-encodes the nested list at offset begin of the buffer as a tensor. A list that contains nulls is left
+// unchanged.
 func (e *encoder) toTensor(to *value.Buffer, begin int) {
 	tensor, err := value.Array((*to)[begin:])
 	if err != nil {
@@ -228,7 +231,7 @@ func (e *encoder) addNull(to *value.Buffer) {
 		to.Add(value.Null, []byte{byte(value.List)})
 	case e.meaning.Nulls == value.NullsStay || e.meaning.Tagged:
 		to.Add(value.Null, nil)
-	case e.tag == value.Null && e.meaning.Typed: // as in a file of another program, whose column is flat
+	case e.tag == value.Null && e.meaning.Typed: // match a flattened null column written by another program
 		to.Typed(value.Null, batch.Float64, nil)
 	case e.tag == value.Number:
 		to.Typed(value.Null, e.number, nil)
@@ -265,7 +268,7 @@ func (e *encoder) addImage(to *value.Buffer, files, names arrow.Array, i int) {
 	}
 	begin := len(*to)
 	if files.IsNull(i) && names.IsValid(i) {
-		to.Add(value.Image, nil) // it has only a path
+		to.Add(value.Image, nil) // the image has a path, but no bytes
 	} else {
 		e.below[0].add(to, files, i)
 	}
@@ -298,7 +301,7 @@ func addDecimal(to *value.Buffer, digits fmt.Stringer, t arrow.DataType) {
 	to.Text(fmt.Sprintf("%ve%d", digits, -t.(arrow.DecimalType).GetScale()))
 }
 
-// addNumber adds a number or a time.
+// addNumber encodes element i of a, which is a number, a time value or an interval.
 func (e *encoder) addNumber(to *value.Buffer, a arrow.Array, i int) {
 	switch {
 	case e.tag == value.Number:
@@ -319,7 +322,7 @@ func (e *encoder) addNumber(to *value.Buffer, a arrow.Array, i int) {
 	}
 }
 
-// numbersIn returns the bytes of the numbers from begin to end.
+// numberBytes returns the raw bytes of elements [begin, end) of the numeric array a.
 func (e *encoder) numbersIn(a arrow.Array, begin, end int) []byte {
 	if begin == end {
 		return nil
@@ -328,7 +331,8 @@ func (e *encoder) numbersIn(a arrow.Array, begin, end int) []byte {
 	return e.need(d.Buffers()[1].Bytes()[(d.Offset()+begin)*size : (d.Offset()+end)*size])
 }
 
-// need starts reading long data from the disk, which otherwise comes page by page.
+// prefetch asks the kernel to read data ahead if it is large and memory-mapped, to avoid faulting it in one page at a
+// time. It returns data.
 func (e *encoder) need(data []byte) []byte {
 	if e.mapped && len(data) >= 16<<10 {
 		mmap.WillNeed(data)

@@ -7,7 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// encodingsOf lists the decimals in a column of a type, and the bytes within its JSON. It is nil if there are none.
+// encodingsOf reports which values of Arrow type t change their representation when read: decimals, and nested binary
+// values, which become base64 in JSON. It returns nil if there are none.
 func encodingsOf(t arrow.DataType) traits.Encodings {
 	all := traits.Encodings{}
 	addEncodings(all, "", t)

@@ -16,24 +16,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// key is a key of the rows that our shards store in columns with a value.Meaning.
+// rowKey is a top-level key of the rows that were written to a shard file. Its value is stored in one or more Arrow
+// fields, which are annotated with a value.Meaning.
 type key struct {
 	name    string
-	members []member // in the order of the schema
+	members []member // the fields that store the value, in schema order
 }
 
-// member is a top-level field that has some of a key's value.
+// member is a top-level Arrow field that stores all or part of the value of a rowKey.
 type member struct {
 	arrow.Field
-	index   int // in the schema
+	index   int // the field's position in the schema
 	meaning value.Meaning
 	encoder *encoder
 }
 
-// keysOf returns the keys that stay whole, by the indices of their members.
+// findRowKeys groups the annotated fields of schema by the row key that they store, and returns a map from field
+// index to key. It includes only the keys that w exempts from flattening. If imageNames is set, images keep their
+// file names.
 func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole, imageNames bool) (map[int]*key, error) {
 	meanings := f.Meanings()
-	owners := map[string]string{} // the key of each column
+	owners := map[string]string{} // maps each column name to the name of its key
 	for name, m := range meanings {
 		if m.Bool || m.List || m.JSON || m.Tagged || m.Typed {
 			owners[name] = name
@@ -71,9 +74,10 @@ func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole, imageNames b
 	return keys, nil
 }
 
-// apply makes the encoder give what a column means.
+// applyMeaning configures e to restore the original value type that the annotation m describes, such as booleans that
+// are stored as uint8.
 func (e *encoder) apply(m value.Meaning) {
-	e.meaning = m // Parquet may have it only in the schema that Arrow has stored
+	e.meaning = m // in Parquet, the annotation may exist only in the embedded Arrow schema
 	e.fixed = e.fixed && !m.Varies
 	for e.tag == value.List {
 		e = e.below[0]
@@ -89,7 +93,7 @@ func (e *encoder) apply(m value.Meaning) {
 	}
 }
 
-// add adds the key's value in a row. columns has an array for each member.
+// add appends the key's value in the given row to the buffer. columns[i] is the array for k.members[i].
 func (k *key) add(to *value.Buffer, columns []arrow.Array, row int) {
 	own := -1
 	for i, m := range k.members {
@@ -117,8 +121,9 @@ func (k *key) add(to *value.Buffer, columns []arrow.Array, row int) {
 	}
 }
 
-// typedNull gives a null field the type of its column, which tagged JSON lacks, so that it can be
-// filled. It returns nil for other values.
+// typedNull returns a replacement for the encoded null v that carries the type of the named column, so that a fill
+// value can be chosen later. Nulls parsed from JSON have no type. It returns nil if v is not null, or the column does
+// not exist.
 func (k *key) typedNull(name string, v []byte) []byte {
 	if null, _ := value.IsNull(v); !null {
 		return nil
@@ -133,7 +138,8 @@ func (k *key) typedNull(name string, v []byte) []byte {
 	return typed
 }
 
-// field returns the encoder of the field with a name in batches, or nil. own is the name of e.
+// findField returns the encoder for the dotted column name, searching e and its nested struct fields, or nil if there
+// is none. prefix is the column name of e itself.
 func (e *encoder) field(own, name string) *encoder {
 	if own == name {
 		return e
@@ -146,7 +152,7 @@ func (e *encoder) field(own, name string) *encoder {
 	return nil
 }
 
-// add adds a row of the member's array.
+// add encodes the given row of a, which is m's array, and appends it to the buffer.
 func (m member) add(to *value.Buffer, a arrow.Array, row int) {
 	begin := len(*to)
 	m.encoder.add(to, a, row)
@@ -155,7 +161,8 @@ func (m member) add(to *value.Buffer, a arrow.Array, row int) {
 	}
 }
 
-// column implements value.Fields.
+// memberValue returns the encoded value of the named member field in the given row, or nil if k has no such member.
+// columns[i] is the array for k.members[i].
 func (k *key) column(name string, columns []arrow.Array, row int) (v value.Buffer) {
 	if i := slices.IndexFunc(k.members, func(m member) bool { return m.Name == name }); i >= 0 {
 		k.members[i].add(&v, columns[i], row)
@@ -166,7 +173,9 @@ func (k *key) column(name string, columns []arrow.Array, row int) (v value.Buffe
 	return v
 }
 
-// asJSON sets the rows of a column to the key's values, or to a field in them, as tagged JSON.
+// readAsJSON fills c with the key's values as JSON with type tags (see value.AppendTagged). columns holds the arrays
+// of k.members. If subfield is not empty, only the nested field at that path is read. If asArrays is set, each value
+// is wrapped as {"$$arrays": value}.
 func (k *key) asJSON(c format.Column, columns []arrow.Array, within []string, asArrays bool) (_ format.Column, err error) {
 	before, after := "", ""
 	if asArrays {
@@ -203,7 +212,7 @@ func (k *key) asJSON(c format.Column, columns []arrow.Array, within []string, as
 	return c, nil
 }
 
-// textOf returns a row of an array of text. It is empty for nulls and other arrays.
+// textOf returns the given row of a string array. It returns nil if the row is null, or a is not a string array.
 func textOf(a arrow.Array, row int) []byte {
 	if text, ok := a.(interface{ Value(int) string }); ok && a.IsValid(row) {
 		return []byte(text.Value(row))
@@ -211,7 +220,7 @@ func textOf(a arrow.Array, row int) []byte {
 	return nil
 }
 
-// among returns the arrays of the members, from those of all top-level fields.
+// memberArrays selects the arrays for k.members from all, which has one array per top-level field.
 func (k *key) among(all []arrow.Array) (columns []arrow.Array) {
 	for _, m := range k.members {
 		columns = append(columns, all[m.index])
@@ -219,7 +228,8 @@ func (k *key) among(all []arrow.Array) (columns []arrow.Array) {
 	return columns
 }
 
-// inRecord is the function for Tree.Read.
+// openRecord locates the key's arrays in a memory-mapped record batch, and returns a function that encodes one row.
+// It implements ipcfile.Tree.Read.
 func (k *key) inRecord(nodes *ipcfile.Nodes) (ipcfile.AddRow, error) {
 	var stored []arrow.ArrayData
 	for _, m := range k.members {
@@ -232,7 +242,7 @@ func (k *key) inRecord(nodes *ipcfile.Nodes) (ipcfile.AddRow, error) {
 		}
 		stored = append(stored, data)
 	}
-	columns := sync.OnceValue(func() (columns []arrow.Array) { // which reads from the disk
+	columns := sync.OnceValue(func() (columns []arrow.Array) { // lazy, because building the arrays reads from disk
 		for _, data := range stored {
 			columns = append(columns, arrays.MakeFromData(data))
 		}

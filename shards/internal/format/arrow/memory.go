@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// PartOf returns the part for some records of one schema. It is valid as long as they are.
+// PartFromRecords returns a part that reads from records, which must share one schema. The part is valid until the
+// records are released.
 func PartOf(ctx context.Context, name string, records []arrow.Record) (format.Part, error) {
 	hints, err := hintsOf(records[0].Schema())
 	if err != nil {
@@ -23,7 +24,7 @@ func PartOf(ctx context.Context, name string, records []arrow.Record) (format.Pa
 	return fileInMemory(name, records).onlyPart(ctx, records[0].Schema(), hints)
 }
 
-// hintsOf returns what the metadata of a schema says about its columns.
+// parseHints parses the metadata of schema, which holds additional column information such as class names.
 func hintsOf(schema *arrow.Schema) (*ipcfile.File, error) {
 	var message bytes.Buffer
 	if err := ipcfile.Guard(func() error { return ipc.NewWriter(&message, ipc.WithSchema(schema)).Close() }); err != nil {
@@ -32,14 +33,14 @@ func hintsOf(schema *arrow.Schema) (*ipcfile.File, error) {
 	return ipcfile.ReadSchema(message.Bytes(), nil)
 }
 
-// minColumnBytes is the least size of a block in memory, for each column. In smaller blocks, the descriptions
-// of the columns would take a large share of the memory.
+// minColumnBytes is the minimum block size per column for in-memory data. In smaller blocks, the column descriptors
+// would take a large share of the memory.
 const minColumnBytes = 64 << 10
 
-// fileInMemory returns a file with one part, which has the rows of some records.
+// newMemoryFile returns a File with a single part that contains the rows of records.
 func fileInMemory(name string, records []arrow.Record) *File {
 	n := &File{File: &format.File{File: source.File{Name: name}}, Names: []string{name}, Bytes: []int64{0}}
-	n.Rows = []int{1} // Parts leaves out a part without rows, and nothing else needs their number
+	n.Rows = []int{1} // any nonzero count works: it only keeps Parts from omitting the part
 	n.Cost = func(int, ipcfile.Choice) (_, _ int64) { return 0, 0 }
 	n.Read = func(_ context.Context, _ int, _ ipcfile.Choice, use func([]arrow.Array, int) error) error {
 		row := 0
@@ -59,7 +60,7 @@ func fileInMemory(name string, records []arrow.Record) *File {
 	return n
 }
 
-// onlyPart returns the part of a fileInMemory.
+// onlyPart returns the single part of a File created by newMemoryFile.
 func (n *File) onlyPart(ctx context.Context, schema *arrow.Schema, hints *ipcfile.File) (format.Part, error) {
 	parts, err := n.Parts(ctx, schema, hints)
 	if err != nil {
@@ -68,7 +69,8 @@ func (n *File) onlyPart(ctx context.Context, schema *arrow.Schema, hints *ipcfil
 	return parts[0], nil
 }
 
-// sizeOfSlice estimates the bytes in the rows of an array, which may be a small slice of its buffers.
+// sizeOfSlice estimates the size in bytes of d's rows. Unlike sizeOf, it allows for d being a small slice of larger
+// buffers.
 func sizeOfSlice(d arrow.ArrayData) int {
 	if t, ok := d.DataType().(arrow.FixedWidthDataType); ok {
 		return d.Len() * t.BitWidth() / 8
@@ -77,14 +79,14 @@ func sizeOfSlice(d arrow.ArrayData) int {
 	if len(layout) < 2 || len(d.Buffers()) < 2 || d.Buffers()[1] == nil {
 		return sizeOf(d)
 	}
-	allRows := d.Buffers()[1].Len() / max(1, layout[1].ByteWidth) // that have an offset
+	allRows := d.Buffers()[1].Len() / max(1, layout[1].ByteWidth) // the number of entries in the offsets buffer
 	return int(float64(sizeOf(d)) * float64(d.Len()) / float64(max(1, allRows, d.Len())))
 }
 
-// Flattener reads single columns of the records of one schema. Several goroutines may use it.
+// Flattener extracts individual columns from record batches that share a schema. It is safe for concurrent use.
 type Flattener struct{ columns []flatColumn }
 
-// NewFlattener does the work for a schema once.
+// NewFlattener returns a Flattener for record batches with the given schema.
 func NewFlattener(schema *arrow.Schema) (*Flattener, error) {
 	hints, err := hintsOf(schema)
 	if err != nil {
@@ -94,7 +96,7 @@ func NewFlattener(schema *arrow.Schema) (*Flattener, error) {
 	return &Flattener{columns}, err
 }
 
-// FixedColumns returns the index of each column whose type follows from the schema alone, by name.
+// FixedColumns returns a map from column name to index, for the columns whose type is determined by the schema alone.
 func (f *Flattener) FixedColumns() map[string]int {
 	indexes := map[string]int{}
 	for i, c := range f.columns {
@@ -105,9 +107,9 @@ func (f *Flattener) FixedColumns() map[string]int {
 	return indexes
 }
 
-// Read calls use for each of the record's columns in indexes, where k is the position in indexes. A column may share
-// memory with the record. Read stops and returns false if use returns false, or if a column can't be read, has
-// another type than its schema says, or needs a warning.
+// Read extracts column indexes[k] from record for each k, and passes it to use. The column may share memory with the
+// record. Read stops and returns false if use returns false, or if a column is unreadable, differs from its type in
+// the schema, or needs a warning.
 func (f *Flattener) Read(record arrow.Record, indexes []int, use func(k int, c *format.Column) bool) (ok bool) {
 	err := ipcfile.Guard(func() (err error) {
 		columns := borrowColumns(record)
@@ -136,7 +138,8 @@ func borrowColumns(record arrow.Record) []arrow.Array {
 	return columns
 }
 
-// borrow returns an array in the same memory that counts no references to it, since this package releases none.
+// borrow returns a view of d that shares its memory without incrementing its reference counts. This is necessary
+// because this package never releases arrays.
 func borrow(d arrow.ArrayData) *arrays.Data {
 	buffers := make([]*memory.Buffer, len(d.Buffers()))
 	for i, b := range d.Buffers() {

@@ -9,7 +9,8 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/memory"
 )
 
-// fieldsOf returns the fields of a struct. If it is in lists, so are they.
+// structFields returns the fields of t if it is a struct or a (possibly nested) list of structs, and nil otherwise.
+// For a list, each field's type is wrapped in the same list type.
 func fieldsOf(t arrow.DataType) []arrow.Field {
 	switch t := t.(type) {
 	case *arrow.StructType:
@@ -24,7 +25,8 @@ func fieldsOf(t arrow.DataType) []arrow.Field {
 	return nil
 }
 
-// namesOf returns the path to a field in structs, as ipcfile.Paths has it.
+// pathNames converts path, a sequence of struct field indices within field, to field names. The result starts with
+// field.Name, and contains "" for each list level, as in ipcfile.Paths.
 func namesOf(field arrow.Field, path []int) []string {
 	names := []string{field.Name}
 	for t := field.Type; len(path) > 0; {
@@ -39,7 +41,8 @@ func namesOf(field arrow.Field, path []int) []string {
 	return names
 }
 
-// listLike returns the type of lists that are like those of another type, with other items.
+// withItemType returns a list type of the same kind as t (fixed-size, large or regular), with items as its element
+// type.
 func listLike(t, items arrow.DataType) arrow.DataType {
 	switch t := t.(type) {
 	case *arrow.FixedSizeListType:
@@ -50,7 +53,8 @@ func listLike(t, items arrow.DataType) arrow.DataType {
 	return arrow.ListOf(items)
 }
 
-// fieldOf returns field i of structs, which may be in lists.
+// extractField returns field i of the struct array a. If a contains lists of structs, the result contains lists of
+// that field.
 func fieldOf(a arrow.Array, i int) arrow.Array {
 	if s, ok := a.(*arrays.Struct); ok {
 		return s.Field(i)
@@ -61,9 +65,9 @@ func fieldOf(a arrow.Array, i int) arrow.Array {
 	return arrays.MakeFromData(arrays.NewData(listLike(a.DataType(), field.DataType()), d.Len(), d.Buffers(), []arrow.ArrayData{field}, d.NullN(), d.Offset()))
 }
 
-// withNullsOf returns the values of a field. If a struct is null, so is its field.
+// propagateNulls returns field, a child array of structs, with a null wherever the parent struct is null.
 func withNullsOf(structs arrow.Array, field arrow.ArrayData) arrow.ArrayData {
-	if structs.NullN() == 0 || len(field.Buffers()) == 0 { // the field is always null
+	if structs.NullN() == 0 || len(field.Buffers()) == 0 { // a field without buffers is already all null
 		return field
 	}
 	a := arrays.MakeFromData(field)

@@ -14,28 +14,29 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// File is a file of Arrow arrays, whose types can be nested.
+// File converts a source of Arrow arrays, such as an IPC or Parquet file, to parts. The arrays may have nested types.
 type File struct {
 	*format.File
-	Names []string // of its parts
-	Rows  []int
-	Bytes []int64 // at least
-	// Read calls use with some rows of a part at a time, of which row is the first. Fields that
-	// aren't chosen may be null.
+	Names []string // the name of each part
+	Rows  []int    // the row count of each part
+	Bytes []int64  // a lower bound on each part's size in memory
+	// Read reads a part, and calls use with each block of arrays and the number of its first row. Fields that are not
+	// in chosen may be null.
 	Read func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) error
-	// Cost returns how many bytes some fields of a part have in the file, and at least in memory.
+	// Cost returns the size of a part's chosen fields in the file (input), and a lower bound on their size in memory
+	// (values).
 	Cost       func(part int, chosen ipcfile.Choice) (input, values int64)
 	columns    []flatColumn
-	Wanted     format.Wanted
-	Whole      ipcfile.Whole
-	ImageNames bool          // see format.Options
-	Written    *arrow.Schema // before the file was written as Parquet, or nil
+	Wanted     format.Wanted // the columns to read
+	Whole      ipcfile.Whole // the columns that are not flattened
+	ImageNames bool          // whether images keep their file names
+	Written    *arrow.Schema // for Parquet, the writer's Arrow schema; may be nil
 
-	Int96       bool           // whether it has times of Parquet's type INT96
-	unsupported map[int]string // the types that can't be read, by top-level field
+	Int96       bool           // whether the file contains Parquet INT96 timestamps
+	unsupported map[int]string // the names of unsupported types, by top-level field index
 }
 
-// Parts returns the parts of the file. hints says more about its schema.
+// Parts returns the non-empty parts of the file. hints provides the parsed metadata of schema.
 func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.File) (parts []format.Part, err error) {
 	if n.columns, err = n.flatten(schema, hints); err != nil {
 		return nil, n.Err(err)
@@ -54,7 +55,7 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 			continue
 		}
 		p := format.Part{Name: n.Names[i], Rows: rows, Declared: declared, Flat: flat}
-		var fixed, values int64 // bytes of the wanted columns
+		var fixed, values int64 // two estimates of the size of the wanted columns
 		for _, c := range n.columns {
 			p.Columns = append(p.Columns, c.Empty())
 			size := int64(rows) * int64(max(c.RowBytes(), 0))
@@ -86,10 +87,11 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 	return parts, nil
 }
 
-// textsPool has buffers for columnsOf.
+// jsonBufferPool recycles the JSON buffers passed to readColumns.
 var textsPool = sync.Pool{New: func() any { return new([]bytes.Buffer) }}
 
-// choose returns the fields of the columns that pass a test, or nil if all do.
+// selectFields returns the Arrow fields needed to read the columns that satisfy keep. It returns nil, which selects
+// every field, if all columns satisfy it.
 func (n *File) choose(test func(flatColumn) bool) ipcfile.Choice {
 	chosen, all := ipcfile.Choice{}, true
 	for _, c := range n.columns {
@@ -110,8 +112,8 @@ func (n *File) choose(test func(flatColumn) bool) ipcfile.Choice {
 	return chosen
 }
 
-// measure finds the lengths of lists in lists, which only their values say. It looks at
-// the first rows that have some.
+// inferShapes determines the inner list lengths that the schema does not specify, by reading until it has seen a
+// non-empty list for each. Columns whose inner lists are all empty become JSON columns.
 func (n *File) measure(ctx context.Context) error {
 	known := errors.New("known")
 	for i := 0; i < len(n.Rows) && slices.ContainsFunc(n.columns, flatColumn.unknown); i++ {

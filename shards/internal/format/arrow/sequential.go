@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// PartOfStream reads an IPC stream up to its end marker, and returns a part that has its rows in memory.
+// PartFromStream reads an IPC stream into memory, up to its end marker, and returns a part that contains its rows.
 func PartOfStream(ctx context.Context, name string, in io.Reader) (format.Part, error) {
 	stream := &checkedStream{in: in, seen: messages{views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}}
 	message, err := stream.nextMetadata()
@@ -47,21 +47,22 @@ func PartOfStream(ctx context.Context, name string, in io.Reader) (format.Part, 
 	return n.onlyPart(ctx, stream.schema, hints)
 }
 
-// endMarker is the last bytes of a stream.
+// endMarker marks the end of an Arrow IPC stream.
 const endMarker = "\xff\xff\xff\xff\x00\x00\x00\x00"
 
-// checkedStream passes the messages of a stream on to Arrow's reader. It makes the checks of scanMessages for input
-// that can't seek. Arrow's reader omits them, and accepts a stream that ends between two messages.
+// checkedStream is an io.Reader that validates the messages of an IPC stream before Arrow's reader sees them. It
+// performs the same checks as scanMessages, but without seeking. Arrow's reader omits these checks, and accepts a
+// stream that is truncated between two messages.
 type checkedStream struct {
 	in       io.Reader
 	schema   *arrow.Schema
-	seen     messages // has an empty entry for each message so far
+	seen     messages // one placeholder per message read so far, for checkViews
 	metadata []byte   // the unread part of the current message's metadata
-	body     int64    // the number of unread bytes in its body
-	err      error    // why reading has ended; io.EOF after the end marker
+	body     int64    // the number of unread bytes in the current message's body
+	err      error    // the error that stopped reading; io.EOF after the end marker
 }
 
-// records reads all records.
+// readAll reads all record batches up to the end marker.
 func (s *checkedStream) records(ctx context.Context) (all []arrow.Record, err error) {
 	err = ipcfile.Guard(func() error {
 		reader, err := ipc.NewReader(s, ipc.WithAllocator(&limitedAllocator{}))
@@ -107,7 +108,8 @@ func (s *checkedStream) Read(p []byte) (n int, err error) {
 	return n, s.err
 }
 
-// nextMessage reads and checks the metadata of a message after the schema. It returns io.EOF at the end marker.
+// nextMessage reads and validates the metadata of the next record batch or dictionary. It returns io.EOF at the end
+// marker.
 func (s *checkedStream) nextMessage() error {
 	metadata, err := s.nextMetadata()
 	if err != nil {
@@ -136,7 +138,7 @@ func (s *checkedStream) nextMessage() error {
 	return nil
 }
 
-// nextMetadata returns the metadata of the next message with its prefix, or nil at the end marker.
+// nextMetadata reads the metadata of the next message, including its length prefix. It returns nil at the end marker.
 func (s *checkedStream) nextMetadata() ([]byte, error) {
 	prefix, err := format.ReadMost(s.in, nil, 4)
 	if err == nil && binary.LittleEndian.Uint32(prefix) == math.MaxUint32 { // Arrow has written this marker since 0.15
@@ -160,7 +162,8 @@ func (s *checkedStream) nextMetadata() ([]byte, error) {
 	return metadata, explainEOF(err)
 }
 
-// explainEOF replaces the error for input that ends too early.
+// explainEOF replaces an EOF error with one saying that the stream has no end marker. It returns other errors
+// unchanged.
 func explainEOF(err error) error {
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
 		return fmt.Errorf("%w: the input has no end marker, so it may be truncated or not be an Arrow IPC stream; "+

@@ -17,9 +17,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// findMessages returns the byte range of the messages. A file has magic bytes before them
-// and a footer after them. Polars writes the first message, the schema, without its length:
-// then schema has it as others write it, and the messages begin after it.
+// findMessages returns the byte range [begin, end) of the IPC messages in an Arrow file or stream, excluding a file's
+// magic bytes and footer.
+//
+// schema is normally nil. Polars, however, writes the schema message without a length prefix. In that case, schema is
+// that message with the prefix restored, and the range begins after it.
 func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, err error) {
 	const magic = "ARROW1"
 	first, last := make([]byte, 12), make([]byte, 10)
@@ -47,7 +49,8 @@ func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, e
 			return nil, 0, 0, err
 		}
 	}
-	if binary.LittleEndian.Uint32(first[8:]) >= 32 { // a length, or what is before one; else the offset of the schema's table
+	// A length or continuation marker; a smaller value is the offset of the schema's table.
+	if binary.LittleEndian.Uint32(first[8:]) >= 32 {
 		return nil, begin, end, nil
 	}
 	footer, err := format.ReadMost(io.NewSectionReader(r, end, size-10-end), nil, int(size-10-end))
@@ -62,22 +65,25 @@ func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, e
 	return schema, begin, end, err
 }
 
-// messages describes the messages of a file or stream.
+// messages lists the IPC messages of an Arrow file or stream.
 type messages struct {
 	schema []byte
 	rows   int
-	views  ipcfile.Views // that all of them describe, at least
-	// The dictionaries are read first.
+	views  ipcfile.Views // the minimum number of string or binary view arrays in any message
+	// The messages in dictionaries are read first. batches holds the record batches, and any dictionaries between
+	// them in a stream.
 	dictionaries, others []message
 }
 
-// message is some metadata in memory, followed by spans of the file.
+// message locates one Arrow IPC message. Its bytes consist of metadata, followed by the byte ranges of the file
+// listed in spans.
 type message struct {
-	metadata []byte // nil if the spans have it
+	metadata []byte // nil if spans includes the metadata
 	spans    []source.Span
 }
 
-// only returns messages in which the fields that aren't chosen are null. It needs their metadata.
+// project returns a copy of m that reads only the chosen fields, and yields nulls for the rest. The messages must
+// have been scanned with keepMetadata set.
 func (m messages) only(chosen ipcfile.Choice) (messages, error) {
 	if chosen == nil {
 		return m, nil
@@ -99,7 +105,7 @@ func shifted(spans []source.Span, by int64) (all []source.Span) {
 	return all
 }
 
-// size returns the number of bytes in the spans.
+// size returns the total length of m.spans in bytes.
 func (m message) size() (n int64) {
 	for _, s := range m.spans {
 		n += s.End - s.Begin
@@ -114,7 +120,8 @@ func (m messages) size() (n int64) {
 	return n
 }
 
-// stream returns the messages as a stream. Their offsets count from begin.
+// stream returns a reader that presents the messages as an IPC stream. It reads their byte ranges from r, relative to
+// offset begin.
 func (m messages) stream(r io.ReaderAt, begin int64) io.ReadCloser {
 	all := slices.Concat(m.dictionaries, m.others)
 	var spans []source.Span
@@ -128,9 +135,9 @@ func (m messages) stream(r io.ReaderAt, begin int64) io.ReadCloser {
 	return format.ReadCloser(io.MultiReader(readers...), stored)
 }
 
-// scanMessages finds the messages. The first is the schema, unless that is known. In a file,
-// dictionaries may follow the rows that use them, as Polars writes them. If keep is true, their
-// metadata stays in memory.
+// scanMessages locates and validates the IPC messages in its input, without reading their bodies. If knownSchema is
+// nil, the first message is the schema. If isFile is set, dictionaries may follow the rows that use them, as in files
+// written by Polars. If keepMetadata is set, each message's metadata is kept in memory.
 func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messages, err error) {
 	m = messages{schema: known, views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}
 	for at := int64(0); at < in.Size(); {
@@ -176,8 +183,8 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 	return m, nil
 }
 
-// checkViews fails if the messages describe fewer views than the schema has. Arrow's reader
-// doesn't check it, and takes any message for a dictionary if one is missing.
+// checkViews returns an error if a message describes fewer string or binary view arrays than schema requires. Arrow's
+// reader does not check this, and if a dictionary is missing, it mistakes the next message for one.
 func (m messages) checkViews(schema *arrow.Schema) error {
 	all := arrow.StructOf(schema.Fields()...)
 	need := viewsIn(all)
@@ -202,7 +209,8 @@ func dictionariesIn(t arrow.DataType) (n int) {
 	return n
 }
 
-// viewsIn returns the number of views in a type, and the most in one of its dictionaries.
+// countViews counts the string and binary view arrays in t. n.Records is the count in a record batch, and
+// n.Dictionaries is the largest count in any one dictionary.
 func viewsIn(t arrow.DataType) (n ipcfile.Views) {
 	switch t := t.(type) {
 	case *arrow.DictionaryType:
@@ -220,8 +228,8 @@ func viewsIn(t arrow.DataType) (n ipcfile.Views) {
 	return n
 }
 
-// limitedAllocator allocates memory for Arrow's reader, which trusts the sizes in a file. It panics
-// if there is too much.
+// limitedAllocator is an allocator that panics on requests larger than format.MaxBlockBytes. It is needed because
+// Arrow's reader trusts the buffer sizes in a file.
 type limitedAllocator struct{ memory.GoAllocator }
 
 func (a *limitedAllocator) Allocate(size int) []byte {

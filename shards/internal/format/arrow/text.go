@@ -8,10 +8,11 @@ import (
 	"unicode/utf8"
 )
 
-// escapes has the letter that follows a backslash for the usual special characters.
+// escapes maps common special characters to the character that follows the backslash in their JSON escape sequence.
 var escapes = [256]byte{'"': '"', '\\': '\\', '\n': 'n', '\r': 'r', '\t': 't'}
 
-// writeText writes the bytes that writeValue would, without the cost of an encoder. It leaves rare texts to writeValue.
+// writeText writes text as a JSON string. It produces the same output as writeValue without the overhead of a
+// json.Encoder, and falls back to writeValue for unusual characters.
 func writeText(to *bytes.Buffer, text string) error {
 	if !utf8.ValidString(text) || strings.Contains(text, "\u2028") || strings.Contains(text, "\u2029") {
 		return writeValue(to, text)
@@ -33,10 +34,10 @@ func writeText(to *bytes.Buffer, text string) error {
 	}
 }
 
-// plainBytes returns the number of bytes before the first quote, backslash or control character.
+// plainPrefixLen returns the number of bytes in text before the first quote, backslash or control character.
 //
-// It tests eight at a time. Subtracting n from a byte of ASCII sets its top bit only if the byte is below n, and an
-// exclusive or turns the byte that is looked for into 0. A borrow can only spoil the bytes after the first match.
+// It tests eight bytes at a time. Subtracting k from an ASCII byte sets its top bit only if the byte is less than k,
+// and XOR turns a matching byte into 0. A borrow can only affect the bytes after the first match.
 func plainBytes(text string) (n int) {
 	const ones = 0x0101010101010101
 	for ; n+8 <= len(text); n += 8 {

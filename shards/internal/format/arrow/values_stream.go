@@ -17,9 +17,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// ReadWhole reads the first rows of an Arrow stream that this program or its Python package has written. It
-// calls use with some rows at a time, whose columns are whole, and with the declared types. If there are no rows,
-// use gets no columns. name is for errors.
+// ReadWhole reads the given number of rows from an Arrow stream written by shardfeed's Go or Python code, without
+// flattening nested columns. It calls use with each block and the declared column types. If rows is 0, it calls use
+// once with no columns. name identifies the stream in error messages.
 func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []coltype.Type) error) error {
 	n := File{File: new(format.File), Rows: []int{rows}, Whole: ipcfile.Whole{All: true}, ImageNames: true}
 	n.Name = name
@@ -35,7 +35,7 @@ func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []
 		return n.Err(err)
 	}
 	for name, m := range hints.Meanings() {
-		if m.Bool && !m.List && !m.Member { // as a whole value, an empty array would lose its shape
+		if m.Bool && !m.List && !m.Member { // if it were not flattened, an empty array would lose its shape
 			n.Whole.Flat = append(n.Whole.Flat, name)
 		}
 	}
@@ -78,10 +78,10 @@ func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []
 	return err
 }
 
-// firstMessage reads the schema at the start of a stream.
+// readSchemaMessage reads the first message of an IPC stream, which contains the schema.
 func firstMessage(in io.Reader) ([]byte, error) {
 	var message bytes.Buffer
-	_, err := io.CopyN(&message, in, 8) // a marker and the size
+	_, err := io.CopyN(&message, in, 8) // the continuation marker and the length
 	if err == nil {
 		_, err = io.CopyN(&message, in, int64(binary.LittleEndian.Uint32(message.Bytes()[4:])))
 	}
@@ -91,8 +91,8 @@ func firstMessage(in io.Reader) ([]byte, error) {
 	return message.Bytes(), nil
 }
 
-// ValuesOf returns a function that adds an item of an array, as rows get it from a shard with this schema.
-// The array is of field i.
+// NewValueEncoder returns a function that encodes one element of an array for field i of schema. The encoded value is
+// the same as if the row were read from a shard file with that schema.
 func ValuesOf(schema *arrow.Schema, i int) (func(to *value.Buffer, a arrow.Array, row int), error) {
 	features, _ := schema.Metadata().GetValue("huggingface")
 	hints, err := ipcfile.ReadSchema(nil, []byte(features))

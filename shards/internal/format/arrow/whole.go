@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Schema returns the schema at the start of a stream. ipcfile.ReadSchema must have checked it.
+// Schema parses the schema at the start of an IPC stream. The caller must first validate it with ipcfile.ReadSchema.
 func Schema(stream []byte) (schema *arrow.Schema, err error) {
 	err = ipcfile.Guard(func() error {
 		reader, err := ipc.NewReader(bytes.NewReader(stream), ipc.WithAllocator(&limitedAllocator{}))
@@ -29,8 +29,9 @@ func Schema(stream []byte) (schema *arrow.Schema, err error) {
 	return schema, err
 }
 
-// wholeEncoder returns the encoder for a top-level field, or nil if a flat column has its values
-// exactly. written is the field before it was written to Parquet, or else the same.
+// newWholeEncoder returns an encoder that reads a top-level field without flattening it, or nil if a flat column
+// already represents the values exactly. For Parquet, original is the field in the writer's Arrow schema; otherwise
+// it equals field. If imageNames is set, images keep their file names.
 func wholeEncoder(f *ipcfile.File, field, written arrow.Field, imageNames bool) (*encoder, error) {
 	e, err := newEncoder(f, field.Name, field, written)
 	if err != nil {
@@ -49,7 +50,7 @@ func wholeEncoder(f *ipcfile.File, field, written arrow.Field, imageNames bool) 
 		if extension, _ := field.Metadata.GetValue(ipcfile.Extension); (extension == ipcfile.JSONType) == (e.tag == value.JSON) {
 			return nil, nil
 		}
-	case value.List: // indexes have stored that a list of uint8 has the kind Value
+	case value.List: // lists of uint8 keep the kind Value, because existing indexes record that kind
 		if of := e.below[0]; !e.fixed && of.tag == value.Number && of.number != batch.Uint8 && stripped(field.Type) == field.Type {
 			return nil, nil
 		}
@@ -60,7 +61,8 @@ func wholeEncoder(f *ipcfile.File, field, written arrow.Field, imageNames bool) 
 	return e, nil
 }
 
-// isTensor reports whether ipcfile.Writer stores tensors with this type. Their first dimension may vary.
+// isTensor reports whether t is a type that ipcfile.Writer uses for tensors: nested fixed-size lists of numbers or
+// booleans, optionally inside one variable-length list.
 func isTensor(t arrow.DataType) bool {
 	if list, ok := t.(*arrow.ListType); ok {
 		t = list.Elem()
@@ -73,16 +75,16 @@ func isTensor(t arrow.DataType) bool {
 	return arrow.IsInteger(id) || arrow.IsFloating(id) || id == arrow.FLOAT16 || id == arrow.BOOL || id == arrow.FIXED_SIZE_LIST && isTensor(list.Elem())
 }
 
-// KeepWhole applies format.Mode.Whole to a memory-mapped file, whose columns are then read in place.
-// own says that it is one of our shards, whose columns are flat unless they have a meaning. imageNames is
-// format.Options.ImageNames.
+// KeepWhole configures a memory-mapped file so that the columns selected by w are read in place without being
+// flattened. isShardFile indicates that shardfeed wrote the file, in which case only image columns and columns with a
+// value.Meaning are affected. If imageNames is set, images keep their file names.
 func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own, imageNames bool) error {
 	if own && len(file.Meanings()) == 0 && !imageNames {
 		return nil
 	}
 	err := ipcfile.Guard(func() error {
 		stream := bytes.TrimLeft(bytes.TrimPrefix(file.Data, []byte("ARROW1")), "\x00")
-		if _, err := ipcfile.ReadSchema(stream, nil); err != nil { // Polars leaves out its length
+		if _, err := ipcfile.ReadSchema(stream, nil); err != nil { // Polars omits the schema's length prefix
 			return fmt.Errorf("%w: cannot read the Arrow schema message: %v", ipcfile.ErrEncoding, err)
 		}
 		schema, err := Schema(stream)
@@ -116,17 +118,19 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own, imageNames bool) error 
 	return nil
 }
 
-// inRecord returns the function for Tree.Read.
+// recordOpener returns an implementation of ipcfile.Tree.Read, which locates an array of type t in a memory-mapped
+// record batch and encodes its rows with e.
 func (e *encoder) inRecord(t arrow.DataType) func(*ipcfile.Nodes) (ipcfile.AddRow, error) {
 	return func(nodes *ipcfile.Nodes) (ipcfile.AddRow, error) {
 		data, err := nextArray(nodes, t, false)
-		rows := sync.OnceValue(func() arrow.Array { return arrays.MakeFromData(data) }) // which reads from the disk
+		// lazy, because building the array reads from disk
+		rows := sync.OnceValue(func() arrow.Array { return arrays.MakeFromData(data) })
 		return func(to *value.Buffer, row int) { e.add(to, rows(), row) }, err
 	}
 }
 
-// nextArray returns the next array of a record batch, without a copy. isTyped says that package typed has
-// written it.
+// nextArray returns the next array, of type t, in a memory-mapped record batch, without copying it. isTyped indicates
+// that shards/typed wrote the array, in which case the null type is supported too.
 func nextArray(nodes *ipcfile.Nodes, t arrow.DataType, isTyped bool) (arrow.ArrayData, error) {
 	if isTyped && t.ID() == arrow.NULL {
 		length, err := nodes.NextOfNulls()
@@ -157,14 +161,15 @@ func nextArray(nodes *ipcfile.Nodes, t arrow.DataType, isTyped bool) (arrow.Arra
 	return arrays.NewData(t, length, buffers, below, nulls, 0), nil
 }
 
-// notInPlace are the types that need more than their own buffers. Other files may have another
-// type instead of NULL.
+// unmappableTypes lists the Arrow types that cannot be read in place, because their buffers alone are not sufficient.
+// NULL is included because the column may have a different type in other files.
 var notInPlace = []arrow.Type{
 	arrow.NULL, arrow.DICTIONARY, arrow.RUN_END_ENCODED, arrow.EXTENSION, arrow.SPARSE_UNION, arrow.DENSE_UNION,
 	arrow.STRING_VIEW, arrow.BINARY_VIEW, arrow.LIST_VIEW, arrow.LARGE_LIST_VIEW,
 }
 
-// written returns field i of a schema as it was before it was written to Parquet.
+// originalField returns field i of the Arrow schema from which a Parquet file was written. It returns field itself if
+// that schema is missing or has no matching field.
 func (n *File) written(i int, field arrow.Field) arrow.Field {
 	if n.Written != nil && i < n.Written.NumFields() && n.Written.Field(i).Name == field.Name {
 		return n.Written.Field(i)
@@ -172,7 +177,8 @@ func (n *File) written(i int, field arrow.Field) arrow.Field {
 	return field
 }
 
-// wholeColumn returns the column for field i of a schema, or false if that is to be flattened.
+// wholeColumn returns a column that reads field, which is at index i in the schema, without flattening it. ok is
+// false if the field should be flattened instead.
 func (n *File) wholeColumn(i int, field arrow.Field, hints *ipcfile.File) (c flatColumn, ok bool, err error) {
 	if !n.Whole.Keeps(field.Name) {
 		return c, false, nil
@@ -187,7 +193,8 @@ func (n *File) wholeColumn(i int, field arrow.Field, hints *ipcfile.File) (c fla
 	return c, true, err
 }
 
-// isFlat returns format.Part.Flat. Columns that aren't read count too, since they affect the boundaries of shards.
+// isFlat reports whether the file's columns are unaffected by format.Mode.Whole and format.Options.ImageNames. It
+// also checks the columns that are not read, because they affect shard boundaries.
 func (n *File) isFlat(schema *arrow.Schema, hints *ipcfile.File) bool {
 	for i, field := range schema.Fields() {
 		if e, err := wholeEncoder(hints, field, n.written(i, field), true); e != nil || err != nil {
@@ -195,6 +202,6 @@ func (n *File) isFlat(schema *arrow.Schema, hints *ipcfile.File) bool {
 		}
 	}
 	keys, err := keysOf(hints, schema, ipcfile.Whole{All: true}, true)
-	isImage := func(c flatColumn) bool { return c.Kind == ipcfile.Image } // see flatColumn.whole
+	isImage := func(c flatColumn) bool { return c.Kind == ipcfile.Image } // see flatColumn.isWhole
 	return err == nil && len(keys) == 0 && !slices.ContainsFunc(n.columns, isImage)
 }

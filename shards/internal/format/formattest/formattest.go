@@ -1,5 +1,5 @@
-// Package formattest is the conformance suite for formats. The package of each format calls [Run]
-// and [Fuzz] from an external test package.
+// Package formattest is the conformance test suite for file formats. Each format calls [Run] and [Fuzz] from its
+// external test package.
 package formattest
 
 import (
@@ -21,37 +21,37 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Case is a small data set, and the rows that it has.
+// Case is a test case: a small dataset and the expected result of reading it.
 type Case struct {
-	// Files has the names and the contents of the files in turn. Path replaces it, and names a
-	// file or directory.
+	// Files lists alternating file names and contents. Alternatively, Path names an existing file or directory.
 	Files []string
 	Path  string
 
 	Options format.Options
 
-	// Want has the columns as in "id=1|2|null name=a|b|c list=1 2||3". An image is <content>,
-	// without the magic bytes of JPEG and PNG.
+	// Want is the expected columns, in the form "id=1|2|null name=a|b|c list=1 2||3". An image is written as
+	// <content>, without the JPEG or PNG magic bytes.
 	Want string
-	// Said is a part of the warnings or the error. If it is "", there must be none.
+	// WantMessage is a substring of the expected warnings or error. If it is empty, none are expected.
 	Said string
 
-	// Declared is shards.Options.Types for a stream, if its first file doesn't tell the columns.
+	// StreamTypes is passed as shards.Options.Types when streaming. Set it if the columns cannot be inferred from the
+	// first file.
 	Declared map[string]string
 
-	recorded *record // replaces Want and Said
+	recorded *record // if not nil, used instead of Want and WantMessage
 }
 
-// Run checks a format with some data sets that it can read:
+// Run tests format f on the valid datasets in cases. It checks that:
 //
-//   - It is in the list of package all, which recognizes the files.
-//   - The rows are right, also if parts are read again, in another order or at the same time.
-//   - Reading stops if write fails or the context ends.
-//   - A column has the same values if it alone is wanted.
-//   - Truncated and damaged files cause no panic, and an error names the file.
-//   - shards.Open gives the same rows: through the cache, with a small budget, through a local
-//     index, and through an index over HTTP.
-//   - shards.OpenStream gives the same rows, with and without an index, and resumes at each window.
+//   - The format is registered in package all, which recognizes the files.
+//   - The rows are correct, even if parts are read repeatedly, out of order or concurrently.
+//   - Reading stops if write fails or the context is canceled.
+//   - Each column has the same values when it is the only one selected.
+//   - Truncated and corrupt files cause no panic, and errors include the file name.
+//   - shards.Open returns the same rows through the cache, with a small cache size limit, through a local index, and
+//     through an index over HTTP.
+//   - shards.OpenStream returns the same rows with and without an index, and can resume at each window.
 //
 // Run changes variables of package cache, so it must not be called from a parallel test.
 func Run(t *testing.T, f *format.Format, cases ...Case) {
@@ -79,7 +79,8 @@ func Run(t *testing.T, f *format.Format, cases ...Case) {
 	}
 }
 
-// validName matches the names that the cache accepts for its entries. It uses copy and rows itself.
+// validName matches the format names that the cache accepts for its entries. The cache also reserves the names "copy"
+// and "rows".
 var validName = lazy.Regexp(`^[a-z0-9]+$`)
 
 func checkDeclaration(f *format.Format) error {
@@ -102,8 +103,8 @@ func checkDeclaration(f *format.Format) error {
 	return nil
 }
 
-// Check reads each data set in the format that package all chooses. It compares only Want and Said,
-// so it also takes cases that fail, whose Want is "".
+// Check reads each dataset in its detected format, and compares the result with Want and WantMessage. Unlike Run, it
+// accepts cases that are expected to fail, whose Want is empty.
 func Check(t *testing.T, cases map[string]Case) {
 	t.Helper()
 	for name, c := range cases {
@@ -113,7 +114,8 @@ func Check(t *testing.T, cases map[string]Case) {
 	}
 }
 
-// Read reads the data set in the format that package all chooses. It returns what Want and Said describe.
+// Read reads the dataset in its detected format. It returns the columns in the notation of Case.Want, and the text of
+// any warnings or error.
 func (c Case) Read(t *testing.T) (got, said string) {
 	columns, said, err := read(t.Context(), c.write(t), c.Options)
 	if err != nil {
@@ -136,7 +138,7 @@ func (c Case) name() string {
 	return filepath.Base(c.Path)
 }
 
-// write returns the path of a copy of the data set. Its parent is a temporary directory.
+// write copies the dataset into a new temporary directory, and returns the path of the copy.
 func (c Case) write(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -164,7 +166,7 @@ func (c Case) write(t testing.TB) string {
 	return path
 }
 
-// open returns the format that package all chooses for a path, and the parts.
+// open detects the format of the dataset at path, and returns the format and the dataset's parts.
 func open(ctx context.Context, path string, opts format.Options) (*format.Format, []format.Part, error) {
 	files, err := source.List(ctx, path)
 	if err != nil {
@@ -179,7 +181,7 @@ func open(ctx context.Context, path string, opts format.Options) (*format.Format
 	return f, parts, err
 }
 
-// read returns the rows at a path, and the warnings and faults.
+// read reads all rows of the dataset at path. messages contains the warnings and column errors, one per line.
 func read(ctx context.Context, path string, opts format.Options) (columns []format.Column, said string, err error) {
 	ctx, warnings := format.Collect(ctx)
 	_, parts, err := open(ctx, path, opts)
@@ -202,7 +204,7 @@ func read(ctx context.Context, path string, opts format.Options) (columns []form
 	return columns, strings.Join(warnings(), "\n"), err
 }
 
-// render returns columns as Case.Want has them.
+// render formats columns in the notation of Case.Want.
 func render(columns []format.Column) string {
 	texts := make([]string, len(columns))
 	for k, c := range columns {

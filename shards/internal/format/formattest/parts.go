@@ -15,15 +15,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// dataSet is a Case while Run tests it.
+// caseRunner holds the state that the subtests of one Case share.
 type dataSet struct {
 	Case
 	format  *format.Format
-	path    string          // of its copy
-	columns []format.Column // that testValues has found right
+	path    string          // the path of the temporary copy of the dataset
+	columns []format.Column // the reference rows, as verified by testValues
 }
 
-// open returns the parts of the data set.
+// open returns the parts of the dataset. It fails the test if the detected format is not d.format.
 func (d *dataSet) open(t *testing.T) []format.Part {
 	t.Helper()
 	f, parts, err := open(t.Context(), d.path, d.Options)
@@ -55,7 +55,7 @@ func (d *dataSet) testValues(t *testing.T) {
 	d.columns = columns
 }
 
-// testOrder reads the parts from last to first, then all at the same time, and then in order.
+// testOrder checks that the parts return the same rows when they are read in reverse, concurrently and in order.
 func (d *dataSet) testOrder(t *testing.T) {
 	parts := d.open(t)
 	first := make([][]format.Column, len(parts))
@@ -88,7 +88,7 @@ func (d *dataSet) testStop(t *testing.T) {
 	cancel()
 	for _, p := range d.open(t) {
 		if columns, _ := parttest.ReadAll([]format.Part{p}); len(columns) == 0 {
-			continue // it has no rows to refuse
+			continue // an empty part never calls write
 		}
 		if err := p.Read(t.Context(), func([]format.Column) error { return refused }); !errors.Is(err, refused) {
 			t.Errorf("part %s returned %v, want the error from the write callback", p.Name, err)
@@ -108,10 +108,11 @@ func (d *dataSet) testWanted(t *testing.T) {
 	})
 }
 
-// damages is how many damaged copies of a data set are read.
+// numCorruptCopies is the number of corrupted copies of a dataset that testCorruption reads.
 const damages = 40
 
-// testDamage truncates the files, and flips their bits.
+// testCorruption truncates the files or flips bits in them, and checks that reading returns either well-formed rows
+// or an error that names the file.
 func (d *dataSet) testDamage(t *testing.T) {
 	path := d.write(t)
 	files, err := source.List(t.Context(), path)
@@ -144,8 +145,8 @@ func (d *dataSet) testDamage(t *testing.T) {
 	}
 }
 
-// beginsAlike reports whether the columns of a truncated file have the first rows of the whole one. Not
-// all formats can notice that the last row is incomplete, which may also change names and types.
+// isRowPrefix reports whether the rows read from a truncated file match the first rows of the whole file. It ignores
+// the last row, and columns whose name or type changed, because not every format can detect an incomplete last row.
 func beginsAlike(truncated, whole []format.Column) bool {
 	for i, c := range truncated[:min(len(truncated), len(whole))] {
 		if c.Name != whole[i].Name || c.String() != whole[i].String() {
@@ -160,8 +161,8 @@ func beginsAlike(truncated, whole []format.Column) bool {
 	return true
 }
 
-// Fuzz reads files with any content as the format. That must give columns that fit together, or an error
-// that names the file. The seeds are the files of some cases that have the format's extensions.
+// Fuzz reads arbitrary file contents in the target format, and checks that the result is either well-formed columns
+// or an error that names the file. The files in seeds that have the format's extensions form the seed corpus.
 func Fuzz(f *testing.F, of *format.Format, seeds ...Case) {
 	if testing.Short() {
 		f.Skip("skipping a slow single-goroutine test in short mode")

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// record is an entry of testdata/expected.json.
+// expectation is the expected result for one dataset, as recorded in testdata/expected.json.
 type record struct {
 	Format  string           `json:"format"`
 	Rows    int              `json:"rows"`
@@ -27,15 +27,15 @@ type recordedColumn struct {
 	Name    string   `json:"name"`
 	Type    string   `json:"type"` // see recordedType
 	Classes []string `json:"classes,omitempty"`
-	Nulls   []int    `json:"nulls,omitempty"` // the rows that are null
-	// SHA256 is the hash of the values, one row after the other, as shardfeed inspect
-	// --digest prints it. Nulls have zeros or no bytes.
+	Nulls   []int    `json:"nulls,omitempty"` // the indices of the null rows
+	// SHA256 is the hash of the concatenated rows, as printed by shardfeed inspect --digest. Null rows contribute
+	// zeros or no bytes.
 	SHA256 string `json:"sha256"`
 }
 
-// Recorded returns the data sets in format/testdata whose names there match a pattern of path.Match.
-// Other programs wrote and read them: make.py says which. The test must run in a directory beside
-// testdata.
+// RecordedCases returns a Case for each dataset in format/testdata whose name matches one of the path.Match patterns.
+// The files and their expected values were produced by other libraries: see make.py. The test must run in a sibling
+// directory of testdata.
 func Recorded(t testing.TB, patterns ...string) (cases []Case) {
 	t.Helper()
 	var records map[string]*record
@@ -56,7 +56,7 @@ func Recorded(t testing.TB, patterns ...string) (cases []Case) {
 	return cases
 }
 
-// compare fails unless the columns are the recorded ones.
+// compare returns an error if the format or the columns differ from the recorded ones.
 func (r *record) compare(f *format.Format, columns []format.Column) error {
 	if f.Name != r.Format || len(columns) != len(r.Columns) || columns[0].Rows != r.Rows {
 		return fmt.Errorf("got %.300q in format %s, want %d rows and %d columns in format %s",
@@ -76,7 +76,8 @@ func (r *record) compare(f *format.Format, columns []format.Column) error {
 	return nil
 }
 
-// recordedType returns the type and shape of a column of numbers, and the kind of any other.
+// recordedType formats c's type as in expected.json: the element type and shape for a numeric column, and the kind
+// otherwise.
 func recordedType(c format.Column) string {
 	if c.Kind == ipcfile.Bool {
 		return string(c.Kind)

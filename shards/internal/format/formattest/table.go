@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
-// options returns the options of shards.Open for the data set, with an empty cache.
+// options returns the shards.Options for opening the dataset with a new, empty cache.
 func (d *dataSet) options(t *testing.T) shards.Options {
 	o := d.Options
 	return shards.Options{
@@ -31,7 +31,7 @@ func (d *dataSet) testCache(t *testing.T) {
 	d.compareTable(t, "decoded", d.path, opts)
 	d.compareTable(t, "from the cache", d.path, opts)
 
-	// Each part is decoded alone and on demand, and evicts the one before it.
+	// Decode each part separately and on demand, so that it evicts the previous part.
 	defer func(small, joined int64) { cache.Small, cache.JoinedParts = small, joined }(cache.Small, cache.JoinedParts)
 	cache.Small, cache.JoinedParts = 0, math.MaxInt32
 	opts = d.options(t)
@@ -51,7 +51,8 @@ func (d *dataSet) testIndex(t *testing.T) {
 	streamtest.Compare(t, remote, d.options(t), d.columns[0].Rows)
 }
 
-// compareTable compares what shards.Open gives with the rows of the parts. It reads the last shard first.
+// compareTable opens path with shards.Open, and checks that the table's rows equal d.columns. It reads the shards in
+// reverse order. label prefixes the failure messages.
 func (d *dataSet) compareTable(t *testing.T, how, path string, opts shards.Options) {
 	t.Helper()
 	table, err := shards.Open(path, opts)
@@ -71,12 +72,12 @@ func (d *dataSet) compareTable(t *testing.T, how, path string, opts shards.Optio
 		}
 		end -= n
 	}
-	if err := d.compareRows(t.Context(), table, rows-1, rows); err != nil { // it may have been evicted
+	if err := d.compareRows(t.Context(), table, rows-1, rows); err != nil { // the last shard may have been evicted by now
 		t.Fatalf("%s: second read failed: %v", how, err)
 	}
 }
 
-// compareRows reads the rows from first to end-1 as one batch.
+// compareRows reads rows [first, end) of table as one batch, and returns an error if they differ from d.columns.
 func (d *dataSet) compareRows(ctx context.Context, table *shards.Table, first, end int) error {
 	var step batch.Step
 	for row := first; row < end; row++ {

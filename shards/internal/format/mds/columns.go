@@ -14,15 +14,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// column is a column of a shard.
+// column describes one column of an MDS shard.
 type column struct {
 	name, encoding string
-	size           int // of each value, or 0 if they differ
+	size           int // the size of each value in bytes, or 0 if it varies
 	image          bool
-	batch.Field    // the type and shape of arrays, as far as they are known
+	batch.Field    // the element type and shape, if the encoding specifies them
 }
 
-// parse sets the encoding, such as ndarray:uint8:28,28.
+// parse sets c's encoding, type and shape from an MDS encoding string, such as ndarray:uint8:28,28.
 func (c *column) parse(text string) error {
 	if c.size < 0 {
 		return errSize
@@ -45,23 +45,25 @@ func (c *column) parse(text string) error {
 		}
 	}
 	if (typ == "bfloat16" || c.Type.UnmarshalText([]byte(typ)) != nil) && c.encoding == "ndarray" {
-		c.encoding = text // unknown
+		c.encoding = text // unsupported element type; the values are read as raw bytes
 	}
 	return nil
 }
 
-// opaque reports whether the values stay bytes, since they are pickles or the encoding is unknown.
+// isOpaque reports whether the values are returned as raw bytes, because they are pickles or have an unknown
+// encoding.
 func (c column) opaque() bool { return c.Type == 0 && !slices.Contains(encodings, c.encoding) }
 
-// encodings are the encodings that are decoded, besides those of numbers.
+// encodings lists the supported MDS encodings, other than the numeric types.
 var encodings = strings.Fields("bytes str json ndarray str_int str_float str_decimal jpeg png pil jpeg_array jpegarray list[jpeg] list[png] list[pil]")
 
-// varies reports whether the rows tell the type of the column.
+// hasDynamicType reports whether the column's type depends on its values, and not only on its encoding.
 func (c column) varies() bool {
 	return c.encoding == "json" || c.encoding == "pil" || c.encoding == "ndarray" && c.size == 0
 }
 
-// value returns a value for Rows.Set, unless it is JSON.
+// decode converts one stored value of the column to a value for format.Rows.Set. It does not handle the json
+// encoding.
 func (c column) value(ctx context.Context, data []byte) (any, error) {
 	switch c.encoding {
 	case "bytes", "jpeg", "png":
@@ -104,14 +106,14 @@ func (c column) value(ctx context.Context, data []byte) (any, error) {
 	return c.array(data)
 }
 
-// digitsOf returns the significant digits of a number.
+// significantDigits returns the significant digits of a decimal number, without its sign, point or exponent.
 func digitsOf(number string) string {
 	number, _, _ = strings.Cut(number, "E")
 	return strings.Trim(strings.ReplaceAll(number, ".", ""), "+-0InfityNa")
 }
 
-// array returns an array or a number. If the column has no type or shape, the type
-// comes first, and then the number of dimensions and these.
+// decodeArray decodes an ndarray or a scalar as a single-row column. If the column's encoding does not specify the
+// element type or the shape, they are read from a header at the start of data.
 func (c column) array(data []byte) (a batch.Column, err error) {
 	a.Field, a.Rows = c.Field, 1
 	if a.Type == 0 && len(data) > 0 {

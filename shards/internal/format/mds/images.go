@@ -14,15 +14,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// pilModes has the type and the channels of a pixel, by Pillow's mode.
+// pilModes maps each Pillow image mode to the element type and shape of one pixel.
 var pilModes = map[string]batch.Field{
 	"1": {Type: batch.Uint8}, "L": {Type: batch.Uint8}, "P": {Type: batch.Uint8}, "LA": {Type: batch.Uint8, Shape: []int{2}},
 	"RGB": {Type: batch.Uint8, Shape: []int{3}}, "RGBA": {Type: batch.Uint8, Shape: []int{4}}, "CMYK": {Type: batch.Uint8, Shape: []int{4}},
 	"I;16": {Type: batch.Uint16}, "I": {Type: batch.Int32}, "F": {Type: batch.Float32},
 }
 
-// pilTensor returns the pixels and the mode of an image of Pillow. The data has the width, the
-// height and the length of the mode as uint32, the mode, and the pixels.
+// decodePIL decodes an image in the MDS "pil" encoding, and returns its pixels as a tensor along with its Pillow
+// mode. data consists of three uint32 values (width, height and length of the mode string), the mode string, and the
+// pixels.
 func pilTensor(data []byte) (a batch.Column, mode string, err error) {
 	if len(data) < 12 {
 		return a, "", errSize
@@ -38,7 +39,7 @@ func pilTensor(data []byte) (a batch.Column, mode string, err error) {
 	if !ok {
 		return a, mode, fmt.Errorf("unsupported image mode %.20q; convert the image to RGB", mode)
 	}
-	if line := (width + 7) / 8; mode == "1" && line*height == len(data) { // a bit a pixel
+	if line := (width + 7) / 8; mode == "1" && line*height == len(data) { // one bit per pixel
 		bits := data
 		data = make([]byte, width*height)
 		for i := range data {
@@ -53,7 +54,7 @@ func pilTensor(data []byte) (a batch.Column, mode string, err error) {
 	return a, mode, err
 }
 
-// pilFile returns an image of Pillow as a PNG file.
+// pilToPNG converts an image in the MDS "pil" encoding to a PNG file.
 func pilFile(data []byte) (format.Image, error) {
 	a, mode, err := pilTensor(data)
 	if err != nil {
@@ -89,8 +90,9 @@ func pilFile(data []byte) (format.Image, error) {
 	return file.Bytes(), err
 }
 
-// imagesDiffer reports whether the pil images of a column can't be one column of tensors. It
-// looks at the first 256 MiB of the data set. Errors are left to the reading of the rows.
+// imageShapesDiffer reports whether the images in the named "pil" column differ in width or channel count, so that
+// they cannot form a tensor column. It scans about the first 256 MiB of the dataset. It ignores errors, which are
+// reported later when the rows are read.
 func (s *shard) imagesDiffer(ctx context.Context, name string) bool {
 	shards, differ := []*shard{s}, false
 	index, err := s.file.Beside(ctx, "index.json")
@@ -128,8 +130,9 @@ func (s *shard) imagesDiffer(ctx context.Context, name string) bool {
 	return differ
 }
 
-// imageList returns a list of image files as JSON, in base64. The data has their number and their
-// sizes as uint32, and then the images.
+// decodeImageList converts an MDS image list to a JSON array of base64-encoded image files. data consists of the
+// image count and each image's size as uint32 values, followed by the images. If pil is set, the images are converted
+// from the "pil" encoding to PNG.
 func imageList(data []byte, pil bool) (text format.JSON, err error) {
 	if len(data) < 4 || int(binary.LittleEndian.Uint32(data)) > len(data)/4-1 {
 		return nil, errSize

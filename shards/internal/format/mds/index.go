@@ -14,11 +14,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// shard is a shard in index.json.
+// shard holds one shard's entry in an MDS index.json, and the state needed to read the shard.
 type shard struct {
 	Names     []string  `json:"column_names"`
 	Encodings []string  `json:"column_encodings"`
-	Sizes     []int     `json:"column_sizes"` // 0 is null in the file: each value has another size
+	Sizes     []int     `json:"column_sizes"` // bytes per value; 0 (null in the JSON) for variable-size columns
 	Samples   int       `json:"samples"`
 	Raw       shardFile `json:"raw_data"`
 	Zip       shardFile `json:"zip_data"`
@@ -36,8 +36,9 @@ type shardFile struct {
 
 func isIndex(name string) bool { return path.Base(format.Uncompressed(name)) == "index.json" }
 
-// readIndexes returns the shards of each index, by its name. Streaming's merge_index leaves the
-// indexes of the subdirectories in place: these are left out.
+// readIndexes reads the index.json files in set, and returns their shards by index file name. Unless set.EveryIndex
+// is true, it skips the indexes in the subdirectories of a merged index, which Streaming's merge_index leaves in
+// place.
 func readIndexes(ctx context.Context, set *format.Set) (map[string][]*shard, error) {
 	files := slices.Clone(format.FilesWith(set.Files, isIndex))
 	slices.SortStableFunc(files, func(a, b source.File) int { return strings.Count(a.Name, "/") - strings.Count(b.Name, "/") })
@@ -73,7 +74,7 @@ func readIndex(ctx context.Context, f *format.File) ([]*shard, error) {
 	var index struct{ Shards []*shard }
 	if err := json.Unmarshal(text, &index); err != nil {
 		if json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage)) == io.ErrUnexpectedEOF {
-			err = format.Truncated(io.EOF) // Unmarshal doesn't tell that from other syntax errors
+			err = format.Truncated(io.EOF) // Unmarshal reports truncation as an ordinary syntax error
 		}
 		return nil, err
 	}
@@ -92,7 +93,8 @@ func readIndex(ctx context.Context, f *format.File) ([]*shard, error) {
 	return index.Shards, nil
 }
 
-// find returns the file of the shard, which may be compressed.
+// findFile returns the shard's data file, which may be compressed. It looks in files first, and then in the directory
+// of index.
 func (s *shard) find(ctx context.Context, index *format.File, files map[string]source.File) (*format.File, error) {
 	dir, _ := path.Split(index.Name)
 	for _, name := range []string{s.Raw.Name, s.Zip.Name} {

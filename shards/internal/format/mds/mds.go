@@ -12,11 +12,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Version is Format.Version.
+// Version is the version of this reader's output. See format.Format.Version.
 const Version = 0 + json.Version
 
-// Format is MDS. The file index.json names the shards
-// and the columns. Columns of bytes are images if the first value is one.
+// Format is MosaicML's MDS format, in which index.json lists the shards and their columns. A bytes column is read as
+// images if its first value is an image.
 var Format = &format.Format{
 	Name:          "mds",
 	Version:       Version,
@@ -39,7 +39,7 @@ func open(ctx context.Context, set *format.Set) (parts []format.Part, err error)
 	for _, f := range slices.Backward(set.Files) {
 		byName[f.Name] = f
 	}
-	nth := 0 // of the indexes with rows
+	nth := 0 // the number of non-empty indexes seen so far
 	for _, f := range set.Files {
 		index, shards := &format.File{File: f}, indexes[f.Name]
 		dir, _ := path.Split(f.Name)
@@ -73,8 +73,8 @@ func open(ctx context.Context, set *format.Set) (parts []format.Part, err error)
 	return parts, nil
 }
 
-// firstRow is shard.first for the nth index that has rows. With Shared, it reads nothing, and
-// returns only the images.
+// columnsForIndex returns the columns of the nth non-empty index.json, inferred from the first row of shard. If
+// s.Shared already lists the image columns, it returns only those, without reading the shard.
 func firstRow(ctx context.Context, s *format.Set, nth int, shard *shard) ([]format.Column, error) {
 	if s.Shared != nil && nth < len(s.Shared.MDSImages) {
 		columns := []format.Column{}

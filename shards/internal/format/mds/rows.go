@@ -19,10 +19,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// hashes are those of the shards that are checked. Others are ignored.
+// hashes lists the checksum algorithms that are verified for shards. Other algorithms in index.json are ignored.
 var hashes = map[string]func() hash.Hash{"md5": md5.New, "sha1": sha1.New, "sha256": sha256.New, "sha512": sha512.New}
 
-// first returns the columns by the first row.
+// inferColumns infers the column types from the shard's first row, and warns about unsupported encodings.
 func (s *shard) first(ctx context.Context) (columns []format.Column, err error) {
 	for i, c := range s.columns {
 		if c.opaque() {
@@ -49,7 +49,7 @@ func (s *shard) read(ctx context.Context, write func([]format.Column) error) err
 	return s.rows(ctx, s.Samples, write)
 }
 
-// rows reads the first n rows.
+// readRows decodes the first n rows of the shard, and passes them to write in blocks.
 func (s *shard) rows(ctx context.Context, n int, write func([]format.Column) error) error {
 	bad := format.Faults{}
 	rows := format.NewRows(s.file.Name, bad.Marking(write))
@@ -83,8 +83,11 @@ func (s *shard) rows(ctx context.Context, n int, write func([]format.Column) err
 	return rows.Flush()
 }
 
-// eachRow calls use with the first n rows. A shard starts with their number, and the offsets where
-// each begins and the last one ends, all as uint32.
+// eachRow calls use with the raw bytes of each of the first n rows. If it reads all rows, it also verifies the file's
+// size and checksums.
+//
+// A shard starts with the row count, the start offset of each row and the end offset of the last row, all as uint32
+// values.
 func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) error {
 	file, err := s.file.OpenSequential(ctx)
 	if err != nil {
@@ -112,7 +115,7 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 		return s.file.Err(fmt.Errorf("the shard is corrupt: the first row starts at offset %d, inside the %d-byte header",
 			offset(1), at))
 	}
-	if _, err := io.CopyN(io.Discard, in, offset(1)-at); err != nil { // the columns again
+	if _, err := io.CopyN(io.Discard, in, offset(1)-at); err != nil { // skip the shard's copy of the column metadata
 		return s.file.Err(format.Truncated(err))
 	}
 	for i := range n {
@@ -150,8 +153,8 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 
 var errSize = format.Mark(errors.New("the row is corrupt: its size does not match the sizes of its values"), format.ErrWholeRow)
 
-// eachValue calls use with the values of a row, which has the sizes of the values that need one,
-// and then all values.
+// eachValue calls use with the raw bytes of each column in row. A row consists of the uint32 sizes of its
+// variable-size values, followed by all values.
 func (s *shard) eachValue(row []byte, use func(c column, data []byte) error) error {
 	sizes := row
 	for _, c := range s.columns {

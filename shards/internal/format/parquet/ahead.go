@@ -2,7 +2,8 @@ package parquet
 
 import "iter"
 
-// ahead yields what values does. It computes the next values on another core.
+// prefetch returns an iterator over values that computes the next element in a separate goroutine while the caller
+// processes the current one.
 func ahead[T any](values iter.Seq2[T, error]) iter.Seq2[T, error] {
 	type result struct {
 		value T
@@ -22,7 +23,7 @@ func ahead[T any](values iter.Seq2[T, error]) iter.Seq2[T, error] {
 		}()
 		defer func() {
 			close(stop)
-			for range results { // values has ended when there are no more
+			for range results { // wait for the goroutine to finish
 			}
 		}()
 		for r := range results {

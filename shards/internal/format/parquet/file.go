@@ -18,17 +18,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// file is the footer of a Parquet file. It finds the rows on the pages, and package
-// parquet decodes their values. Malformed input is an error, and doesn't take much memory.
+// file holds the parsed footer of a Parquet file, and reads its row groups. It assembles rows from the pages itself,
+// and uses parquet-go to decode the values. Malformed input causes an error rather than a huge allocation.
 type file struct {
 	size   int64
-	schema *arrow.Schema // with the metadata of the file
+	schema *arrow.Schema // the equivalent Arrow schema, including the file's key-value metadata
 	meta   *pq.FileMetaData
 	fields []*node
 	leaves []*leaf
 }
 
-// openFile reads the footer.
+// openFile parses the footer of a Parquet file of the given size.
 func openFile(in io.ReaderAt, size int64) (*file, error) {
 	f := &file{size: size}
 	return f, ipcfile.Guard(func() error {
@@ -58,7 +58,8 @@ func openFile(in io.ReaderAt, size int64) (*file, error) {
 	})
 }
 
-// keepWhole gives exact types to the columns that stay whole.
+// restoreTimeZones applies the stored time zones to the timestamp types in the columns that w exempts from
+// flattening, and updates f.schema.
 func (f *file) keepWhole(w ipcfile.Whole) {
 	fields, metadata := f.schema.Fields(), f.schema.Metadata()
 	for i, n := range f.fields {
@@ -72,7 +73,7 @@ func (f *file) keepWhole(w ipcfile.Whole) {
 // rows returns the number of rows in a row group.
 func (f *file) rows(group int) int { return int(f.meta.RowGroups[group].NumRows) }
 
-// bytes returns about how many bytes the values of some columns have in a row group.
+// decodedSize estimates the size in bytes of the given leaf columns of a row group after decoding.
 func (f *file) bytes(group int, leaves []int) (n int64) {
 	for _, i := range leaves {
 		meta := &f.meta.RowGroups[group].Columns[i].MetaData
@@ -81,7 +82,8 @@ func (f *file) bytes(group int, leaves []int) (n int64) {
 	return n
 }
 
-// cost implements arrowfile.File.cost.
+// cost returns the compressed size (input) and the estimated decoded size (values) of the chosen fields in a row
+// group. It implements arrowfile.File.Cost.
 func (f *file) cost(group int, chosen ipcfile.Choice) (input, values int64) {
 	_, leaves := f.choose(chosen)
 	for _, i := range leaves {
@@ -90,19 +92,21 @@ func (f *file) cost(group int, chosen ipcfile.Choice) (input, values int64) {
 	return input, f.bytes(group, leaves)
 }
 
-// choose returns the top-level fields as node.only does, and the leaves that they need.
+// project returns the top-level fields, with nil for each field that is not chosen, and the indices of the leaf
+// columns that must be read.
 func (f *file) choose(chosen ipcfile.Choice) (fields []*node, leaves []int) {
 	root := (&node{below: f.fields}).only(chosen, &leaves)
 	return root.below, leaves
 }
 
-// read returns the columns of a row group, about 1 MiB at a time. They are valid until the
-// second next ones, or until release is called. Those that aren't chosen are null.
+// read returns an iterator over a row group in blocks of about 1 MiB, decoded on up to maxCores cores. Fields that
+// are not chosen are null. Buffers are reused, so only the two most recent blocks are valid, and none is valid after
+// release is called.
 func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice, allCores int) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
 	fields, leaves := f.choose(chosen)
-	pages, done := f.pagesOf(in, group, leaves) // this may wait, so memory is taken after it
+	pages, done := f.pagesOf(in, group, leaves) // this may block, so acquire the buffers afterwards
 	cores := 1
-	if len(f.meta.RowGroups) < allCores { // others may be idle
+	if len(f.meta.RowGroups) < allCores { // too few row groups to keep all cores busy
 		cores = min(allCores, len(leaves))
 	}
 	columns := make([]*columnReader, len(leaves))
@@ -116,7 +120,7 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice, allCores i
 		columns[i] = columnReaderPool.Get().(*columnReader)
 		columns[i].start(f.leaves[leaf], &pages[i], &stored[leaf].MetaData, bodies[i%cores])
 	}
-	for i := range f.leaves { // the first rows tell some types, which must not depend on the choice
+	for i := range f.leaves { // count all leaves: types are inferred from the first block, which must not depend on the selection
 		size += float64(max(stored[i].MetaData.TotalUncompressedSize, 0))
 	}
 	release = func() {
@@ -124,14 +128,14 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice, allCores i
 		for _, b := range bodies {
 			bodyPool.Put(b)
 		}
-		for _, c := range slices.Backward(columns) { // so that a column tends to get memory of its own size again
+		for _, c := range slices.Backward(columns) { // in reverse, so that each column tends to get its own buffers back
 			c.in.Reset(nil)
 			columnReaderPool.Put(c)
 		}
 	}
 	return func(yield func([]arrow.Array, error) bool) {
 		left := f.rows(group)
-		limit := max(format.BlockBytes, len(f.leaves)<<10) // each block takes time for each column
+		limit := max(format.BlockBytes, len(f.leaves)<<10) // each block has a fixed overhead per column
 		for rows := min(left, 1024, max(1, int(float64(left)*float64(limit)/size))); left > 0; {
 			arrays, size, err := readFields(fields, columns, rows, cores)
 			if err != nil {
@@ -147,10 +151,11 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice, allCores i
 	}, release
 }
 
-// readFields reads some rows on some cores, and returns their size in bytes.
+// readFields decodes the given number of rows from columns, in parallel on the given number of cores. It returns one
+// array per field, and the total size of the values in bytes. A nil field yields a null array.
 func readFields(fields []*node, columns []*columnReader, rows, cores int) (arrays []arrow.Array, size int, err error) {
 	err = parallel.For(context.Background(), cores, cores, func(_ context.Context, core int) error {
-		for i := core; i < len(columns); i += cores { // these share the buffer for pages
+		for i := core; i < len(columns); i += cores { // these columns share one page buffer
 			c := columns[i]
 			if err := ipcfile.Guard(func() error { return c.read(rows) }); err != nil {
 				return fmt.Errorf("column %q: %w", strings.Join(c.column.Path(), "."), err)

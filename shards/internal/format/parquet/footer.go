@@ -14,16 +14,16 @@ import (
 
 const magic = "PAR1"
 
-// smallestFile counts the magic number at both ends, and the length of the footer.
+// minFileSize is the size of the two magic numbers and the footer length, which every Parquet file contains.
 const smallestFile = int64(len(magic) + 4 + len(magic))
 
-// readFooter reads the footer of a Parquet file. plain is true if the file is known not to be
-// compressed. A file that is downloaded tells that by its end, which saves the request for its start.
+// readFooter reads the footer of a Parquet file. isPlain is true if the file is known not to be wrapped in gzip or
+// other compression. For a remote file, a valid footer proves this, which saves a request for the start of the file.
 func readFooter(ctx context.Context, in *format.File) (footer *file, plain bool, err error) {
 	isDownloaded := source.IsRemote(in.Name) || source.MountOf(ctx, in.Name).Bucket
 	if isDownloaded && format.Uncompressed(in.Name) == in.Name {
 		tail, err := source.Footer(ctx, in.File, footerLength)
-		if err != nil && !errors.Is(err, source.ErrDecoded) { // Open reads such a file
+		if err != nil && !errors.Is(err, source.ErrDecoded) { // in.Open handles ErrDecoded below
 			return nil, false, err
 		}
 		alone := bytes.NewReader(append([]byte(magic), tail...))
@@ -51,17 +51,18 @@ func readFooter(ctx context.Context, in *format.File) (footer *file, plain bool,
 
 var errNoFooter = errors.New("the file doesn't end with a Parquet footer, so it is truncated or its writer wasn't closed; copy or write it again")
 
-// lacksFooter reports whether a file begins as Parquet files do, but doesn't end as they do.
+// lacksFooter reports whether a file starts with the Parquet magic number, but does not end with it.
 func lacksFooter(r io.ReaderAt, size int64) bool {
 	if !format.BeginsLike(r, magic) {
 		return false
 	}
 	tail := make([]byte, len(magic))
-	n, _ := r.ReadAt(tail, size-int64(len(tail))) // the caller has the error of a failed read
+	n, _ := r.ReadAt(tail, size-int64(len(tail))) // the caller already has the error if reading fails
 	return n == len(tail) && string(tail) != magic
 }
 
-// footerLength returns the size of the footer that some bytes end with, or 0.
+// footerLength returns the size of a Parquet footer, including its 8-byte trailer, given the last bytes of the file.
+// It returns 0 if tail does not end with a trailer.
 func footerLength(tail []byte) int64 {
 	if len(tail) < 8 || !bytes.HasSuffix(tail, []byte(magic)) {
 		return 0
@@ -76,11 +77,12 @@ func (f *file) span(group, leaf int) source.Span {
 	return source.Span{Begin: begin, End: begin + meta.TotalCompressedSize}
 }
 
-// dictionaryHeaderSlack is the number of bytes that a column may have after its span: old writers forgot the
-// header of the dictionary.
+// dictionaryHeaderSlack is the number of bytes by which a column chunk may exceed its declared size. Old Parquet
+// writers did not count the header of the dictionary page.
 const dictionaryHeaderSlack = 100
 
-// pagesOf returns a reader of the pages of each of some columns, and the most bytes that it has.
+// openColumnChunks returns a reader for the pages of each of the given leaf columns in a row group. Each reader's N
+// is an upper bound on the size of its pages. The caller must call release when it has finished reading.
 func (f *file) pagesOf(in io.ReaderAt, group int, leaves []int) (pages []io.LimitedReader, release func()) {
 	spans := make([]source.Span, len(leaves))
 	for i, leaf := range leaves {

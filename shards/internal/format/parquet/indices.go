@@ -10,19 +10,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// indices reads the indices of values in a dictionary. It decodes some at a time, so that they
-// stay in the CPU's cache.
+// indexDecoder decodes the dictionary indices of a data page, which are stored as RLE and bit-packed runs. It decodes
+// them in small blocks, so that they stay in the CPU cache.
 type indices struct {
-	runs   []byte // that were not read yet
-	width  int    // of an index, in bits
-	left   int    // the number of indices in the current run
-	packed []byte // its indices, if each has bits of its own
-	value  int32  // its indices, if all are the same
-	block  []int32
-	ready  []int32 // in block
+	runs   []byte  // the encoded runs that have not been read yet
+	width  int     // the number of bits per index
+	left   int     // the number of indices left to decode in the current run
+	packed []byte  // the rest of the current bit-packed run, or nil in an RLE run
+	value  int32   // the repeated index of the current RLE run
+	block  []int32 // the buffer for decoded indices
+	ready  []int32 // the decoded indices in block that have not been returned yet
 }
 
-// start begins with the indices of a page.
+// reset prepares x to decode data, the encoded indices of one page, and validates the run lengths.
 func (x *indices) start(data []byte) error {
 	*x = indices{runs: data[1:], width: int(data[0]), block: format.Sized(x.block, 1024)}
 	if x.width > 32 {
@@ -31,7 +31,7 @@ func (x *indices) start(data []byte) error {
 	return checkRuns(x.runs, x.width)
 }
 
-// next returns the next indices, from 1 to n.
+// next returns at least one and at most n indices. They are valid until the next call.
 func (x *indices) next(n int) ([]int32, error) {
 	if len(x.ready) == 0 {
 		if err := x.decode(); err != nil {
@@ -44,9 +44,9 @@ func (x *indices) next(n int) ([]int32, error) {
 	return next, nil
 }
 
-// decode decodes some indices.
+// decode decodes the next block of indices into x.ready.
 func (x *indices) decode() error {
-	if x.width == 0 { // all are 0, and some writers leave them out
+	if x.width == 0 { // all indices are 0, and some writers omit them
 		x.ready = x.block
 		clear(x.ready)
 		return nil
@@ -55,12 +55,12 @@ func (x *indices) decode() error {
 		if len(x.runs) == 0 {
 			return io.ErrUnexpectedEOF
 		}
-		run, size := binary.Uvarint(x.runs) // checkRuns has seen it
+		run, size := binary.Uvarint(x.runs) // already validated by checkRuns
 		x.runs = x.runs[size:]
 		x.left = int(run / 2)
 		x.packed = nil
 		size = (x.width + 7) / 8
-		if run%2 == 1 { // groups of 8
+		if run%2 == 1 { // a bit-packed run, counted in groups of 8 values
 			size = x.left * x.width
 			x.left *= 8
 			x.packed = x.runs[:size]
@@ -81,7 +81,7 @@ func (x *indices) decode() error {
 	size := len(x.ready) / 8 * x.width
 	bits := x.packed[:size]
 	x.packed = x.packed[size:]
-	if cap(bits) < size+bitpack.PaddingInt32 { // Unpack reads too much
+	if cap(bits) < size+bitpack.PaddingInt32 { // Unpack reads past the end of its input
 		bits = append(make([]byte, 0, size+bitpack.PaddingInt32), bits...)
 	}
 	bitpack.Unpack(x.ready, bits[:size+bitpack.PaddingInt32], uint(x.width))

@@ -16,10 +16,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Version is Format.Version.
+// Version is the version of this reader's output. See format.Format.Version.
 const Version = 0 + arrowfile.Version
 
-// ChecksVersion is Format.ChecksVersion.
+// ChecksVersion is the version of this reader's validation. See format.Format.ChecksVersion.
 const ChecksVersion = arrowfile.ChecksVersion
 
 // Format is Apache Parquet. Each row group is a part.
@@ -58,7 +58,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 			return err
 		}
 		defer r.Close()
-		row := 0 // of the file
+		row := 0 // the row number within the file
 		for i := range part {
 			row += footer.rows(i)
 		}
@@ -69,7 +69,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 				return in.ErrInRow(format.Truncated(err), row)
 			}
 			if err := use(arrays, row); err != nil {
-				cancel() // the next rows may wait for the network
+				cancel() // the prefetch of the next block may be waiting for the network
 				return err
 			}
 			row += arrays[0].Len()
@@ -87,12 +87,12 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	}
 	t.Int96 = slices.ContainsFunc(footer.leaves, (*leaf).int96)
 	footer.keepWhole(set.Mode.Whole)
-	t.Written, _ = arrowfile.Schema(stored) // there may be none, or one with newer types
+	t.Written, _ = arrowfile.Schema(stored) // the schema may be missing, or use newer types
 	return t.Parts(ctx, footer.schema, hints)
 }
 
-// readHints returns Arrow's schema, which says more about lists. Writers that use Arrow
-// store it.
+// readHints parses the Arrow, Hugging Face and pandas entries in a Parquet file's metadata, which add details such as
+// list lengths. It also returns the serialized Arrow schema, which only Arrow-based writers store.
 func readHints(metadata arrow.Metadata) (hints *ipcfile.File, schema []byte, err error) {
 	datasets, _ := metadata.GetValue("huggingface")
 	text, _ := metadata.GetValue("ARROW:schema")

@@ -12,18 +12,18 @@ import (
 	pq "github.com/parquet-go/parquet-go/format"
 )
 
-// leaf is the type of a column of a Parquet file that has values.
+// leaf describes a leaf column of a Parquet schema, and how its values map to Arrow.
 type leaf struct {
 	column     *parquet.Column
 	typ        arrow.DataType
-	width      int                             // the size of a value in bytes, or 0 if it varies
-	size       int                             // of a value in a batch, or 0 if it varies
-	convert    func(w valueBuffer) valueBuffer // from Parquet's values to Arrow's, or nil if they are the same
+	width      int                             // the size of a decoded value in bytes, or 0 if it varies
+	size       int                             // the size of a value in an output batch, or 0 if it varies
+	convert    func(w valueBuffer) valueBuffer // converts values to Arrow's layout; nil if they already match
 	repeated   bool
-	definition byte // the level of values that aren't null
+	definition byte // the definition level of non-null values
 }
 
-// kinds has the types of columns that say no more than how their values are stored.
+// physicalTypes maps Parquet's physical types to Arrow types, for columns without a logical type.
 var kinds = map[parquet.Kind]arrow.DataType{
 	parquet.Boolean: arrow.FixedWidthTypes.Boolean, parquet.Int32: arrow.PrimitiveTypes.Int32, parquet.Int64: arrow.PrimitiveTypes.Int64,
 	parquet.Int96: arrow.FixedWidthTypes.Timestamp_ns, parquet.Float: arrow.PrimitiveTypes.Float32, parquet.Double: arrow.PrimitiveTypes.Float64,
@@ -32,7 +32,7 @@ var kinds = map[parquet.Kind]arrow.DataType{
 
 var units = map[string]arrow.TimeUnit{"MILLIS": arrow.Millisecond, "MICROS": arrow.Microsecond, "NANOS": arrow.Nanosecond}
 
-// newLeaf returns the type of a column.
+// newLeaf returns the leaf for column c, deriving its Arrow type from c's physical and logical types.
 func newLeaf(c *parquet.Column) *leaf {
 	l := &leaf{column: c, repeated: c.MaxRepetitionLevel() > 0, definition: byte(c.MaxDefinitionLevel())}
 	t := c.Type()
@@ -91,10 +91,11 @@ func (l *leaf) int96() bool {
 	return l.column.Type().Kind() == parquet.Int96 && l.typ.ID() == arrow.TIMESTAMP
 }
 
-// exact gives the leaf its time zone, and returns its new type.
+// restoreTimeZone sets the time zone of a timestamp column to the one that the file declares, if any. It returns the
+// leaf's resulting Arrow type.
 func (l *leaf) exact() arrow.DataType {
 	stored := l.column.Type()
-	if stored.Kind() == parquet.Int96 { // it has no time zone
+	if stored.Kind() == parquet.Int96 { // INT96 timestamps have no time zone
 		l.typ = &arrow.TimestampType{Unit: arrow.Nanosecond}
 	}
 	if stored.LogicalType() == nil {
@@ -113,7 +114,7 @@ var integers = map[pq.IntType]arrow.DataType{
 	{BitWidth: 32}: arrow.PrimitiveTypes.Uint32, {BitWidth: 64}: arrow.PrimitiveTypes.Uint64,
 }
 
-// unpack returns a byte for each bit.
+// unpackBits expands bit-packed booleans to one byte each.
 func unpack(w valueBuffer) valueBuffer {
 	bits := w.data
 	w.data = make([]byte, 8*len(bits))
@@ -123,7 +124,7 @@ func unpack(w valueBuffer) valueBuffer {
 	return w
 }
 
-// narrow returns the lower bytes of values of 4 bytes.
+// narrow truncates each 32-bit integer in w to its low width bytes.
 func narrow(w valueBuffer, width int) valueBuffer {
 	wide := w.data
 	w.data = make([]byte, 0, len(wide)/4*width)
@@ -133,8 +134,8 @@ func narrow(w valueBuffer, width int) valueBuffer {
 	return w
 }
 
-// int96Times converts times that consist of nanoseconds and a Julian day. They become
-// nanoseconds, or microseconds if some aren't between the years 1677 and 2262.
+// convertInt96 converts INT96 timestamps (nanoseconds within a day, and a Julian day) to int64 Unix times, and
+// returns their unit. The unit is nanoseconds, or microseconds if any time is outside the years 1677 to 2262.
 func int96Times(data []byte) ([]byte, arrow.TimeUnit) {
 	const epoch, day = 2440588, 24 * 3600
 	nanos := make([]int64, len(data)/12)
@@ -155,11 +156,12 @@ func int96Times(data []byte) ([]byte, arrow.TimeUnit) {
 	return arrow.GetBytes(micros), arrow.Microsecond
 }
 
-// decimalsAs converts the digits of decimal numbers.
+// convertDecimals converts the unscaled Parquet decimals in w to the Arrow decimal type T. kind is their physical
+// type, and width is their size in bytes if they are fixed-length byte arrays.
 func decimalsAs[T decimal128.Num | decimal256.Num](w valueBuffer, kind parquet.Kind, width int, convert func(*big.Int) T) valueBuffer {
 	var numbers []T
 	add := func(v *big.Int) { numbers = append(numbers, convert(v)) }
-	bytes := func(b []byte) { // a signed number, in big-endian order
+	bytes := func(b []byte) { // b is a big-endian two's complement integer
 		v := new(big.Int).SetBytes(b)
 		if len(b) > 0 && b[0] >= 128 {
 			v.Sub(v, new(big.Int).Lsh(big.NewInt(1), uint(8*len(b))))

@@ -15,20 +15,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// features has what is known of each feature.
+// features is the inferred schema of a TFRecord file. It maps each feature name to the properties of its values.
 type features map[string]traits
 
-// traits say what a feature has in some row.
+// traits is a bit set of the properties that a feature has in at least one record. It determines the feature's column
+// type.
 type traits uint8
 
 const (
-	several  traits = 1 << iota // more than one value
-	notImage                    // bytes that aren't an image
-	notText                     // bytes that aren't text
-	given                       // by Part.Typed, so the file may lack it
+	several  traits = 1 << iota // a record has more than one value
+	notImage                    // a byte string is not an image
+	notText                     // a byte string is not text
+	given                       // the type was passed to Part.WithTypes, so the file may lack the feature
 )
 
-// featuresOf returns the features that give these columns.
+// featuresOf returns the schema with which a file is read as the given columns.
 func featuresOf(columns []format.Column) features {
 	all := features{}
 	for _, c := range columns {
@@ -65,10 +66,11 @@ func traitsOf(steps []feature, inSequence bool) (t traits) {
 	return t
 }
 
-// read reads the rows of a file.
+// read decodes all records of file using this schema, and passes them to write in blocks. It returns a
+// *format.TypeError if a feature does not match the schema.
 func (all features) read(ctx context.Context, file *format.File, set *format.Set, write func([]format.Column) error) error {
 	rows := format.NewRows(file.Name, write)
-	names := slices.Sorted(maps.Keys(all)) // they have no order in the file
+	names := slices.Sorted(maps.Keys(all)) // features are unordered in the file
 	values := map[string]any{}
 	err := eachRecord(ctx, file, math.MaxInt, func(example []byte) error {
 		clear(values)
@@ -88,7 +90,8 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 		})
 		for _, name := range names {
 			value, present := values[name]
-			lacks := set.Mode.Streamed && !present && all[name]&given != 0 // the stream must see that
+			// omit the column, so that the stream notices that it is missing
+			lacks := set.Mode.Streamed && !present && all[name]&given != 0
 			if err == nil && !lacks {
 				err = rows.Set(name, value)
 			}
@@ -102,12 +105,13 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 		return err
 	}
 	if set.Mode.Streamed && rows.Width() == 0 {
-		rows.Column("") // rows need a column, and the stream ignores this one
+		rows.Column("") // a block needs at least one column, and the stream ignores this one
 	}
 	return rows.Flush()
 }
 
-// value returns the value of a column.
+// value converts one feature of a record to a value for format.Rows.Set, with the type that t implies. steps has one
+// element per sequence step if inSequence is set, and exactly one otherwise.
 func (t traits) value(steps []feature, inSequence bool) (any, error) {
 	if inSequence {
 		return listOf(steps)

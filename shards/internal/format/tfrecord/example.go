@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// feature is the protocol buffer tf.train.Feature: a list of values of one kind.
+// feature is a decoded tf.train.Feature message, which holds a list of integers, floats or byte strings.
 type feature struct {
 	ints   []int64
 	floats []float32
@@ -19,8 +19,8 @@ type feature struct {
 
 var errExample = errors.New("the record is not a tf.train.Example")
 
-// eachField calls do for each field of a protocol buffer. If it is a varint, that is
-// number, and text is nil.
+// eachField calls do for each field of a protocol buffer message. For a varint field, number is the value and data is
+// nil. For other fields, data contains the raw bytes.
 func eachField(message []byte, do func(field, number uint64, text []byte) error) error {
 	for len(message) > 0 {
 		tag, n := binary.Uvarint(message)
@@ -62,8 +62,8 @@ func eachField(message []byte, do func(field, number uint64, text []byte) error)
 	return nil
 }
 
-// eachFeature calls do for the features of an Example or a SequenceExample. Those of a
-// sequence have any number of steps, others have one.
+// eachFeature calls do for each feature of a serialized Example or SequenceExample. For a feature list, sequence is
+// true and steps has one element per step. Otherwise steps has exactly one element.
 func eachFeature(example []byte, do func(name string, steps []feature, sequence bool) error) error {
 	return eachField(example, func(field, _ uint64, features []byte) error {
 		return eachField(features, func(_, _ uint64, entry []byte) error {
@@ -129,12 +129,12 @@ func parseFeature(text []byte) (f feature, err error) {
 
 func (f feature) len() int { return len(f.ints) + len(f.floats) + len(f.bytes) }
 
-// list returns the value of a column of lists.
+// list returns f's values as a list for format.Rows.Set: a batch.Column for numbers, or JSON for byte strings.
 func (f feature) list() (any, error) {
 	var c batch.Column
 	switch {
 	case f.len() > max(len(f.ints), len(f.floats), len(f.bytes)):
-		return nil, errExample // values of several kinds
+		return nil, errExample // the feature mixes value types
 	case len(f.bytes) > 0:
 		text, err := format.AppendJSON(nil, f.values())
 		return format.JSON(text), err
@@ -143,12 +143,12 @@ func (f feature) list() (any, error) {
 	default:
 		c = batch.Values("", f.ints)
 	}
-	c.Rows, c.Shape = 1, []int{max(-1, -f.len())} // 0 if it is empty: see Merge
+	c.Rows, c.Shape = 1, []int{max(-1, -f.len())} // -1, or 0 for an empty list; see format.Merge
 	return c, nil
 }
 
-// listOf returns the value of a column of lists, with an item for each step. Steps with
-// several values are lists themselves.
+// sequenceValue converts a SequenceExample feature list to a value for format.Rows.Set, with one list item per step.
+// The items are themselves lists unless every step has exactly one value.
 func listOf(steps []feature) (any, error) {
 	var all feature
 	var nested []any
@@ -176,7 +176,8 @@ func listOf(steps []feature) (any, error) {
 	return format.JSON(text), err
 }
 
-// values returns the values for JSON. Bytes become base64 unless they are text.
+// values returns f's values in a form suitable for JSON encoding. Byte strings that are not valid UTF-8 will be
+// encoded as base64.
 func (f feature) values() []any {
 	all := []any{}
 	for _, v := range f.ints {

@@ -1,6 +1,6 @@
-// Package tfrecord reads TensorFlow's files of tf.train.Example or SequenceExample, which may be
-// compressed with GZIP or ZLIB. A feature with at most one value in each record is a column of single
-// values, and others are lists. Bytes are images or text if all of them are.
+// Package tfrecord reads TFRecord files of tf.train.Example or SequenceExample records, optionally compressed with
+// gzip or zlib. Each feature, which is a named list of values in a record, becomes a column. See [Format] for the
+// column types.
 package tfrecord
 
 import (
@@ -15,13 +15,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Version is Format.Version.
+// Version is the version of this reader's output. See format.Format.Version.
 const Version = 0
 
-// Format is TFRecord. Each file is a part.
+// Format is TensorFlow's TFRecord format. Each file is a part.
 //
-// A feature with at most one value in each row is a column of single values, and null
-// if it has none. Others are lists. Bytes are images or text if all of them are.
+// A feature with at most one value per record becomes a scalar column, which is null where the value is missing.
+// Other features become lists. A bytes feature is read as images if all its values are images, or as text if they are
+// all text.
 var Format = &format.Format{
 	Name:      "tfrecord",
 	Version:   Version,
@@ -40,7 +41,7 @@ func sniff(head []byte) bool {
 	return len(head) >= 12 && masked(head[:8]) == binary.LittleEndian.Uint32(head[8:])
 }
 
-// masked returns the checksum of some bytes as these files have it.
+// maskedCRC returns the masked CRC-32C checksum of data, as stored in TFRecord files.
 func masked(text []byte) uint32 {
 	sum := crc32.Checksum(text, castagnoli)
 	return (sum>>15 | sum<<17) + 0xa282ead8
@@ -75,7 +76,8 @@ func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part,
 	return []format.Part{g.Part(file.Name)}, nil
 }
 
-// eachRecord calls do for each record in about the first limit bytes of a file.
+// eachRecord calls do for each record in approximately the first limit bytes of file, after verifying the record's
+// checksums.
 func eachRecord(ctx context.Context, file *format.File, limit int, do func(record []byte) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 	"testing"
 )
 
-// The magic bytes of images.
+// The magic bytes of image formats.
 const (
 	JPEG = "\xff\xd8\xff"
 	PNG  = "\x89PNG\r\n"
 )
 
-// Write writes files below dir. files has their names and contents in turn.
+// Write creates files under dir. The files argument lists alternating names and contents.
 func Write(t testing.TB, dir string, files ...string) {
 	t.Helper()
 	for file := range slices.Chunk(files, 2) {
@@ -26,14 +26,14 @@ func Write(t testing.TB, dir string, files ...string) {
 		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
 			t.Fatal(err)
 		}
-		os.Remove(name) // truncating it would wait for the disk
+		os.Remove(name) // truncating an existing file would block on disk I/O
 		if err := os.WriteFile(name, []byte(file[1]), 0o666); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// Content returns the content of a file.
+// Content returns the contents of the named file, and fails the test if it cannot be read.
 func Content(t testing.TB, name string) string {
 	t.Helper()
 	content, err := os.ReadFile(name)
@@ -43,7 +43,7 @@ func Content(t testing.TB, name string) string {
 	return string(content)
 }
 
-// Tar returns a tar archive. files has the names and the contents in turn.
+// Tar returns a tar archive of files, which lists alternating names and contents.
 func Tar(files ...string) string {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -55,7 +55,7 @@ func Tar(files ...string) string {
 	return b.String()
 }
 
-// Zip is like Tar for a zip archive.
+// Zip returns a zip archive of files, which lists alternating names and contents.
 func Zip(files ...string) string {
 	var b bytes.Buffer
 	w := zip.NewWriter(&b)
@@ -67,7 +67,7 @@ func Zip(files ...string) string {
 	return b.String()
 }
 
-// Compress returns the content as a writer such as gzip.NewWriter compresses it.
+// Compress compresses content with the given writer constructor, such as gzip.NewWriter.
 func Compress[W io.WriteCloser](writer func(io.Writer) W, content string) string {
 	var b bytes.Buffer
 	w := writer(&b)
@@ -76,13 +76,13 @@ func Compress[W io.WriteCloser](writer func(io.Writer) W, content string) string
 	return b.String()
 }
 
-// LittleEndian returns the bytes of some numbers.
+// LittleEndian returns the little-endian encoding of numbers.
 func LittleEndian[T uint16 | uint32 | uint64](numbers ...T) string {
 	data, _ := binary.Append(nil, binary.LittleEndian, numbers)
 	return string(data)
 }
 
-// NPY returns a file of numpy.save. descr and shape are Python values.
+// NPY returns the contents of a .npy file. descr and shape are the Python literals to put in its header.
 func NPY(descr, shape, data string) string {
 	header := "{'descr': " + descr + ", 'fortran_order': False, 'shape': " + shape + ", }\n"
 	return "\x93NUMPY" + "\x01\x00" + LittleEndian(uint16(len(header))) + header + data

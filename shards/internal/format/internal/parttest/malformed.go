@@ -12,8 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// ReadMalformed writes a file and reads it. An error must name the file, and sizes that the
-// file claims must not be allocated. what describes the damage.
+// ReadMalformed writes content to the named file, reads it in format f, and returns the read error. It fails the test
+// if the error omits the file name, or if reading allocates more than 1 GiB. label describes the corruption in
+// failure messages.
 func ReadMalformed(t *testing.T, f *format.Format, name, what string, content []byte) error {
 	t.Helper()
 	Write(t, "", name, string(content))
@@ -30,7 +31,8 @@ func ReadMalformed(t *testing.T, f *format.Format, name, what string, content []
 	return err
 }
 
-// CheckMalformed calls ReadMalformed with 150 damaged copies of each file.
+// CheckMalformed calls ReadMalformed on 150 corrupted copies of each original file, and checks that at least 30 are
+// rejected.
 func CheckMalformed(t *testing.T, f *format.Format, originals ...string) {
 	t.Helper()
 	for _, original := range originals {
@@ -51,8 +53,8 @@ func CheckMalformed(t *testing.T, f *format.Format, originals ...string) {
 	}
 }
 
-// CheckWantedOfDamaged reads single columns of damaged copies of some files. Choosing columns
-// rewrites Arrow's metadata, which may be damaged.
+// CheckCorruptProjection reads a single column from corrupted copies of each original file. This needs a separate
+// test because selecting columns rewrites the Arrow metadata, which may itself be corrupt.
 func CheckWantedOfDamaged(t *testing.T, f *format.Format, originals ...string) {
 	t.Helper()
 	random := rand.New(rand.NewPCG(1, 2))
@@ -76,7 +78,7 @@ func CheckWantedOfDamaged(t *testing.T, f *format.Format, originals ...string) {
 	}
 }
 
-// Flip returns a copy of b in which a byte is inverted. at counts from the end, and is negative.
+// Flip returns a copy of b with the byte at len(b)+offset inverted. offset must be negative.
 func Flip(b []byte, at int) []byte {
 	b = bytes.Clone(b)
 	b[len(b)+at] ^= 0xff

@@ -1,5 +1,5 @@
-// Package parttest reads parts in tests, and makes files for them. Unlike formattest, it imports no
-// format, so that their internal tests can use it.
+// Package parttest provides test helpers that create input files and read format.Part values. Unlike formattest, it
+// imports no format packages, so their internal tests can use it.
 package parttest
 
 import (
@@ -15,15 +15,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// ErrContract marks the errors for a part that breaks the rules of format.Part.
+// ErrContract marks errors that report a violation of the format.Part contract.
 var ErrContract = errors.New("the implementation violates the format.Part contract")
 
 func broken(text string, args ...any) error {
 	return format.Mark(fmt.Errorf(text, args...), ErrContract)
 }
 
-// Open returns the parts of the files at a path. In a directory, these are the files with the
-// format's extensions.
+// Open opens the file or directory at path in format f, and returns its parts. In a directory, it opens only the
+// files with f's extensions.
 func Open(f *format.Format, path string, opts format.Options) ([]format.Part, error) {
 	files, err := source.List(context.Background(), path)
 	if err != nil {
@@ -35,7 +35,7 @@ func Open(f *format.Format, path string, opts format.Options) ([]format.Part, er
 	return f.Parts(context.Background(), &format.Set{Files: files, Options: opts})
 }
 
-// Read returns the rows of the files at a path.
+// Read reads all rows of the file or directory at path in format f.
 func Read(f *format.Format, path string, opts format.Options) ([]format.Column, error) {
 	parts, err := Open(f, path, opts)
 	if err != nil {
@@ -44,7 +44,7 @@ func Read(f *format.Format, path string, opts format.Options) ([]format.Column, 
 	return ReadAll(parts)
 }
 
-// ReadAll returns the rows of some parts as one block.
+// ReadAll reads all parts, and concatenates their rows into one block.
 func ReadAll(parts []format.Part) ([]format.Column, error) {
 	var all table
 	for _, p := range parts {
@@ -64,14 +64,14 @@ func ReadAll(parts []format.Part) ([]format.Column, error) {
 	return all.columns, nil
 }
 
-// table is the blocks that were read so far.
+// table accumulates the blocks that have been read so far.
 type table struct {
-	part    string // that is being read
+	part    string // the name of the part being read, for error messages
 	columns []format.Column
 	rows    int
 }
 
-// add appends a block. Missing columns are null.
+// add appends the rows of block to t, filling missing columns with nulls.
 func (t *table) add(block []format.Column) (err error) {
 	rows := block[0].Rows
 	byName := map[string]format.Column{}
@@ -104,7 +104,7 @@ func (t *table) add(block []format.Column) (err error) {
 	return nil
 }
 
-// checkPromises compares what a part has said with what it has read.
+// checkDeclared verifies that the row count and columns that p declares match the rows and columns actually read.
 func checkPromises(p format.Part, columns []format.Column, rows int) error {
 	if p.Rows >= 0 && p.Rows != rows {
 		return broken("part %s returned %d rows, but declared %d; set Rows to -1 if the count is unknown", p.Name, rows, p.Rows)
@@ -130,7 +130,7 @@ func Equal(a, b format.Column) bool {
 		slices.Equal(a.Offsets, b.Offsets) && slices.Equal(a.Null, b.Null) && slices.Equal(a.NullValues, b.NullValues)
 }
 
-// CheckWanted checks that each of the first 50 columns has the same values if it alone is wanted.
+// CheckWanted checks that each of the first 50 columns has the same values when it is the only column selected.
 func CheckWanted(t *testing.T, columns []format.Column, open func(format.Wanted) ([]format.Part, error)) {
 	t.Helper()
 	for i, want := range columns[:min(len(columns), 50)] {
@@ -145,7 +145,7 @@ func CheckWanted(t *testing.T, columns []format.Column, open func(format.Wanted)
 	}
 }
 
-// Check checks that the fields of a column fit together.
+// Check verifies that c has the given number of rows, and that its data, offsets and null flags are consistent.
 func Check(c format.Column, rows int) error {
 	size, want := c.RowBytes(), c.Rows
 	if c.Ragged() {
@@ -165,7 +165,7 @@ func Check(c format.Column, rows int) error {
 	return nil
 }
 
-// join returns the rows of a, and then those of b.
+// join concatenates the rows of a and b, converting them to a common type.
 func join(a, b format.Column) (format.Column, error) {
 	to, err := format.Merge(a, b)
 	if err != nil {
@@ -195,7 +195,7 @@ func join(a, b format.Column) (format.Column, error) {
 	return a, nil
 }
 
-// ReadText reads a file with a name and a content.
+// ReadText writes content to a temporary file with the given name, and reads it in format f.
 func ReadText(t *testing.T, f *format.Format, name, content string) ([]format.Column, error) {
 	t.Helper()
 	dir := t.TempDir()

@@ -1,8 +1,7 @@
-// Package toy is the example of docs/development/adding-a-format.md. Only its tests add it to the list
-// of formats.
+// Package toy is the example format in docs/development/adding-a-format.md. It is registered only in its tests.
 //
-// A file has the magic bytes 2PRT and the lengths of two sections, a byte each. The sections follow.
-// Each of their bytes is a row.
+// A file starts with the magic bytes 2PRT and two one-byte section lengths. The two sections follow. Each byte of a
+// section is one row.
 package toy
 
 import (
@@ -37,7 +36,7 @@ func open(ctx context.Context, in *format.File, _ *format.Set) ([]format.Part, e
 	return []format.Part{section(in, 6, first), section(in, 6+first, second)}, nil
 }
 
-// section returns the part whose n rows begin at an offset.
+// section returns a part that reads n one-byte rows, starting at the given file offset.
 func section(in *format.File, offset, n int) format.Part {
 	read := func(ctx context.Context, write func([]format.Column) error) error {
 		if err := ctx.Err(); err != nil {
