@@ -121,10 +121,11 @@ func (c Column) WithoutLooseUnit() Column {
 // Merge returns an empty column whose type can represent the values of both a and b: a wider numeric type,
 // variable-length lists, or JSON for lists of different types. It fails if the types are incompatible.
 func Merge(a, b Column) (Column, error) {
-	if a.Kind != "" && b.Kind != "" && !a.empty() && !b.empty() {
+	bothTyped := a.Kind != "" && b.Kind != ""
+	if bothTyped && !a.empty() && !b.empty() {
 		a.Encodings = a.Encodings.Merge(b.Encodings)
 	}
-	if a.Kind != "" && b.Kind != "" && (a.Unit == 0 || b.Unit == 0) {
+	if bothTyped && (a.Unit == 0 || b.Unit == 0) {
 		a, b = a.WithoutLooseUnit(), b.WithoutLooseUnit()
 	}
 	switch {

@@ -41,7 +41,10 @@ func (c Column) FitsExactly(t batch.Type) bool {
 	if c.Type == t {
 		return true
 	}
-	if t == batch.Float16 || t == batch.BFloat16 || !c.Fits(batch.Float64) && t.Size() < 8 {
+	if t == batch.Float16 || t == batch.BFloat16 {
+		return false
+	}
+	if !c.Fits(batch.Float64) && t.Size() < 8 {
 		return false
 	}
 	if t.Size() == 8 {

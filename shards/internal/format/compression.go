@@ -154,7 +154,9 @@ func (d decompressor) accepts(start []byte) bool {
 	defer z.Close()
 	n, err := io.Copy(io.Discard, io.LimitReader(z, trialBytes/4))
 	// Accept compressed data that is truncated or corrupt, so that reading it reports an error.
-	return err == nil || n >= 1024 && errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, gzip.ErrChecksum) && n >= 64
+	isTruncated := n >= 1024 && errors.Is(err, io.ErrUnexpectedEOF)
+	isCorrupt := n >= 64 && errors.Is(err, gzip.ErrChecksum)
+	return err == nil || isTruncated || isCorrupt
 }
 
 // CompressionSuffixes lists the file name suffixes of the supported compression formats, and "" for no compression.

@@ -15,8 +15,12 @@ type Faults map[string]error
 // It returns err instead if the error affects more than one column, if reading the part again would avoid it, or if
 // mode skips bad rows.
 func (f Faults) Add(mode Mode, rows *Rows, column string, err error) error {
-	again := errors.Is(err, ErrAgain) || errors.Is(err, ErrIrregular) || errors.Is(err, ErrInColumn)
-	if err == nil || mode.Skip != nil || again || errors.Is(err, ErrWholeRow) || rows.bytes > MaxBlockBytes {
+	if err == nil || mode.Skip != nil {
+		return err
+	}
+	needsReread := errors.Is(err, ErrAgain) || errors.Is(err, ErrIrregular) || errors.Is(err, ErrInColumn)
+	affectsWholeRow := errors.Is(err, ErrWholeRow) || rows.bytes > MaxBlockBytes
+	if needsReread || affectsWholeRow {
 		return err
 	}
 	if f[column] == nil {

@@ -110,7 +110,13 @@ func IsCaption(name string) bool {
 // can be recognized only by file name.
 func IsImage(head []byte) bool {
 	text := string(head[:min(len(head), 16)])
-	return slices.ContainsFunc([]string{"\xff\xd8\xff", "\x89PNG\r\n", "GIF8", "II*\x00", "MM\x00*", "P5\n", "P6\n"}, func(magic string) bool {
+	hasSimpleMagic := slices.ContainsFunc([]string{"\xff\xd8\xff", "\x89PNG\r\n", "GIF8", "II*\x00", "MM\x00*", "P5\n", "P6\n"}, func(magic string) bool {
 		return strings.HasPrefix(text, magic)
-	}) || strings.HasPrefix(text, "BM") && len(text) > 9 && text[6:10] == "\x00\x00\x00\x00" || strings.HasPrefix(text, "RIFF") && len(text) > 11 && text[8:12] == "WEBP"
+	})
+	if hasSimpleMagic {
+		return true
+	}
+	isBMP := strings.HasPrefix(text, "BM") && len(text) > 9 && text[6:10] == "\x00\x00\x00\x00"
+	isWebP := strings.HasPrefix(text, "RIFF") && len(text) > 11 && text[8:12] == "WEBP"
+	return isBMP || isWebP
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"reflect"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -261,7 +260,7 @@ func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 		if b.Ragged() {
 			b.Offsets, b.offsets = append(b.offsets[:0], 0), nil
 		}
-	} else if fits := kind == b.Kind && field.Type == b.Field.Type && len(field.Shape) == len(b.Shape); !fits || !b.Ragged() && !slices.Equal(field.Shape, b.Shape) || len(b.Shape) > 1 && !slices.Equal(field.Shape[1:], b.Shape[1:]) {
+	} else if sameType := kind == b.Kind && field.Type == b.Field.Type; !sameType || !b.acceptsShape(field.Shape) {
 		value := Column{Column: batch.Column{Field: field, Rows: 1, Data: data}, Kind: kind}
 		if value.Ragged() {
 			value.Offsets = []int32{0, int32(len(data) / field.Item().RowBytes())}
@@ -285,6 +284,19 @@ func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 		b.Offsets = append(b.Offsets, b.Offsets[len(b.Offsets)-1]+int32(len(data)/b.Item().RowBytes()))
 	}
 	return nil
+}
+
+// acceptsShape reports whether a row with the given shape can be appended without changing the column's shape.
+func (b *Builder) acceptsShape(shape []int) bool {
+	if len(shape) != len(b.Shape) {
+		return false
+	}
+	for i, size := range b.Shape {
+		if shape[i] != size && (i > 0 || size >= 0) { // a ragged column accepts any first dimension
+			return false
+		}
+	}
+	return true
 }
 
 // clear removes all rows, but keeps the column's type and buffers.

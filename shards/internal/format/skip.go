@@ -9,7 +9,10 @@ import (
 // allow skipping the row. err must come from Err or ErrAt.
 func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 	row, ok := errors.AsType[*RowError](err)
-	if mode.Skip == nil || !ok || errors.Is(err, ErrType) || errors.Is(err, ErrRest) {
+	if mode.Skip == nil || !ok {
+		return err
+	}
+	if errors.Is(err, ErrType) || errors.Is(err, ErrRest) { // skipping the row would not help
 		return err
 	}
 	if see, ok := ctx.Value(skippedKey{}).(func(*RowError)); ok {

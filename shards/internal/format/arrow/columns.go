@@ -43,7 +43,8 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 	names, index := map[string]int{}, hints.Index()
 	keep := func(c flatColumn) {
 		top := c.path[0]
-		if c.Path = hints.Paths()[c.Name]; c.Path == nil && len(c.path) > 1 {
+		c.Path = hints.Paths()[c.Name]
+		if c.Path == nil && len(c.path) > 1 {
 			c.Path = namesOf(schema.Field(top), c.path[1:])
 		}
 		c.Index = slices.Contains(index, schema.Field(top).Name)
@@ -80,7 +81,7 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 			h.Kind = ipcfile.Bytes
 		}
 		if fields := fieldsOf(field.Type); len(fields) > 0 {
-			files := h.Kind != "" && len(fields) == 2 && fields[0].Name == "bytes" && fields[1].Name == "path"
+			files := h.Kind != "" && isBytesAndPath(fields)
 			for i, child := range fields {
 				below := name + "." + child.Name
 				if files {
@@ -178,12 +179,15 @@ func (f *flatColumn) setType(field arrow.Field, h ipcfile.Hints, isRemote bool) 
 	f.Unit = unitOf(typ)
 	f.Encodings = encodingsOf(field.Type)
 	name, _ := field.Metadata.GetValue(ipcfile.Extension)
-	switch text := f.Kind == ipcfile.Text || f.Kind == ipcfile.Bytes; {
+	isTextOrBytes := f.Kind == ipcfile.Text || f.Kind == ipcfile.Bytes
+	isNonNumericList := f.Shape != nil && (f.Kind == "" || isTextOrBytes)
+	isJSONText := f.Kind == ipcfile.Text && name == ipcfile.JSONType
+	switch {
 	case f.Kind == "" && f.Shape == nil:
 		return
-	case f.Kind == "" || f.Kind == ipcfile.JSON || text && f.Shape != nil || f.Kind == ipcfile.Text && name == ipcfile.JSONType:
+	case f.Kind == ipcfile.JSON, isNonNumericList, isJSONText:
 		f.Type, f.Kind = batch.Uint8, ipcfile.JSON
-	case text && h.Kind != "":
+	case isTextOrBytes && h.Kind != "":
 		f.Kind = h.Kind
 	}
 	if f.Kind != ipcfile.Number && f.Kind != ipcfile.Bool {

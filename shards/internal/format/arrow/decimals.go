@@ -52,7 +52,8 @@ func readDecimals(c format.Column, value func(i int) *big.Int, scale int32) form
 			integers[i] = v.Uint64()
 		}
 	}
-	switch c.Data = batch.Values("", floats).Data; {
+	c.Data = batch.Values("", floats).Data
+	switch {
 	case exact:
 	case signed:
 		c.Type, c.Data = batch.Int64, batch.Values("", integers).Data

@@ -17,7 +17,8 @@ func (n *File) declared(schema *arrow.Schema, hints *ipcfile.File) (types []colt
 	err = ipcfile.Guard(func() error {
 		for i, field := range schema.Fields() {
 			m := hints.Meanings()[field.Name]
-			if m.Exact || m.Member && !m.Typed || n.unsupported[i] != "" {
+			isLegacy := m.Exact || m.Member && !m.Typed
+			if isLegacy || n.unsupported[i] != "" {
 				continue
 			}
 			e, err := newEncoder(hints, field.Name, field, n.written(i, field))
@@ -73,7 +74,8 @@ func (e *encoder) declared() coltype.Type {
 	}
 	switch e.tag {
 	case value.Number:
-		if t.Number = e.number; e.number == value.Bool {
+		t.Number = e.number
+		if e.number == value.Bool {
 			t.Kind = coltype.Bool
 		}
 	case value.Numbers: // earlier releases stored these lists as bytes
@@ -112,7 +114,8 @@ func (e *encoder) facts() (facts coltype.Facts) {
 	if m.Hidden {
 		facts |= coltype.Hidden
 	}
-	if m.Nulls == value.NullsStay || m.Nulls == value.NullsAreList && m.Typed && !m.AsJSON {
+	isJSONList := m.Nulls == value.NullsAreList && m.Typed && !m.AsJSON
+	if m.Nulls == value.NullsStay || isJSONList {
 		facts |= coltype.FromJSON
 	}
 	return facts

@@ -68,7 +68,8 @@ func newEncoder(f *ipcfile.File, path string, field, writtenField arrow.Field) (
 	if err != nil {
 		return nil, err
 	}
-	if e.feature = feature; e.tag == value.Number {
+	e.feature = feature
+	if e.tag == value.Number {
 		return e, nil
 	}
 	e.fixed = written.ID() == arrow.FIXED_SIZE_LIST && !e.meaning.Varies || feature.Fixed
@@ -92,10 +93,15 @@ func newEncoder(f *ipcfile.File, path string, field, writtenField arrow.Field) (
 		e.below[0].tag = value.Pair
 	case e.tag == value.Text && (extension == ipcfile.JSONType || feature.JSON) && !feature.Encoded:
 		e.tag = value.JSON
-	case feature.Image && (e.tag == value.Bytes || len(fields) == 2 && fields[0].Name == "bytes" && fields[1].Name == "path"):
+	case feature.Image && (e.tag == value.Bytes || isBytesAndPath(fields)):
 		e.tag = value.Image
 	}
 	return e, nil
+}
+
+// isBytesAndPath reports whether fields form the {bytes, path} struct in which Hugging Face datasets store a file.
+func isBytesAndPath(fields []arrow.Field) bool {
+	return len(fields) == 2 && fields[0].Name == "bytes" && fields[1].Name == "path"
 }
 
 func meaningOf(field arrow.Field) value.Meaning {

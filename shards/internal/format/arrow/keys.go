@@ -38,7 +38,8 @@ func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole, imageNames b
 	meanings := f.Meanings()
 	owners := map[string]string{} // maps each column name to the name of its key
 	for name, m := range meanings {
-		if m.Bool || m.List || m.JSON || m.Tagged || m.Typed {
+		storesOwnKey := m.Bool || m.List || m.JSON || m.Tagged || m.Typed
+		if storesOwnKey {
 			owners[name] = name
 		}
 	}
@@ -190,11 +191,13 @@ func (k *key) asJSON(c format.Column, columns []arrow.Array, within []string, as
 		v := []byte(whole)
 		for _, name := range within {
 			tag, fields, _, _ := value.Next(v)
-			if v = nil; tag == value.Struct {
+			v = nil
+			if tag == value.Struct {
 				v = value.Field(fields, name)
 			}
 		}
-		if c.Null[row] = v == nil || value.Tag(v[0]) == value.Null; !c.Null[row] {
+		c.Null[row] = v == nil || value.Tag(v[0]) == value.Null
+		if !c.Null[row] {
 			if c.Data, err = value.AppendTagged(append(c.Data, before...), v, nil); err != nil {
 				return c, &format.RowError{Row: row, Err: fmt.Errorf("column %q: %w", c.Name, err)}
 			}

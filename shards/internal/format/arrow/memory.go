@@ -121,7 +121,8 @@ func (f *Flattener) Read(record arrow.Record, indexes []int, use func(k int, c *
 			}
 			sameType := c.Field.Equal(flat.Field) && c.Kind == flat.Kind && c.Unit == flat.Unit
 			hasMessage := c.Fault != "" || c.Note != "" || flat.shapeWarning != ""
-			if ok = sameType && !hasMessage && use(k, &c); !ok {
+			ok = sameType && !hasMessage && use(k, &c)
+			if !ok {
 				break
 			}
 		}

@@ -38,7 +38,8 @@ func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, e
 		}
 		return nil, 0, size, nil
 	}
-	if end = size - 10 - int64(binary.LittleEndian.Uint32(last)); string(last[4:]) != magic || end < 8 {
+	end = size - 10 - int64(binary.LittleEndian.Uint32(last))
+	if string(last[4:]) != magic || end < 8 {
 		return nil, 0, 0, errors.New("the Arrow footer is missing or corrupt, probably because the file is truncated " +
 			"or the writer was not closed; copy or write the file again")
 	}
@@ -162,7 +163,9 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 			return m, fmt.Errorf("failed to read the Arrow message at byte %d of the message stream: %w", at, err)
 		}
 		at += int64(len(metadata))
-		if body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
+		isBodyValid := body >= 0 && body <= in.Size()-at
+		isRowCountValid := n >= 0 && n <= math.MaxInt32
+		if !isBodyValid || !isRowCountValid {
 			return m, fmt.Errorf("the Arrow message at byte %d of the message stream has an invalid row count (%d) or body size (%d bytes, "+
 				"with %d left in the file); copy or write the file again", at-int64(len(metadata)), n, body, in.Size()-at)
 		}
@@ -192,7 +195,10 @@ func (m messages) checkViews(schema *arrow.Schema) error {
 		return fmt.Errorf("the Arrow data is corrupt: a record batch has %d string_view or binary_view arrays, "+
 			"but the schema requires %d",
 			m.views.Records, need.Records)
-	} else if need.Dictionaries > m.views.Dictionaries || need.Dictionaries > 0 && m.others != nil && len(m.dictionaries) < dictionariesIn(all) {
+	}
+	usesViewDictionary := need.Dictionaries > 0 && m.others != nil
+	lacksDictionary := usesViewDictionary && len(m.dictionaries) < dictionariesIn(all)
+	if need.Dictionaries > m.views.Dictionaries || lacksDictionary {
 		return errors.New("cannot read the Arrow data: a dictionary-encoded string_view or binary_view column is incomplete; " +
 			"write the column without dictionary encoding")
 	}

@@ -51,7 +51,9 @@ func wholeEncoder(f *ipcfile.File, field, written arrow.Field, imageNames bool) 
 			return nil, nil
 		}
 	case value.List: // lists of uint8 keep the kind Value, because existing indexes record that kind
-		if of := e.below[0]; !e.fixed && of.tag == value.Number && of.number != batch.Uint8 && stripped(field.Type) == field.Type {
+		item := e.below[0]
+		hasNumericItems := item.tag == value.Number && item.number != batch.Uint8
+		if !e.fixed && hasNumericItems && stripped(field.Type) == field.Type {
 			return nil, nil
 		}
 	}
@@ -72,7 +74,11 @@ func isTensor(t arrow.DataType) bool {
 		return false
 	}
 	id := list.Elem().ID()
-	return arrow.IsInteger(id) || arrow.IsFloating(id) || id == arrow.FLOAT16 || id == arrow.BOOL || id == arrow.FIXED_SIZE_LIST && isTensor(list.Elem())
+	if id == arrow.FIXED_SIZE_LIST {
+		return isTensor(list.Elem())
+	}
+	isNumeric := arrow.IsInteger(id) || arrow.IsFloating(id) || id == arrow.FLOAT16
+	return isNumeric || id == arrow.BOOL
 }
 
 // KeepWhole configures a memory-mapped file so that the columns selected by w are read in place without being

@@ -125,7 +125,8 @@ func (c Case) Read(t *testing.T) (got, said string) {
 }
 
 func (c Case) compare(got, said string) error {
-	if got != c.Want || !strings.Contains(said, c.Said) || c.Said == "" && said != "" {
+	hasUnexpectedMessage := c.Said == "" && said != ""
+	if got != c.Want || !strings.Contains(said, c.Said) || hasUnexpectedMessage {
 		return fmt.Errorf("got %.300q with warnings %q, want %.300q with warnings %q", got, said, c.Want, c.Said)
 	}
 	return nil

@@ -44,7 +44,8 @@ func (c *column) parse(text string) error {
 			}
 		}
 	}
-	if (typ == "bfloat16" || c.Type.UnmarshalText([]byte(typ)) != nil) && c.encoding == "ndarray" {
+	isUnsupportedType := typ == "bfloat16" || c.Type.UnmarshalText([]byte(typ)) != nil
+	if isUnsupportedType && c.encoding == "ndarray" {
 		c.encoding = text // unsupported element type; the values are read as raw bytes
 	}
 	return nil
@@ -121,7 +122,8 @@ func (c column) array(data []byte) (a batch.Column, err error) {
 	}
 	if c.encoding == "ndarray" && a.Shape == nil && len(data) > 0 {
 		dims, size := int(data[0]>>2), 1<<(data[0]&3)
-		if data = data[1:]; len(data) < dims*size {
+		data = data[1:]
+		if len(data) < dims*size {
 			return a, errSize
 		}
 		for range dims {

@@ -31,7 +31,8 @@ func pilTensor(data []byte) (a batch.Column, mode string, err error) {
 	width := int(binary.LittleEndian.Uint32(data))
 	height := int(binary.LittleEndian.Uint32(data[4:]))
 	n := int(binary.LittleEndian.Uint32(data[8:]))
-	if data = data[12:]; n > len(data) {
+	data = data[12:]
+	if n > len(data) {
 		return a, "", errSize
 	}
 	mode, data = string(data[:n]), data[n:]
@@ -120,7 +121,8 @@ func (s *shard) imagesDiffer(ctx context.Context, name string) bool {
 				if first == nil {
 					first = pixels.Shape
 				}
-				if differ = err == nil && !slices.Equal(pixels.Shape[1:], first[1:]); differ {
+				differ = err == nil && !slices.Equal(pixels.Shape[1:], first[1:])
+				if differ {
 					return errors.ErrUnsupported // ends the search
 				}
 				return err

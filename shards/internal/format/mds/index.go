@@ -28,6 +28,13 @@ type shard struct {
 	mode    format.Mode
 }
 
+// isValid reports whether the shard's index entry has a file name, a non-negative row count, and an encoding and
+// size for each column.
+func (s *shard) isValid() bool {
+	describesAllColumns := len(s.Names) == len(s.Encodings) && len(s.Names) == len(s.Sizes)
+	return describesAllColumns && s.Samples >= 0 && s.Raw.Name != ""
+}
+
 type shardFile struct {
 	Name   string            `json:"basename"`
 	Bytes  int64             `json:"bytes"`
@@ -79,7 +86,7 @@ func readIndex(ctx context.Context, f *format.File) ([]*shard, error) {
 		return nil, err
 	}
 	for i, s := range index.Shards {
-		if s == nil || len(s.Names) != len(s.Encodings) || len(s.Names) != len(s.Sizes) || s.Samples < 0 || s.Raw.Name == "" {
+		if s == nil || !s.isValid() {
 			return nil, fmt.Errorf("invalid entry for shard %d in the MDS index", i)
 		}
 		for k, name := range s.Names {

@@ -58,7 +58,8 @@ func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part,
 				return eachFeature(example, func(name string, steps []feature, inSequence bool) error {
 					all[name] |= traitsOf(steps, inSequence)
 					n++
-					if widest = max(widest, n); len(all) > widest+format.MaxAbsent {
+					widest = max(widest, n)
+					if len(all) > widest+format.MaxAbsent {
 						return fmt.Errorf("the TFRecord file has too many distinct feature names (such as %q): "+
 							"every record lacks more than %d of them; use the same feature names in all records",
 							name, format.MaxAbsent)

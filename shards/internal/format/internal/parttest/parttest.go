@@ -158,7 +158,9 @@ func Check(c format.Column, rows int) error {
 			return broken("column %q: row offsets are not in ascending order: %v", c.Name, c.Offsets)
 		}
 	}
-	if c.Rows != rows || c.Kind != "" && len(c.Data) != want*size || c.Null != nil && len(c.Null) != rows {
+	wrongDataSize := c.Kind != "" && len(c.Data) != want*size
+	wrongNullSize := c.Null != nil && len(c.Null) != rows
+	if c.Rows != rows || wrongDataSize || wrongNullSize {
 		return broken("column %q has inconsistent sizes: %d rows (want %d), %d bytes, %d null flags",
 			c.Name, c.Rows, rows, len(c.Data), len(c.Null))
 	}
