@@ -38,7 +38,7 @@ type Column struct {
 	// LooseUnit indicates that Unit comes from the file's metadata, not from the column's type. The same column may
 	// then hold plain numbers in other files, and in indexes written by earlier releases.
 	LooseUnit bool
-	// IsProvisional is set in Part.Columns if reading the rows may show that the column needs a different type.
+	// Unsure is set in Part.Columns if reading the rows may show that the column needs a different type.
 	Unsure bool
 	// Fault is the error message if the column cannot be read. Note is a warning that its values were altered, for
 	// example rounded. Both are reported only if the user selects the column.
@@ -47,7 +47,7 @@ type Column struct {
 	// lists the row at which each passage ends. Shard boundaries are placed as if each passage were a separate block.
 	PassageEnds []int
 
-	// ExactFloats indicates that converting the column's lists to JSON must preserve NaN, and distinguish 1.0 from 1.
+	// Exact indicates that converting the column's lists to JSON must preserve NaN, and distinguish 1.0 from 1.
 	Exact bool
 
 	nullLists *nullLists // see WithNullLists
@@ -98,7 +98,7 @@ func Faulty(name string, n int, why error) Column {
 	return c
 }
 
-// HasRefs reports whether the rows contain references to byte ranges in a file, instead of the bytes themselves. See
+// Refs reports whether the rows contain references to byte ranges in a file, instead of the bytes themselves. See
 // [Ref].
 func (c Column) Refs() bool {
 	return c.Field.Type == batch.Int64 && (c.Kind == ipcfile.Image || c.Kind == ipcfile.Bytes)
@@ -176,7 +176,7 @@ func Merge(a, b Column) (Column, error) {
 }
 
 // MergeInferred is like Merge for columns whose types were inferred from their values. It allows more conversions,
-// because Part.WithTypes can read the values again as another type: numbers as text, and scalars as lists.
+// because Part.Typed can read the values again as another type: numbers as text, and scalars as lists.
 func MergeGuessed(a, b Column) (Column, error) {
 	to, err := Merge(a, b)
 	if err == nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// CategoryNames formats the value of each row as a category name. null marks the rows that are null, NaN or an
+// Names formats the value of each row as a category name. null marks the rows that are null, NaN or an
 // invalid class index.
 func (c Column) Names() (names []string, null []bool, err error) {
 	names, null = make([]string, c.Rows), make([]bool, c.Rows)

@@ -45,7 +45,7 @@ func (f Faults) Marking(write func([]Column) error) func([]Column) error {
 	}
 }
 
-// WithUnreadable returns a copy of p that appends the given unreadable columns to its schema and to every block.
+// WithFaulty returns a copy of p that appends the given unreadable columns to its schema and to every block.
 func (p Part) WithFaulty(faulty []Column) Part {
 	read := p.Read
 	p.Columns = slices.Concat(p.Columns, faulty)

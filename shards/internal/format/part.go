@@ -33,10 +33,10 @@ type Part struct {
 	// Bytes estimates the size of the rows in memory. It defaults to the part's share of the file size.
 	Bytes int64
 
-	// SkippedBytes is the portion of Bytes that belongs to columns that Read skips. See [Wanted].
+	// Skipped is the portion of Bytes that belongs to columns that Read skips. See [Wanted].
 	Skipped int64
 
-	// InputBytes estimates how many bytes Read fetches from the files. It defaults to Bytes-SkippedBytes.
+	// Input estimates how many bytes Read fetches from the files. It defaults to Bytes-Skipped.
 	Input int64
 
 	// Continues indicates that the part continues the previous part, and belongs to the same shard.
@@ -45,7 +45,7 @@ type Part struct {
 	// Flat guarantees that Mode.Whole and Options.ImageNames do not affect the part's columns.
 	Flat bool
 
-	// LacksPlan is set by the cache if the part contains JSON that is read without a [Plan]. A block that needs a
+	// Unplanned is set by the cache if the part contains JSON that is read without a [Plan]. A block that needs a
 	// Plan then causes an error.
 	Unplanned bool
 
@@ -60,10 +60,10 @@ type Part struct {
 	// identifies the file.
 	FileOf func(row int) (file string, rowThere int)
 
-	// DeclaredTypes, if not nil, returns the types that the file declares for the top-level fields of its rows.
+	// Declared, if not nil, returns the types that the file declares for the top-level fields of its rows.
 	Declared func() ([]coltype.Type, error)
 
-	// WithTypes returns a version of the part that uses the types of the given columns instead of inferring them. It
+	// Typed returns a version of the part that uses the types of the given columns instead of inferring them. It
 	// is nil if the part does not infer types. See [TypeInference].
 	Typed func(columns []Column) Part
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// declaredTypes returns the types of the schema's top-level fields, for format.Part.DeclaredTypes. It omits
+// declaredTypes returns the types of the schema's top-level fields, for format.Part.Declared. It omits
 // unsupported fields, and values that earlier releases stored as flattened columns plus a lossless JSON column.
 func (n *File) declared(schema *arrow.Schema, hints *ipcfile.File) (types []coltype.Type, err error) {
 	err = ipcfile.Guard(func() error {

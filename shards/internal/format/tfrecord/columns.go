@@ -26,7 +26,7 @@ const (
 	several  traits = 1 << iota // a record has more than one value
 	notImage                    // a byte string is not an image
 	notText                     // a byte string is not text
-	given                       // the type was passed to Part.WithTypes, so the file may lack the feature
+	given                       // the type was passed to Part.Typed, so the file may lack the feature
 )
 
 // featuresOf returns the schema with which a file is read as the given columns.
