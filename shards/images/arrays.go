@@ -11,10 +11,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// hasArrays reports whether a column has masks as arrays of numbers.
+// hasArrayMasks reports whether column f stores segmentation masks as numeric arrays rather than as image files.
 func (d Decoder) hasArrays(f batch.Field) bool { return d.Mode == Labels && len(f.Shape) > 1 }
 
-// heightAxis returns the index of the height in the shape of an array. The width follows it.
+// heightAxis returns the index of the height dimension in the shape of a mask array. The width is the next dimension.
 func (d Decoder) heightAxis(shape []int) int {
 	if d.Planar {
 		return len(shape) - 2
@@ -22,7 +22,7 @@ func (d Decoder) heightAxis(shape []int) int {
 	return 0
 }
 
-// arrayField returns the field that a column of arrays becomes.
+// arrayOutputField returns the type and shape that column f, which contains mask arrays, has after resizing.
 func (d Decoder) arrayField(f batch.Field) (batch.Field, error) {
 	out := batch.Field{Name: f.Name, Type: cmp.Or(d.Type, f.Type), Shape: slices.Clone(f.Shape)}
 	switch {
@@ -40,7 +40,8 @@ func (d Decoder) arrayField(f batch.Field) (batch.Field, error) {
 	return out, nil
 }
 
-// row returns the size of the image in a row. Unless it is a file, a is a column with its array.
+// inspectRow returns the size of the image or mask in the given row of c. If the row contains an array or nested JSON
+// lists, it also returns the values as a single-row column. For an image file, array is the zero Column.
 func (d Decoder) row(c batch.Column, row int) (a batch.Column, size image.Point, err error) {
 	switch a = c.Row(row); {
 	case d.hasArrays(c.Field):
@@ -68,13 +69,14 @@ func (d Decoder) row(c batch.Column, row int) (a batch.Column, size image.Point,
 	return a, image.Pt(sides[1], sides[0]), nil
 }
 
-// resizeArray crops, resizes and flips an array into dst.
+// resizeArray crops, resizes and flips a segmentation mask of the given size, and writes the result to dst. It uses
+// nearest-neighbor interpolation. epoch and sample determine the random crop and flip.
 func (d Decoder) resizeArray(dst, a batch.Column, size image.Point, epoch, sample int) error {
 	part, to, err := d.target(size, epoch, sample)
 	if err != nil {
 		return err
 	}
-	planes, pixel := 1, len(a.Data)/(size.X*size.Y) // in bytes
+	planes, pixel := 1, len(a.Data)/(size.X*size.Y)
 	if d.Planar {
 		planes, pixel = pixel/a.Type.Size(), a.Type.Size()
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// validateAugment returns an error if Augment is wrong, or doesn't fit the other options.
+// validateAugment returns an error if d.Augment is invalid or conflicts with the other options.
 func (d Decoder) validateAugment() error {
 	switch {
 	case len(d.Augment) == 0:
@@ -48,9 +48,10 @@ func (d Decoder) validateAugment() error {
 	return d.validateAugmentedShape()
 }
 
-// validateAugmentedShape checks the operations for the image that they get.
+// validateAugmentedShape checks that the operations in d.Augment can be applied to a decoded image, and that they
+// preserve its size and number of channels.
 func (d Decoder) validateAugmentedShape() error {
-	var plain augment.List // gives the shape of that image
+	var plain augment.List // placeholder operations that produce the shape of the decoded image
 	if d.Mode == Gray {
 		plain = append(plain, augment.Grayscale{})
 	}
@@ -77,8 +78,8 @@ func (d Decoder) validateAugmentedShape() error {
 var errAugmentResizes = errors.New("images: Decoder.Augment must not change the image size; " +
 	"add a final crop or resize operation to restore the size")
 
-// augmentStages splits Augment at the first RandomErasing, and returns the conversion that stands
-// for Type there.
+// augmentStages splits d.Augment just before the first RandomErasing, which operates on tensors. It also returns the
+// tensor conversion to run between the two lists: ToFloats or ToBytes, depending on d.Type.
 func (d Decoder) augmentStages() (before, conversion, after augment.List) {
 	conversion = augment.List{augment.ToBytes{}}
 	if isFloat(d.valueType()) {
@@ -94,8 +95,8 @@ func (d Decoder) augmentStages() (before, conversion, after augment.List) {
 	return d.Augment, conversion, nil
 }
 
-// augmentSeed returns the seed of Augment. Crop and Flip may use the same source, so the seed is a
-// hash of its numbers.
+// augmentSeed returns the random seed for augmenting a sample. Crop and Flip may use the same random source, so the
+// source's output is hashed, together with the column name, instead of being used directly.
 func (d Decoder) augmentSeed(epoch, sample int) uint64 {
 	column := fnv.New64a()
 	column.Write([]byte(d.Column))
@@ -103,7 +104,8 @@ func (d Decoder) augmentSeed(epoch, sample int) uint64 {
 	return rand.NewPCG(r.Uint64()^column.Sum64(), r.Uint64()).Uint64()
 }
 
-// decodeAugmented decodes a part of a file to bytes, runs Augment, and stores the result in dst.
+// decodeAugmented decodes a region of image s to 8-bit pixels, applies d.Augment with the given random seed, and
+// writes the result to dst.
 func (d Decoder) decodeAugmented(dst []byte, s source, part image.Rectangle, to target, seed uint64) error {
 	if isFloat(to.typ) && isGray16(s) {
 		return errors.New("images: Augment does not support 16-bit grayscale images; convert the image to 8 bits, or omit Augment")
@@ -114,7 +116,7 @@ func (d Decoder) decodeAugmented(dst []byte, s source, part image.Rectangle, to 
 	plain.planar = false
 	plain.typ = batch.Uint8
 	channels := to.mode.channels()
-	w.plain = resized(w.plain, channels*to.width*to.height+1) // expand reads a byte more
+	w.plain = resized(w.plain, channels*to.width*to.height+1) // expandPixels reads one extra byte
 	if err := w.codec.decode(w.plain[:len(w.plain)-1], s, part, plain); err != nil {
 		return wrong(err)
 	}
@@ -147,7 +149,7 @@ func (d Decoder) decodeAugmented(dst []byte, s source, part image.Rectangle, to 
 	return nil
 }
 
-// isGray16 reports whether a file has gray values of 16 bits, which decoding to bytes clips.
+// isGray16 reports whether s is a 16-bit grayscale image, whose values are clipped when it is decoded to 8 bits.
 func isGray16(s source) bool {
 	if s.format == jpegFormat {
 		return false
@@ -156,7 +158,8 @@ func isGray16(s source) bool {
 	return err == nil && header.ColorModel == color.Gray16Model
 }
 
-// expand copies pixels of 1 or 3 bytes to m. src has one more byte.
+// expandPixels copies the 1- or 3-channel pixels in src to m, which has 4 bytes per pixel. src must have one byte of
+// padding after the last pixel.
 func expand(m *pixels.Image, src []byte, channels int) {
 	dst := m.Pix
 	if channels == 1 {
@@ -165,7 +168,7 @@ func expand(m *pixels.Image, src []byte, channels int) {
 		}
 		return
 	}
-	for ; len(dst) >= 16; dst, src = dst[16:], src[12:] { // four pixels share the bounds checks
+	for ; len(dst) >= 16; dst, src = dst[16:], src[12:] { // unrolled to reduce bounds checks
 		to, from := (*[16]byte)(dst), (*[13]byte)(src)
 		*(*[4]byte)(to[0:]) = [4]byte(from[0:])
 		*(*[4]byte)(to[4:]) = [4]byte(from[3:])
@@ -177,7 +180,8 @@ func expand(m *pixels.Image, src []byte, channels int) {
 	}
 }
 
-// erase writes a patch into an image of floats.
+// writePatch overwrites the rectangle that RandomErasing chose, p.Box, with p.Values. dst is a floating-point image
+// in the format described by out.
 func erase(dst []byte, p canvas.Patch, to target) {
 	channels, typ := to.mode.channels(), to.typ
 	pixelStride, channelStride := channels, 1
@@ -190,7 +194,7 @@ func erase(dst []byte, p canvas.Patch, to target) {
 			values := p.Line(channel, y)
 			for x := range p.Box.Dx() {
 				at, v := first+x*pixelStride, values[min(x, len(values)-1)]
-				if typ == batch.Float32 { // saves a call
+				if typ == batch.Float32 { // avoids a function call
 					binary.NativeEndian.PutUint32(dst[4*at:4*at+4], math.Float32bits(v))
 				} else {
 					putValue(dst, at, v, typ)

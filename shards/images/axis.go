@@ -14,9 +14,10 @@ import (
 )
 
 const (
-	// shift is the number of fractional bits in a stored weight. Pillow uses the same precision.
+	// weightBits is the number of fractional bits in a fixed-point resize weight. Pillow uses the same precision.
 	shift = 22
-	// whole is 1.0 as a stored weight. The weights of one output pixel sum to whole, apart from rounding.
+	// unitWeight is 1.0 as a fixed-point weight. The weights of one output pixel sum to unitWeight, apart from
+	// rounding.
 	whole = 1 << shift
 	// coarseBits is the number of fractional bits that axis.set keeps. Such weights fit in an int16,
 	// which halves the number of SIMD multiplications.
@@ -29,7 +30,7 @@ type axis struct {
 	count   int     // the number of output pixels
 	n       int     // the number of weights per output pixel, padded with zeros to a multiple of 4 for SIMD
 	first   []int32 // the first source pixel of each output pixel; 0 is the first pixel that the resize reads
-	weights []int32 // n weights per output pixel, each with shift fractional bits
+	weights []int32 // n weights per output pixel, each with weightBits fractional bits
 
 	// coarse is true if every weight can be converted to an int16 without loss, so that the faster
 	// 16-bit SIMD code can be used.

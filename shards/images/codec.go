@@ -8,20 +8,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
-// codec decodes images. It reuses its memory.
+// codec decodes and resizes images, reusing its buffers from one image to the next.
 type codec struct {
 	scaler
 	fast  baseline.Decoder
 	png   fastpng.Decoder
-	sums  []uint64 // chroma samples of a line
-	line  []uint64 // the YCbCr pixels of a line
-	pix   []byte   // the pixels from libjpeg-turbo or libwebp
-	small []byte   // the scaled image before it is turned
+	sums  []uint64 // the vertically interpolated chroma samples of one line
+	line  []uint64 // the packed YCbCr pixels of one line
+	pix   []byte   // the output buffer for libjpeg-turbo and libwebp
+	small []byte   // the resized image, before the EXIF orientation is applied
 }
 
 var codecs = sync.Pool{New: func() any { return new(codec) }}
 
-// decode decodes a part of the upright image into dst.
+// decode decodes a region of image s, resizes it as described by out, and writes it to dst. The region's coordinates
+// refer to the image after its EXIF orientation is applied.
 func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) error {
 	if to.mode == Labels {
 		return c.decodeLabels(dst, s, part, to)
@@ -52,8 +53,12 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 	return nil
 }
 
-// pixels decodes a file, smaller by the factor reduced, or else by 1. It returns that factor. m and read
-// are valid inside used, and their alpha only if that is asked for. m may be nil for a JPEG file.
+// decodePixels decodes image s with the fastest available decoder. It returns the image, which may be nil for a JPEG
+// file, and a function that reads its lines. Only the pixels inside the rectangle needed are valid, and their alpha
+// channel is valid only if needAlpha is true.
+//
+// downscale asks the decoder to shrink the image by that factor. The returned factor equals downscale, or is 1 if the
+// decoder does not support downscaling.
 func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) (m image.Image, read readLine, factor int, err error) {
 	if s.strict && (reduced > 1 || !s.isPlain()) {
 		return nil, nil, 1, s.doubt(errNotPlain)
@@ -75,8 +80,8 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 		read, err = c.lines(m)
 		return m, read, 1, err
 	}
-	// Go's decoder for JPEG rounds differently than Pillow's. Its decoder for WebP differs for
-	// damaged files, which no checksum reveals.
+	// Go's JPEG decoder rounds differently from Pillow's. Go's WebP decoder differs from Pillow's on corrupt files,
+	// and WebP has no checksum to detect them.
 	if s.strict && (s.format == jpegFormat || s.format == webpFormat) {
 		return nil, nil, 1, s.doubt(errNeedsLibrary)
 	}
@@ -89,7 +94,7 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 	return m, read, 1, err
 }
 
-// fastLine is the readLine of a baseline JPEG file.
+// readBaselineLine is a lineReader that returns pixels from the built-in baseline JPEG decoder.
 func (c *codec) fastLine(line []byte, x, y int) []byte { return c.fast.Line(x, y, len(line)/4) }
 
 // FastBaseline reports whether the built-in decoder for baseline JPEG files is available on this CPU.

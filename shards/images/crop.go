@@ -49,7 +49,7 @@ func RandomWithin(source func(epoch, sample int) *rand.Rand, scale, ratio [2]flo
 	return func(epoch, sample int, from, _ image.Point) image.Rectangle {
 		r := source(epoch, sample)
 		for range 10 {
-			// The conversions keep arm64 from fusing a product with a sum, which would round differently.
+			// The conversions prevent fused multiply-adds on arm64, which would round differently.
 			area := float64(from.X*from.Y) * (scale[0] + float64((scale[1]-scale[0])*r.Float64()))
 			shape := center * math.Exp((2*float64(r.Float64())-1)*spread)
 			width, height := int(math.Round(math.Sqrt(area*shape))), int(math.Round(math.Sqrt(area/shape)))
@@ -58,12 +58,13 @@ func RandomWithin(source func(epoch, sample int) *rand.Rand, scale, ratio [2]flo
 				return image.Rectangle{at, at.Add(image.Pt(width, height))}
 			}
 		}
-		// The image is narrow: use the largest part with an allowed aspect ratio.
+		// No attempt fit, so fall back to the largest centered region with an allowed aspect ratio.
 		return middle(from, min(float64(from.X), float64(from.Y)*ratio[1]), min(float64(from.Y), float64(from.X)/ratio[0]))
 	}
 }
 
-// middle returns the part with the given size in the middle of an image.
+// centeredRect returns a width×height rectangle at the center of an image. The dimensions are rounded to whole
+// pixels, and clamped between 1 and imageSize.
 func middle(from image.Point, width, height float64) image.Rectangle {
 	size := image.Pt(min(max(int(math.Round(width)), 1), from.X), min(max(int(math.Round(height)), 1), from.Y))
 	at := from.Sub(size).Div(2)

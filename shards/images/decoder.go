@@ -122,7 +122,8 @@ func (d Decoder) Part(size image.Point, epoch, sample int) (part image.Rectangle
 	return touched(exact), flip, err
 }
 
-// exactPart is Part in fine steps.
+// subpixelRegion returns the region to crop from an image of the given size, in units of 1/256 pixel, and whether to
+// flip it.
 func (d Decoder) exactPart(size image.Point, epoch, sample int) (part image.Rectangle, flip bool, err error) {
 	part = scaled(image.Rectangle{Max: size}, fine)
 	if d.Crop != nil {
@@ -145,7 +146,8 @@ func (d Decoder) Size(file []byte) (image.Point, error) {
 	return f.turn.size(f.size), err
 }
 
-// open reads the header of a file and checks it.
+// open parses the header of an image file, including the EXIF orientation if it is needed. It returns an error if the
+// image is invalid or exceeds the decoder's limits.
 func (d Decoder) open(file []byte) (source, error) {
 	f, err := open(file)
 	if err != nil {
@@ -158,11 +160,11 @@ func (d Decoder) open(file []byte) (source, error) {
 	return f, d.check(f)
 }
 
-// heads tosses a coin. Crop may use the same numbers: a hash of them makes the result
-// independent of the part that it chose.
+// tossCoin returns true with probability 0.5. Decoder.Crop may see the same random numbers as r, so they are hashed
+// to make the result independent of the crop.
 func heads(r *rand.Rand) bool { return rand.New(rand.NewPCG(r.Uint64(), r.Uint64())).IntN(2) == 0 }
 
-// wrong returns the error for a file that can't be decoded.
+// wrapDecodeError converts a decoding error into a user-facing error, with advice where possible.
 func wrong(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("images: the file is truncated")
@@ -178,16 +180,16 @@ func wrong(err error) error {
 }
 
 const (
-	// Progressive images have several scans. libjpeg writes up to 10 for a color image
-	// and 18 for CMYK. Files with more than manyScans are suspicious.
+	// maxTypicalScans is the number of scans above which a JPEG file is considered suspicious. For a progressive
+	// image, libjpeg writes up to 10 scans, or 18 for CMYK.
 	manyScans = 32
-	// scanned limits the pixels of all scans in such files. A scan of a few bytes can
-	// take 3 ns for each pixel.
+	// maxScannedPixels limits pixels × scans for JPEG files with more than maxTypicalScans scans. Even a scan that is
+	// only a few bytes long can take 3 ns per pixel to decode.
 	scanned = 1 << 28
 )
 
-// check returns an error for files that would take far more memory or time than
-// normal images.
+// checkLimits returns an error if image s is empty, or would take far more memory or time to decode than a normal
+// image.
 func (d Decoder) check(s source) error {
 	limit := cmp.Or(d.MaxPixels, 1<<27)
 	size, pixels := s.size, s.size.X*s.size.Y

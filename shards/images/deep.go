@@ -6,10 +6,10 @@ import (
 	"math"
 )
 
-// readDeep returns red, green, blue and alpha of a pixel, with 16 bits each.
+// A pixelReader16 returns the 16-bit red, green, blue and alpha values of the pixel at a point.
 type readDeep func(image.Point) [4]uint32
 
-// deepPixels returns a function that reads an image, or nil unless it has 16 bits a channel.
+// newPixelReader16 returns a function that reads the pixels of m, or nil if m does not have 16 bits per channel.
 func deepPixels(m image.Image) readDeep {
 	colors := func(pix []byte, stride int) readDeep {
 		return func(p image.Point) [4]uint32 {
@@ -31,13 +31,13 @@ func deepPixels(m image.Image) readDeep {
 	return nil
 }
 
-// scaleDeep scales a part of the upright image, and keeps all 16 bits. Like Pillow, it rounds
-// after each dimension.
+// resize16 resizes a region of a 16-bit image without reducing its bit depth, and writes the result to dst. It also
+// applies the EXIF orientation of s. Like Pillow, it rounds after each of the two resize passes.
 func scaleDeep(dst []byte, read readDeep, s source, part image.Rectangle, to target) {
 	const white = math.MaxUint16
 	across, down := to.filters(part, 1)
 	used, channels, blend := to.sources(part, 1), to.mode.channels(), to.blendsAlpha(part)
-	// The image is transposed, so that both passes add up whole lines.
+	// Transpose the image, so that both passes compute weighted sums of whole lines.
 	columns := make([]uint16, 0, used.Dx()*used.Dy()*channels)
 	for x := used.Min.X; x < used.Max.X; x++ {
 		for y := used.Min.Y; y < used.Max.Y; y++ {
@@ -75,7 +75,8 @@ func scaleDeep(dst []byte, read readDeep, s source, part image.Rectangle, to tar
 	}
 }
 
-// sumDeep applies a filter to lines of n values. They begin with the first of its sources.
+// resampleLines16 resizes a 16-bit image vertically with filter f, and returns the output lines. Each line contains
+// lineLen values. The input must start at the first line that f reads (see filter.sourceRange).
 func sumDeep(lines []uint16, n int, f filter) []uint16 {
 	out, sums := make([]uint16, 0, n*f.count), make([]float64, n)
 	begin, _ := f.sources()
@@ -94,7 +95,7 @@ func sumDeep(lines []uint16, n int, f filter) []uint16 {
 	return out
 }
 
-// transposed swaps the rows and columns of an image.
+// transpose16 returns a copy of a 16-bit image with its rows and columns swapped.
 func transposed(values []uint16, width, channels int) []uint16 {
 	out := make([]uint16, 0, len(values))
 	for x := range width {

@@ -43,6 +43,10 @@ package images
 // operation needs pixels. The codec (codec.go) then selects a decoder for the file and requests that
 // region, which the resize reads line by line.
 //
+// A line is a row of pixels, whereas a row is a sample in a batch. The stored image is the image as the
+// file encodes it, and the upright image is the result of applying its EXIF orientation. In strict mode,
+// decoding fails unless Pillow is certain to produce the same pixels.
+//
 // # Deferred images
 //
 // A Replayer is Go's side of the Python package's deferred images, which

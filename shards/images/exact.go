@@ -6,8 +6,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// decodeResized decodes a file and resizes the upright image, with the bits of Pillow or PyTorch. It
-// decodes only the region that the result needs. r.Part must lie inside the image, and r.Window inside r.Size.
+// decodeResized decodes image s, applies its EXIF orientation, and resizes it into dst, matching Pillow or PyTorch
+// bit for bit. It decodes only the region that the output depends on. r.Region must lie inside the image, and
+// r.Window inside r.Size.
 func (c *codec) decodeResized(dst *pixels.Image, s source, r pixels.Resizing) error {
 	used := s.turn.storedPart(sourcesOf(r), s.size)
 	_, read, _, err := c.pixels(s, used, 1, false)
@@ -39,13 +40,14 @@ func (c *codec) decodeResized(dst *pixels.Image, s source, r pixels.Resizing) er
 	return nil
 }
 
-// resize is decodeResized for a decoded image.
+// resize crops, resizes and flips src as described by r, and writes the result to dst.
 func (c *codec) resize(dst, src *pixels.Image, r pixels.Resizing) {
 	c.resizeLines(dst, linesOf(src.Pix, src.Width), r)
 }
 
-// resizeLines resizes the image that read returns. It reads only sourcesOf(r). It reports whether
-// the weights are certain, as they always are for Nearest, Bilinear and Bicubic.
+// resizeLines crops, resizes and flips an image into dst, as described by r. It calls read to get the source pixels,
+// and only requests those inside sourceRegion(r). It reports whether the filter weights are guaranteed to match
+// Pillow's or PyTorch's, which is always true for Nearest, Bilinear and Bicubic.
 func (s *scaler) resizeLines(dst *pixels.Image, read readLine, r pixels.Resizing) (certain bool) {
 	dst.Reset(r.Window.Dx(), r.Window.Dy())
 	sources := sourcesOf(r)
@@ -65,14 +67,14 @@ func (s *scaler) resizeLines(dst *pixels.Image, read readLine, r pixels.Resizing
 	return certainAcross && certainDown
 }
 
-// heightFirst reports whether the vertical pass comes first. It does in Pillow 13 if the height
-// shrinks, and by more than twice as many pixels as the width. In PyTorch it never does.
+// isHeightFirst reports whether the vertical resize pass should run before the horizontal one. Pillow 13 uses that
+// order if the height shrinks by more than twice as many pixels as the width. PyTorch never does.
 func heightFirst(r pixels.Resizing) bool {
 	lost := r.Part.Size().Sub(r.Size)
 	return !r.Tensor && !r.WidthFirst && lost.Y > max(2*lost.X, 0)
 }
 
-// sourcesOf returns the pixels that the result can depend on.
+// sourceRegion returns the rectangle of source pixels that can affect the output of r.
 func sourcesOf(r pixels.Resizing) (sources image.Rectangle) {
 	if !r.Resamples() {
 		return r.Window.Add(r.Part.Min)

@@ -50,7 +50,7 @@ func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.
 // FramedBatches is like [Decoder.Batches], but the returned function also accepts a separate
 // [Decoder.Frame] for each row. If that slice is nil, d.Frame applies to all rows.
 func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
-	// Only the batch that holds turn takes free decoders, so earlier batches finish first.
+	// Only the batch that holds startLock may acquire decoders, so earlier batches finish first.
 	turn, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
 	var store partial.Store[rowKey, []byte]
 	return func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error) {
@@ -87,23 +87,24 @@ func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []
 	}
 }
 
-// job is the decoding of a batch. Its goroutines take the rows in order.
+// decodeJob is the state shared by the goroutines that decode one batch. They claim its rows in order.
 type job struct {
 	decoder Decoder
 	in, out *batch.Batch
-	frames  []image.Point // by row, or nil
-	next    atomic.Int64  // the first row that no goroutine has taken
-	errs    []error       // by row
+	frames  []image.Point // the Decoder.Frame for each row; nil if all rows use decoder.Frame
+	next    atomic.Int64  // the index of the next unclaimed row
+	errs    []error       // the decoding error for each row, if any
 
-	isDecoded []bool            // by row
-	kept      map[rowKey][]byte // the pixels from earlier attempts at this step, or nil
+	isDecoded []bool            // whether each row was decoded successfully
+	kept      map[rowKey][]byte // rows decoded by earlier, failed attempts to read this batch; may be nil
 }
 
-// rowKey identifies the input of a row. It includes the file, because a second read may return different data.
+// rowKey is the cache key for a decoded row. It includes a hash of the image file, because reading the same sample
+// again may return different data.
 type rowKey struct {
 	sample int
 	frame  image.Point
-	file   uint64 // a hash of the content
+	file   uint64
 }
 
 var fileSeed = maphash.MakeSeed()
@@ -118,30 +119,32 @@ func (j *job) key(files batch.Column, row int) rowKey {
 
 var errExit = errors.New("the Crop function called runtime.Goexit instead of returning, so the image was not decoded")
 
-// taken reports whether no row is left to take.
+// allRowsClaimed reports whether every row has been claimed by a decoding goroutine.
 func (j *job) taken() bool { return int(j.next.Load()) >= len(j.errs) }
 
-// work decodes rows until none is left or one panics. It continues after an error, to find all bad rows at once.
+// decodeRows claims and decodes rows until none are left, ctx is canceled, or decoding panics. It continues after an
+// error, so that all bad rows are found in one attempt.
 func (j *job) work(ctx context.Context) {
 	row := 0
 	defer func() {
 		if p := recover(); p != nil {
 			j.errs[row] = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
 		}
-		j.next.Store(int64(len(j.errs))) // stops the others after a panic
+		j.next.Store(int64(len(j.errs))) // stops the other goroutines after a panic
 	}()
 	files, pixels := j.in.Column(j.decoder.Column), j.out.Column(j.decoder.Column)
 	for ctx.Err() == nil {
 		if row = int(j.next.Add(1)) - 1; row >= len(j.errs) {
 			return
 		}
-		j.errs[row] = errExit // stays if Decode calls runtime.Goexit
+		j.errs[row] = errExit // overwritten below, unless Decode calls runtime.Goexit
 		j.errs[row] = j.decode(pixels.Row(row), files, row)
 		j.isDecoded[row] = j.errs[row] == nil
 	}
 }
 
-// decode decodes a row into dst.
+// decode decodes the image in the given row of files into dst. If an earlier attempt already decoded that row, it
+// copies the cached pixels instead.
 func (j *job) decode(dst, files batch.Column, row int) error {
 	if j.kept != nil {
 		if pixels, ok := j.kept[j.key(files, row)]; ok && len(pixels) == len(dst.Data) {
@@ -158,7 +161,7 @@ func (j *job) decode(dst, files batch.Column, row int) error {
 		if err != nil {
 			return err
 		}
-		if d.Photo != "" { // if the photo is damaged, its own decoder says so
+		if d.Photo != "" { // a corrupt image is reported by the image column's decoder
 			if photo, err := d.Size(j.in.Column(d.Photo).Row(row).Data); err == nil && photo != size {
 				return fmt.Errorf("images: mask size %d×%d does not match the size of the image in column %q (%d×%d); "+
 					"store both at the same size", size.X, size.Y, d.Photo, photo.X, photo.Y)
@@ -174,8 +177,9 @@ func (j *job) decode(dst, files batch.Column, row int) error {
 	return d.Decode(dst.Data, files.Row(row).Data, epoch, sample)
 }
 
-// err returns the first failure, and attaches the others and an offer to keep the decoded rows in store.
-// If no row failed, it returns the cause of ctx.
+// err returns the error of the first row that failed, or context.Cause(ctx) if none did. To make a retry cheap, a
+// row's error also carries the errors of the remaining rows, and a callback that saves the successfully decoded rows
+// in store.
 func (j *job) err(ctx context.Context, store *partial.Store[rowKey, []byte]) error {
 	var failures []error
 	for row, err := range j.errs {
@@ -191,10 +195,12 @@ func (j *job) err(ctx context.Context, store *partial.Store[rowKey, []byte]) err
 	return partial.Attach[batch.SampleError](failures[0], partial.Attempt{Samples: j.in.Samples, Others: failures[1:], Keep: keep})
 }
 
-// spareRows holds buffers for job.kept, because new memory costs several times as much as the copy.
+// rowBufferPool recycles the buffers in decodeJob.cachedRows, because allocating a buffer costs several times as much
+// as copying a row into it.
 var spareRows = sync.Pool{New: func() any { return new([]byte) }}
 
-// keepDecoded copies the decoded rows to j.kept. The slab can't be kept instead, since it may be from a limited pool.
+// cacheDecodedRows copies the successfully decoded rows to j.cachedRows, so that a retry can reuse them. The output
+// batch itself cannot be retained, because its memory may come from a limited pool.
 func (j *job) keepDecoded() {
 	if j.kept == nil {
 		j.kept = map[rowKey][]byte{}

@@ -2,20 +2,21 @@ package images
 
 import "math"
 
-// A filter resizes one dimension of an image, as Pillow's resize does. It gives the same weights on
-// every processor: a conversion to float64 keeps the compiler from fusing a product with a sum.
+// A filter computes the weights for resizing one dimension of an image, following Pillow's algorithm. The weights are
+// identical on every CPU, because explicit float64 conversions prevent fused multiply-adds.
 type filter struct {
 	kind Interpolation
-	// The part to resize has size pixels of the source, after a margin of less than one.
+	// The interval to resize is size source pixels long. It starts at margin, a subpixel offset in [0, 1).
 	margin, size float64
-	// The part becomes scaled pixels. The result is count of them, from offset on.
+	// scaledSize is the interval's length after resizing. The output is then cropped to the pixels in [offset,
+	// offset+count).
 	scaled, offset, count int
-	// reversed is set if the image will be mirrored to stand upright. That decides which of
-	// two pixels is nearest if both are equally near.
+	// reversed is true if the EXIF orientation will mirror this dimension. It affects how nearest-neighbor
+	// interpolation breaks ties.
 	reversed bool
 }
 
-// reach returns how far the filter extends to each side, in pixels of the source.
+// radius returns how far the filter extends on each side of its center, in source pixels.
 func (f filter) reach() float64 {
 	switch f.kind {
 	case Nearest:
@@ -26,15 +27,16 @@ func (f filter) reach() float64 {
 	return max(f.size/float64(f.scaled), 1)
 }
 
-// sources returns the range of the source pixels that the result can depend on.
+// sourceRange returns the range [first, end) of source pixels that can affect the output.
 func (f filter) sources() (first, end int) {
 	scale, reach := f.size/float64(f.scaled), f.reach()
 	return max(int(f.margin+float64(float64(f.offset)*scale)-reach), 0),
 		int(math.Ceil(f.margin + min(float64(float64(f.offset+f.count)*scale)+reach, f.size)))
 }
 
-// weights calls visit for each pixel of the result, with the first source pixel that it depends
-// on, and the weights from there on. Divide them by their sum.
+// visitWeights calls visit for each output pixel i. It passes the index of the first contributing source pixel, and
+// the weights of the consecutive source pixels starting there. The weights are not normalized, so visit must divide
+// them by sum.
 func (f filter) weights(visit func(i, first int, weights []float64, sum float64)) {
 	scale, reach, edge := f.size/float64(f.scaled), f.reach(), f.margin+f.size
 	weights, last := make([]float64, int(2*reach)+2), int(math.Ceil(edge))-1
@@ -56,7 +58,7 @@ func (f filter) weights(visit func(i, first int, weights []float64, sum float64)
 			} else if x < 1 {
 				w = 1 - x
 			}
-			if k == 0 || k == last { // it may be only partly inside
+			if k == 0 || k == last { // an edge pixel may be only partly inside the interval
 				w *= min(float64(k+1), edge) - max(float64(k), f.margin)
 			}
 			weights[k-first] = w
@@ -66,7 +68,7 @@ func (f filter) weights(visit func(i, first int, weights []float64, sum float64)
 	}
 }
 
-// cubic is the Catmull-Rom kernel, for x from 0 to 2.
+// cubic evaluates the Catmull-Rom kernel at x, which must be between 0 and 2.
 func cubic(x float64) float64 {
 	if x < 1 {
 		return 1 + float64(x*x*(float64(1.5*x)-2.5))
@@ -74,8 +76,8 @@ func cubic(x float64) float64 {
 	return 0.5 * (1 - x) * (2 - x) * (2 - x)
 }
 
-// nearest returns the nearest source pixel for each pixel of the result. It adds up the steps,
-// so that ties round as in Pillow.
+// nearestIndices returns the index of the nearest source pixel for each output pixel. Like Pillow, it computes
+// positions by repeated addition rather than multiplication, so that ties round the same way.
 func (f filter) nearest() []int {
 	step, last := f.size/float64(f.scaled), int(math.Ceil(f.margin+f.size))-1
 	skip, margin := f.offset, f.margin
@@ -83,7 +85,7 @@ func (f filter) nearest() []int {
 		margin = float64(last+1) - f.margin - f.size
 		skip = f.scaled - f.offset - f.count
 	}
-	added := min(skip, 1<<16) // a very narrow image must not take long
+	added := min(skip, 1<<16) // bounds the loop for extreme aspect ratios
 	at := margin + float64(step/2) + float64(float64(skip-added)*step)
 	for range added {
 		at += step

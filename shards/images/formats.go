@@ -14,35 +14,35 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
-// A format is a kind of image file.
+// A format describes how to recognize and decode one image file format, such as JPEG.
 type format struct {
-	magic  string // the first bytes; ? stands for any
+	magic  string // the signature at the start of the file; '?' matches any byte
 	header func(file []byte) (image.Config, error)
 	decode func(file []byte) (image.Image, error)
-	// dense is the most pixels that a byte of a file can stand for, if that is the same in
-	// all files.
+	// maxPixelsPerByte is the format's highest possible compression ratio, or math.MaxInt if there is no fixed bound.
+	// It is used to reject headers that declare an impossibly large image.
 	dense int
-	// exif returns the EXIF data of a file, or nil. If exif is nil, no file has any.
+	// exif returns a file's EXIF data, if any. The field is nil for formats without EXIF support.
 	exif func(file []byte) []byte
-	// upright is whether images are turned even if Decoder.Upright isn't set. Pillow
-	// does that when it opens TIFF files.
+	// alwaysUpright makes the decoder apply the EXIF orientation even if Decoder.Upright is not set, as Pillow does
+	// for TIFF files.
 	upright bool
-	// rgb reports whether Pillow gives a file the mode "RGB". If rgb is nil, no file has that mode.
+	// hasRGBMode reports whether Pillow opens a file in mode "RGB". A nil function counts as false.
 	rgb func(file []byte) bool
-	// plain reports whether Pillow reads all but the compressed pixels of a file as we do, and
-	// without an error. If plain is nil, that is sure for no file.
+	// isCompatible reports whether Pillow is certain to accept a file's headers and metadata, and to interpret them
+	// as this package does. It does not check the pixel data. A nil function counts as false.
 	plain func(file []byte) bool
 }
 
 var (
 	jpegFormat = &format{
 		magic: "\xff\xd8", header: readingJPEG(jpeg.DecodeConfig), decode: readingJPEG(jpeg.Decode),
-		dense: 8 * 64, // a block of 8×8 pixels takes at least a bit
+		dense: 8 * 64, // an 8×8 block takes at least one bit
 		exif:  jpegEXIF, rgb: jpegIsRGB, plain: plainJPEG,
 	}
 	pngFormat = &format{
 		magic: fastpng.Signature, header: reading(png.DecodeConfig), decode: reading(png.Decode),
-		dense: 8 * 1032, // pixels have at least a bit, and deflate makes at most 1032 bytes of one
+		dense: 8 * 1032, // a pixel takes at least one bit, and deflate compresses at most 1032:1
 		exif:  pngEXIF, rgb: pngIsRGB, plain: plainPNG,
 	}
 	webpFormat = &format{
@@ -54,7 +54,7 @@ var (
 		jpegFormat,
 		pngFormat,
 		webpFormat,
-		// A code of LZW has more than a byte, and stands for at most 4096 pixels.
+		// An LZW code is longer than a byte, and expands to at most 4096 pixels.
 		{magic: "GIF8", header: gifHeader, decode: decodeGIF, dense: 4096},
 		{magic: "BM", header: reading(bmp.DecodeConfig), decode: reading(bmp.Decode), dense: 8, rgb: bmpIsRGB},
 		{magic: "II*\x00", header: tiffHeader, decode: decodeTIFF, dense: math.MaxInt, exif: tiffEXIF, upright: true, rgb: tiffIsRGB},
@@ -65,9 +65,9 @@ var (
 	}
 )
 
-// bmpIsRGB reports whether a BMP file has neither a palette nor a mask for alpha.
+// bmpIsRGB reports whether a BMP file is plain RGB, with neither a palette nor an alpha mask.
 func bmpIsRGB(file []byte) bool {
-	const bits, compression, alphaMask = 28, 30, 66 // offsets
+	const bits, compression, alphaMask = 28, 30, 66 // byte offsets in the header
 	const bitFields = 3
 	if len(file) <= compression || file[bits] <= 8 {
 		return false
@@ -75,7 +75,7 @@ func bmpIsRGB(file []byte) bool {
 	return file[compression] != bitFields || len(file) >= alphaMask+4 && binary.LittleEndian.Uint32(file[alphaMask:]) == 0
 }
 
-// matches reports whether a file has the format.
+// matches reports whether file starts with the signature of format f.
 func (f *format) matches(file []byte) bool {
 	if len(file) < len(f.magic) {
 		return false
@@ -88,7 +88,7 @@ func (f *format) matches(file []byte) bool {
 	return true
 }
 
-// reading returns a function that reads a file in memory.
+// adaptReader converts a function that takes an io.Reader, such as png.Decode, into one that takes a byte slice.
 func reading[T any](read func(io.Reader) (T, error)) func([]byte) (T, error) {
 	return func(file []byte) (T, error) { return read(bytes.NewReader(file)) }
 }

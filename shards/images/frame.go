@@ -5,11 +5,13 @@ import (
 	"image"
 )
 
-// fine is the number of steps into which a pixel is divided for a part that was chosen in a
-// Decoder.Frame. It is a power of two, so that sums of such steps are exact.
+// subpixels is the number of subpixel units per pixel. Crops use these units because scaling a crop from
+// Decoder.Frame to the actual image size can produce fractional coordinates. It is a power of two, so that
+// floating-point sums of the units are exact.
 const fine = 256
 
-// cropped returns the part that Crop chooses of an image, in fine steps.
+// chooseCrop calls d.Crop for an image of the given size, and returns the chosen region in subpixel units. If d.Frame
+// is set, the region is chosen for that size, and then scaled to the actual image.
 func (d Decoder) cropped(size image.Point, epoch, sample int) (image.Rectangle, error) {
 	frame := d.Frame
 	if frame == (image.Point{}) {
@@ -33,7 +35,7 @@ func scaled(r image.Rectangle, factor int) image.Rectangle {
 	return image.Rectangle{r.Min.Mul(factor), r.Max.Mul(factor)}
 }
 
-// touched returns the pixels that a part in fine steps touches.
+// roundOutToPixels converts r from subpixel units to whole pixels, rounding its edges outward.
 func touched(exact image.Rectangle) image.Rectangle {
 	return image.Rectangle{exact.Min.Div(fine), exact.Max.Add(image.Pt(fine-1, fine-1)).Div(fine)}
 }

@@ -10,17 +10,17 @@ import (
 	"io"
 )
 
-// gifFrame is the first image of a GIF file. Package image/gif isn't used, because it
-// drops the color of transparent pixels.
+// gifFrame is the first frame of a GIF file, parsed but not yet decompressed. Package image/gif is not used, because
+// it discards the color of transparent pixels.
 type gifFrame struct {
 	canvas     image.Point
-	area       image.Rectangle // of the image, on the canvas
-	around     byte            // the color of the canvas
-	clear      bool            // whether that color is transparent
+	area       image.Rectangle // the frame's position on the canvas
+	around     byte            // the palette index that fills the canvas outside the frame
+	clear      bool            // whether the background color is transparent
 	colors     []byte
 	interlaced bool
-	bits       int    // of a pixel
-	data       []byte // the pixels, and what follows them
+	bits       int    // the LZW minimum code size, in bits
+	data       []byte // the rest of the file, starting at the compressed pixels
 }
 
 func openGIF(file []byte) (f gifFrame, err error) {
@@ -98,14 +98,14 @@ func decodeGIF(file []byte) (image.Image, error) {
 	for i := range m.Pix {
 		m.Pix[i] = f.around
 	}
-	var data []byte // without the sizes of blocks
+	var data []byte // the LZW stream, without the length prefix of each block
 	for rest := f.data; len(rest) > 0 && rest[0] > 0; {
 		end := min(1+int(rest[0]), len(rest))
 		data, rest = append(data, rest[1:end]...), rest[end:]
 	}
 	r := lzw.NewReader(bytes.NewReader(data), lzw.LSB, f.bits)
 	defer r.Close()
-	passes := [][2]int{{0, 1}} // the first line, and the step to the next
+	passes := [][2]int{{0, 1}} // the first line and the line spacing of each pass
 	if f.interlaced {
 		passes = [][2]int{{0, 8}, {4, 8}, {2, 4}, {1, 2}}
 	}

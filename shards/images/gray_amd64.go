@@ -2,7 +2,8 @@ package images
 
 import "golang.org/x/sys/cpu"
 
-// grayPixels sets the first channel of each pixel in dst to the gray value of that in src.
+// grayPixels converts the RGBA pixels in src to grayscale, and stores each gray value in the first channel of the
+// corresponding pixel in dst.
 func grayPixels(dst, src []byte) {
 	done := 0
 	if cpu.X86.HasAVX2 && len(dst) >= 32 {
@@ -12,7 +13,7 @@ func grayPixels(dst, src []byte) {
 	grayPixelsSlowly(dst[done:], src[done:])
 }
 
-// grayPixelsAVX2 is grayPixels for a positive multiple of 8 pixels.
+// grayPixelsAVX2 is the AVX2 implementation of grayPixels. The number of pixels must be a positive multiple of 8.
 //
 //go:noescape
 func grayPixelsAVX2(dst, src []byte)

@@ -16,16 +16,16 @@ func pack(a, b, c byte) uint64 { return uint64(a) | uint64(b)<<lane | uint64(c)<
 
 func clamp(i, n int) int { return min(max(i, 0), n-1) }
 
-// ycbcr reads n pixels of a YCbCr image and packs them. It interpolates the chroma
-// samples as libjpeg's "fancy upsampling" does (jdsample.c): if two pixels share a
-// sample, it has the weight 3/4, and the nearest other sample has 1/4. If they also
-// share it with the next line, libjpeg adds 7/16 to every second pixel for rounding, and
-// libwebp 8/16.
+// readYCbCr returns n pixels of m, starting at (x, y), each packed into a uint64.
+//
+// It interpolates the chroma like libjpeg's "fancy upsampling" (jdsample.c): where two pixels share a sample, that
+// sample has weight 3/4, and the next nearest has weight 1/4. For 4:2:0 subsampling, oddBias/16 is added to every
+// second pixel for rounding. libjpeg uses an oddBias of 7, and libwebp uses 8.
 func (c *codec) ycbcr(m *image.YCbCr, x, y, n int, sixteenths uint64) []uint64 {
 	c.line = resized(c.line, n)
 	line := c.line
-	var dx, dy int                                       // log2 of the pixels that share a chroma sample
-	even, odd := uint64(8*ones), uint64(sixteenths*ones) // for rounding
+	var dx, dy int                                       // log2 of the chroma subsampling factors
+	even, odd := uint64(8*ones), uint64(sixteenths*ones) // rounding biases for even and odd pixels
 	switch m.SubsampleRatio {
 	case image.YCbCrSubsampleRatio422:
 		dx, even, odd = 1, 4*ones, 8*ones
@@ -43,7 +43,7 @@ func (c *codec) ycbcr(m *image.YCbCr, x, y, n int, sixteenths uint64) []uint64 {
 	if dy == 1 && dx < 2 {
 		far = clamp(near-1+y%2*2, (m.Rect.Dy()+1)/2)
 	}
-	// sums are the chroma samples of the line, times 4. They start one sample before x.
+	// sums contains the vertically interpolated chroma samples, multiplied by 4. It starts one sample before x.
 	width := (m.Rect.Dx() + 1<<dx - 1) >> dx
 	first, end := x>>dx-1, (x+len(line)-1)>>dx+2
 	c.sums = resized(c.sums, end-first)
@@ -62,7 +62,7 @@ func (c *codec) ycbcr(m *image.YCbCr, x, y, n int, sixteenths uint64) []uint64 {
 		return line
 	}
 	left, sum := sums[0], sums[1]
-	for i, right := range sums[2:] { // each sample has two pixels, the first at k
+	for i, right := range sums[2:] { // each chroma sample covers pixels k and k+1
 		k := 2*i - x%2
 		if k >= 0 {
 			line[k] = uint64(luma[k]) | (3*sum+left+even)/16&(255*ones)
@@ -75,8 +75,8 @@ func (c *codec) ycbcr(m *image.YCbCr, x, y, n int, sixteenths uint64) []uint64 {
 	return line
 }
 
-// toRGB converts packed YCbCr pixels to RGB, with the formula of JFIF as in libjpeg's
-// jdcolor.c.
+// toRGB converts a line of packed YCbCr pixels to opaque RGBA, stores them in rgb, and returns rgb. It uses the JFIF
+// formula, as implemented in libjpeg's jdcolor.c.
 func toRGB(rgb []byte, line []uint64) []byte {
 	const half = 1 << 15
 	for x, v := range line {

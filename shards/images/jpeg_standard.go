@@ -22,8 +22,9 @@ func LacksLibrary(file []byte) bool {
 	return err != nil
 }
 
-// readingJPEG is like reading, for a function of the standard library that replaces libjpeg-turbo.
-// If it fails for a kind of file that it doesn't know, the error blames the machine instead of the file.
+// adaptJPEGReader adapts jpeg.Decode or jpeg.DecodeConfig to take a byte slice. These are the fallbacks for when
+// libjpeg-turbo is missing. If read fails because the file uses a feature that only libjpeg-turbo supports, the error
+// reports the missing library rather than a corrupt file.
 func readingJPEG[T any](read func(io.Reader) (T, error)) func([]byte) (T, error) {
 	return func(file []byte) (T, error) {
 		result, err := read(bytes.NewReader(file))
@@ -38,10 +39,10 @@ func readingJPEG[T any](read func(io.Reader) (T, error)) func([]byte) (T, error)
 	}
 }
 
-// featureForTurbo names a feature of a JPEG file that libjpeg-turbo knows and the standard library
-// doesn't, or returns "". err is the standard library's error for the file.
+// turboOnlyFeature returns the name of a feature in a JPEG file that libjpeg-turbo supports but image/jpeg does not,
+// or "" if there is none. err is the error that image/jpeg returned for the file.
 func featureForTurbo(file []byte, err error) string {
-	header := map[byte][]byte{} // the segments up to the first scan, since later markers may be damaged pixels
+	header := map[byte][]byte{} // the segments up to the first scan; later markers may just be corrupt pixel data
 	var fromLastScan []byte
 	for marker, data := range segments(file) {
 		if fromLastScan == nil {
@@ -54,7 +55,7 @@ func featureForTurbo(file []byte, err error) string {
 	unsupported, _ := errors.AsType[jpeg.UnsupportedError](err)
 	switch {
 	case !bytes.Contains(fromLastScan, []byte{0xff, endOfImage}):
-		return "" // a truncated file is bad with any decoder
+		return "" // a truncated file is invalid for every decoder
 	case header[arithmeticFrame] != nil || header[arithmeticProgressiveFrame] != nil:
 		return "arithmetic coding"
 	case unsupported == "luma/chroma subsampling ratio":
@@ -63,18 +64,19 @@ func featureForTurbo(file []byte, err error) string {
 		return "four channels and no Adobe segment"
 	case miscountsRestarts(header):
 		return "restart markers in several scans"
-	case header[baselineFrame] != nil && header[huffmanTables] == nil: // as in a frame of Motion JPEG
+	case header[baselineFrame] != nil && header[huffmanTables] == nil: // as in a Motion JPEG frame
 		return "no Huffman tables"
 	}
 	return ""
 }
 
-// miscountsRestarts reports whether the standard library looks for a file's restart markers in the wrong
-// places. It does if the chroma is subsampled and the luma has scans of its own.
+// stdlibMiscountsRestarts reports whether image/jpeg would look for a file's restart markers in the wrong places.
+// This happens if the chroma is subsampled and the luma is stored in separate scans. header maps each marker to its
+// segment's data.
 func miscountsRestarts(header map[byte][]byte) bool {
-	const components, lumaSampling = 5, 7 // offsets in a frame
+	const components, lumaSampling = 5, 7 // byte offsets in the frame header
 	frame := header[progressiveFrame]
-	if frame == nil && bytes.HasPrefix(header[startOfScan], []byte{1}) { // a scan of one component
+	if frame == nil && bytes.HasPrefix(header[startOfScan], []byte{1}) { // a single-component scan
 		frame = slices.Concat(header[baselineFrame], header[extendedFrame])
 	}
 	hasRestarts := len(bytes.Trim(header[restartInterval], "\x00")) > 0

@@ -6,24 +6,25 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// A kernel resizes one dimension of an image with the floating-point operations of Pillow and
-// PyTorch. A conversion to float64 keeps the compiler from fusing a product with a sum, which would
-// round differently. pixels.MulAdd stands where Pillow's compiler fuses them on arm64.
+// A kernel computes the weights for resizing one dimension of an image, using the same floating-point operations as
+// Pillow and PyTorch. Its methods call pixels.MulAdd wherever Pillow's arm64 build uses a fused multiply-add.
+// Elsewhere, explicit float64 conversions prevent fusing, which would round differently.
 type kernel struct {
 	filter pixels.Filter
-	size   int // of the source
-	// A stretch from start on becomes scaled pixels. The result is count of them, from offset on.
+	size   int // the length of the source image in pixels
+	// start is the source coordinate at which the interval to resize begins. The interval is resized to scaledSize
+	// pixels, and the output is then cropped to [offset, offset+count).
 	start                 float64
 	scaled, offset, count int
 
-	scale, reach float64 // in pixels of the source
-	shrink       float64 // from pixels of the source to the filter's argument
+	scale, reach float64 // the width of an output pixel and the filter radius, both in source pixels
+	shrink       float64 // converts a distance in source pixels to the argument of the filter function
 }
 
-// supports says how far each filter extends to both sides.
+// filterRadii contains the radius (support) of each filter, before it is widened for downscaling.
 var supports = [...]float64{pixels.Nearest: 1, pixels.Bilinear: 1, pixels.Bicubic: 2, pixels.Lanczos: 3, pixels.Box: 0.5, pixels.Hamming: 1}
 
-// kernelsOf returns the kernels for the width and the height.
+// newKernels returns the horizontal and vertical resize kernels for r.
 func kernelsOf(r pixels.Resizing) (across, down kernel) {
 	across = kernel{filter: r.Filter, size: r.Part.Dx(), scaled: r.Size.X, offset: r.Window.Min.X, count: r.Window.Dx()}
 	down = kernel{filter: r.Filter, size: r.Part.Dy(), scaled: r.Size.Y, offset: r.Window.Min.Y, count: r.Window.Dy()}
@@ -37,7 +38,7 @@ func kernelsOf(r pixels.Resizing) (across, down kernel) {
 	return across, down
 }
 
-// cover sets the stretch of the source that is resized.
+// setInterval sets the interval of the source image to resize, and derives the scale and filter radius from it.
 func (k *kernel) cover(start, length float64) {
 	k.start = start
 	k.scale = length / float64(k.scaled)
@@ -48,26 +49,27 @@ func (k *kernel) cover(start, length float64) {
 	}
 }
 
-// sources returns the range of the source pixels that the result can depend on.
+// sourceRange returns the range [first, end) of source pixels that can affect the output.
 func (k *kernel) sources() (first, end int) {
 	return max(int(k.start+float64(float64(k.offset)*k.scale)-k.reach), 0),
 		min(int(math.Ceil(k.start+float64(float64(k.offset+k.count)*k.scale)+k.reach)), k.size)
 }
 
-// span returns the most sources that have weight in a pixel.
+// maxTaps returns the maximum number of source pixels that contribute to one output pixel.
 func (k *kernel) span() int {
 	n := int(math.Ceil(2 * k.reach))
 	if k.filter == pixels.Box {
-		n++ // rounding can add a source at the edge; other filters give it no weight
+		n++ // rounding can include one more source pixel, which the other filters weight with 0
 	}
 	return min(n, k.size)
 }
 
-// usesSines reports whether the last bits of the weights depend on Pillow's C library.
+// usesSines reports whether the filter uses trigonometric functions. If so, the last bits of Pillow's weights depend
+// on the C math library.
 func (k *kernel) usesSines() bool { return k.filter == pixels.Lanczos || k.filter == pixels.Hamming }
 
-// taps returns the first source of pixel i of the result, and the weights from there on. They lie
-// in buffer. Divide them by their sum.
+// taps computes the filter weights for pixel i of the resized image, using buffer as storage. weights[j] applies to
+// source pixel first+j. The weights are not normalized, so the caller must divide them by sum.
 func (k *kernel) taps(buffer []float64, i int) (first int, weights []float64, sum float64) {
 	center := pixels.MulAdd(float64(i)+0.5, k.scale, k.start)
 	first = max(int(center-k.reach+0.5), 0)
@@ -97,8 +99,8 @@ func (k *kernel) taps(buffer []float64, i int) (first int, weights []float64, su
 	return first, weights, sum
 }
 
-// lanczos returns sinc(πx) sinc(πx/3) for x up to 3. The formula for the sine of a triple angle
-// gives the first factor from the second.
+// lanczos returns sinc(πx)·sinc(πx/3) for x between 0 and 3. It derives the first factor from the second using the
+// triple-angle formula.
 func lanczos(x float64) float64 {
 	t := x * (math.Pi / 3)
 	q := sinc(t)
@@ -106,7 +108,8 @@ func lanczos(x float64) float64 {
 	return q * q * (1 - 4.0/3*sin*sin)
 }
 
-// hamming is Pillow's filter for x up to 1. Its constants have single precision, and it is 1 at 0.
+// hamming evaluates Pillow's Hamming filter for x between 0 and 1. Like Pillow, it uses single-precision constants,
+// and returns exactly 1 for x = 0.
 func hamming(x float64) float64 {
 	if x == 0 {
 		return 1
@@ -114,7 +117,8 @@ func hamming(x float64) float64 {
 	return sinc(x*math.Pi) * (float64(float32(0.54)) + float64(float32(0.46))*math.Cos(x*math.Pi))
 }
 
-// sinc returns sin(t)/t for t up to π, by its Taylor series. That is faster than math.Sin and a division.
+// sinc returns sin(t)/t for t between 0 and π. It evaluates the Taylor series, which is faster than calling math.Sin
+// and dividing.
 func sinc(t float64) float64 {
 	const (
 		c1  = -1.0 / (2 * 3)

@@ -11,8 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// nearest returns the column of the upright image for each column of the result, and the line for
-// each line. Both count from the corner of the part.
+// nearestIndices returns the source column for each output column, and the source line for each output line, for a
+// nearest-neighbor resize of region. The indices are relative to the region's top-left corner, after the EXIF
+// orientation is applied.
 func (t target) nearest(part image.Rectangle) (columns, lines []int) {
 	x, y := t.filters(part, 1)
 	if columns = x.nearest(); t.flip {
@@ -21,7 +22,8 @@ func (t target) nearest(part image.Rectangle) (columns, lines []int) {
 	return columns, y.nearest()
 }
 
-// decodeLabels decodes a part of the upright image of a mask.
+// decodeLabels decodes the segmentation mask s, applies its EXIF orientation, and resizes the given region into dst
+// with nearest-neighbor interpolation.
 func (c *codec) decodeLabels(dst []byte, s source, part image.Rectangle, to target) error {
 	label, err := c.labels(s)
 	if err != nil {
@@ -40,7 +42,8 @@ func (c *codec) decodeLabels(dst []byte, s source, part image.Rectangle, to targ
 	return nil
 }
 
-// labels decodes a mask, and returns a function that reads a pixel.
+// newLabelReader decodes the segmentation mask s, and returns a function that looks up the label of a pixel. It
+// returns an error for a color image without a palette.
 func (c *codec) labels(s source) (func(image.Point) int64, error) {
 	m, read, _, err := c.pixels(s, image.Rectangle{Max: s.size}, 1, false)
 	if err != nil {
@@ -56,7 +59,7 @@ func (c *codec) labels(s source) (func(image.Point) int64, error) {
 	case *image.Gray:
 		return func(p image.Point) int64 { return int64(min(m.Pix[p.Y*m.Stride+p.X], most)) }, nil
 	}
-	// Look at all pixels, so that an error doesn't depend on the crop.
+	// Check every pixel, so that whether a color mask is rejected does not depend on the crop.
 	deep, buffer := deepPixels(m), make([]byte, 4*s.size.X)
 	values := make([]uint16, 0, s.size.X*s.size.Y)
 	for y := range s.size.Y {
@@ -80,7 +83,7 @@ func (c *codec) labels(s source) (func(image.Point) int64, error) {
 	return func(p image.Point) int64 { return int64(values[p.Y*s.size.X+p.X]) }, nil
 }
 
-// bilevel reports whether a file has one bit for each pixel. Its labels are 0 and 1.
+// isBilevel reports whether s is a 1-bit image. When used as a mask, a 1-bit image has the labels 0 and 1.
 func (s source) bilevel() bool {
 	switch s.magic[:2] {
 	case "\x89P":
@@ -91,8 +94,8 @@ func (s source) bilevel() bool {
 	return s.magic == "P4"
 }
 
-// putLabels stores values as one of the labelTypes. It fails for a value that would change, unless
-// it is a fraction that is rounded to float32.
+// putLabels converts mask labels to type t, which must be in labelTypes, and writes them to dst. It returns an error
+// if t cannot represent a label exactly, except that non-integer labels may be rounded to float32.
 func putLabels[T int64 | uint64 | float64](dst []byte, values []T, t batch.Type) error {
 	for i, v := range values {
 		var stored T
@@ -110,7 +113,8 @@ func putLabels[T int64 | uint64 | float64](dst []byte, values []T, t batch.Type)
 			stored = T(int32(v))
 		case batch.Int64:
 			order.PutUint64(dst[8*i:], uint64(int64(v)))
-			if float, isFloat := any(v).(float64); !isFloat || float < 1<<63 { // arm64 makes 2⁶³ the largest int64, which rounds back to it
+			// on arm64, 2⁶³ saturates to MaxInt64, which converts back to 2⁶³
+			if float, isFloat := any(v).(float64); !isFloat || float < 1<<63 {
 				stored = T(int64(v))
 			}
 		default:

@@ -14,7 +14,7 @@ import (
 // height and width of each image as int32.
 const SizeSuffix = ":size"
 
-// keepsSize reports whether each image of a batch has the size that its file has.
+// keepsSize reports whether images are decoded at their original size, without cropping or resizing.
 func (d Decoder) keepsSize() bool { return d.Height == 0 && d.Width == 0 && d.Crop == nil }
 
 // Layout returns the layout of a decoded batch: the input layout, with the column of files replaced by
@@ -22,7 +22,8 @@ func (d Decoder) keepsSize() bool { return d.Height == 0 && d.Width == 0 && d.Cr
 // Layout returns an error if Column does not contain files, or if an option is invalid.
 func (d Decoder) Layout(files batch.Layout) (batch.Layout, error) { return d.layout(files, 0) }
 
-// layout is Layout with room for some values of images that keep their size.
+// layout returns the layout that a batch of image files has after decoding. If images keep their original size, it
+// reserves space for a total of numValues channel values.
 func (d Decoder) layout(files batch.Layout, values int) (batch.Layout, error) {
 	if err := d.validate(); err != nil {
 		return batch.Layout{}, err
@@ -53,7 +54,7 @@ func (d Decoder) layout(files batch.Layout, values int) (batch.Layout, error) {
 	return batch.NewLayout(fields, files.Rows(), items...)
 }
 
-// field returns the field that the column becomes.
+// outputField returns the type and shape that the image column f has after decoding.
 func (d Decoder) field(f batch.Field) (batch.Field, error) {
 	switch {
 	case d.hasArrays(f):
@@ -72,7 +73,7 @@ func (d Decoder) field(f batch.Field) (batch.Field, error) {
 	return f, nil
 }
 
-// newBatch returns the decoded batch for a batch of files, complete but for the pixels.
+// newBatch allocates the output batch for a batch of image files, and fills in everything except the decoded pixels.
 func (d Decoder) newBatch(in *batch.Batch) (*batch.Batch, error) {
 	layout, err := d.Layout(in.Layout)
 	if err != nil {

@@ -14,20 +14,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A library is a C library that is loaded when the program runs.
+// A library describes a shared C library that is loaded at run time.
 type library struct {
 	name          string
-	linux, darwin string // the names of its file
-	formula       string // its name in Homebrew
-	install       string // the packages that have it
-	needs         string // a file that some versions need on Linux, or ""
+	linux, darwin string // the library's file name on Linux and on macOS
+	formula       string // the name of the Homebrew formula
+	install       string // the packages to suggest if the library is missing
+	needs         string // another shared library that some versions require on Linux, or ""
 }
 
-// functions maps each function's name to the variable that receives its address.
+// symbolTable maps the name of each C function to the variable that receives its address.
 type functions map[string]*uintptr
 
-// load finds the functions of the library, and returns the path of its file. The file of the system
-// comes first, since the system updates it. A wheel for Python has another beside the program.
+// load opens the library, resolves the wanted symbols, and returns the library's path. It prefers the system's copy,
+// which receives updates, to the copy that the Python wheel bundles next to the executable.
 func (l library) load(wanted functions) (path string, err error) {
 	names := []string{l.linux}
 	if runtime.GOOS == "darwin" {
@@ -36,11 +36,11 @@ func (l library) load(wanted functions) (path string, err error) {
 	if program, err := os.Executable(); err == nil {
 		names = append(names, filepath.Join(filepath.Dir(program), names[0]))
 	}
-	var first error // about the library of the system
+	var first error // the error from loading the system's copy
 	for _, name := range names {
 		if l.needs != "" && filepath.IsAbs(name) {
-			// The dynamic linker doesn't look beside the library, but reuses a dependency that is already loaded.
-			// If the file is needed and missing, loading the library says so.
+			// The dynamic linker does not search the library's directory, but it reuses a dependency that is already
+			// loaded. If a required dependency is missing, loading the library below reports the error.
 			_, _ = purego.Dlopen(filepath.Join(filepath.Dir(name), l.needs), purego.RTLD_NOW|purego.RTLD_LOCAL)
 		}
 		if path, err = wanted.find(name); err == nil {
@@ -51,9 +51,10 @@ func (l library) load(wanted functions) (path string, err error) {
 	return "", fmt.Errorf("cannot load %s: %w; install %s", l.name, first, l.install)
 }
 
-// find loads a file and looks up the functions. It returns the path of the file.
+// resolve opens the named shared library, and stores the address of every function in the table. It returns the
+// library's path.
 func (f functions) find(name string) (path string, err error) {
-	runtime.LockOSThread() // each thread has its own dlerror
+	runtime.LockOSThread() // dlerror is thread-local
 	defer runtime.UnlockOSThread()
 	lib, err := purego.Dlopen(name, purego.RTLD_NOW|purego.RTLD_LOCAL)
 	if err != nil {
@@ -69,8 +70,8 @@ func (f functions) find(name string) (path string, err error) {
 	return fileOf(last, name), nil
 }
 
-// fileOf returns the path of the library that has a function, or name if the system
-// can't tell.
+// libraryPath returns the path of the shared library that contains the given function address. It returns fallback if
+// dladdr cannot determine the path.
 func fileOf(function uintptr, name string) string {
 	dladdr, err := purego.Dlsym(purego.RTLD_DEFAULT, "dladdr")
 	if err != nil {

@@ -5,16 +5,16 @@ import (
 	"sync"
 )
 
-// libwebp is the library of that name.
+// libwebp wraps the dynamically loaded WebP decoding library.
 type libwebp struct {
-	name string // of the file
-	// decode decodes a part of an image to RGBA, and reports whether it could. chunks has the alpha
-	// chunk, if there is one, and then the image chunk. The part must begin at even
-	// coordinates. Its first pixel goes to the start of dst.
+	name string // the path of the shared library
+	// decode decodes a region of an image to RGBA, and reports whether it succeeded. chunks contains the file's alpha
+	// chunk, if any, followed by its image chunk. The region must start at even coordinates. Its top-left pixel is
+	// written to the start of dst.
 	decode func(dst []byte, stride int, chunks []byte, part image.Rectangle) bool
 }
 
-// findWebP loads libwebp when it is called first. Tests replace it.
+// findWebP loads libwebp on the first call, and caches the result. Tests override it.
 var findWebP = sync.OnceValues(loadWebP)
 
 // WebPLibrary returns the file name of libwebp, which decodes WebP files. If the library cannot be
@@ -27,8 +27,8 @@ func WebPLibrary() (string, error) {
 	return l.name, nil
 }
 
-// fastWebP decodes the used part of a WebP file with libwebp. It returns nil if the library is missing,
-// or the file is unusual or damaged.
+// decodeWithLibwebp decodes the needed rectangle of the WebP image s. The alpha channel is valid only if needAlpha is
+// true. It returns nil if libwebp is missing, or if the file is unsupported or corrupt.
 func (c *codec) fastWebP(s source, used image.Rectangle, alpha bool) image.Image {
 	l, err := findWebP()
 	if err != nil {
@@ -43,12 +43,12 @@ func (c *codec) fastWebP(s source, used image.Rectangle, alpha bool) image.Image
 	if w.alpha != nil && !w.lossless && (alpha || s.strict) {
 		chunks = w.withAlpha
 	}
-	// The library treats the edges of a part as those of an image when it interpolates chroma.
+	// Add a margin, because libwebp treats the region's edges as image edges when it interpolates chroma.
 	part := used.Inset(-2).Intersect(whole)
 	part.Min.X &^= 1
 	part.Min.Y &^= 1
 	if s.strict {
-		// The library stops after the last row of the part, and Pillow fails for damage below it.
+		// libwebp stops after the region's last row, but Pillow also fails on corrupt data below it.
 		part.Max.Y = s.size.Y
 	}
 	c.pix = resized(c.pix, 4*s.size.X*s.size.Y)

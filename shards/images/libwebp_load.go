@@ -19,13 +19,13 @@ var webpLibrary = library{
 	needs:   "libsharpyuv.so.0",
 }
 
-// Constants of webp/decode.h.
+// Constants from webp/decode.h.
 const (
 	webpABI  = 0x0209 // WEBP_DECODER_ABI_VERSION; the library compares only the upper byte
 	webpRGBA = 1      // MODE_RGBA
 )
 
-// webpConfig has the layout of WebPDecoderConfig.
+// webpConfig mirrors the memory layout of libwebp's WebPDecoderConfig struct. Unused fields are blank.
 type webpConfig struct {
 	_ [10]int32 // WebPBitstreamFeatures
 
@@ -41,7 +41,7 @@ type webpConfig struct {
 	_          uintptr
 
 	// WebPDecoderOptions
-	_, _                     int32 // no filtering, no fancy upsampling
+	_, _                     int32 // bypass_filtering and no_fancy_upsampling
 	crop                     int32
 	left, top, width, height int32
 	_                        [12]int32 // scaling, threads, dithering, flipping and padding
@@ -53,7 +53,7 @@ func loadWebP() (*libwebp, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The function only clears the config, after it has checked the version.
+	// WebPInitDecoderConfigInternal only checks the ABI version and zeroes the config, so one call is enough.
 	if ok, _, _ := purego.SyscallN(initialize, uintptr(unsafe.Pointer(new(webpConfig))), webpABI); int32(ok) == 0 {
 		return nil, fmt.Errorf("library %s is not compatible with libwebp version 1; install %s", name, webpLibrary.install)
 	}

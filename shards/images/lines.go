@@ -6,8 +6,8 @@ import (
 	"image/color"
 )
 
-// lines returns a function that reads the lines of an image. Of 16 bits
-// it uses the upper 8, but not in gray images: there, Pillow limits the values to 255.
+// newLineReader returns a function that reads the lines of m as 8-bit RGBA. As in Pillow, 16-bit color values are
+// reduced to their upper 8 bits, while 16-bit grayscale values are clipped to 255.
 func (c *codec) lines(m image.Image) (readLine, error) {
 	switch m := m.(type) {
 	case *image.YCbCr:
@@ -48,7 +48,8 @@ func (c *codec) lines(m image.Image) (readLine, error) {
 	return nil, fmt.Errorf("unsupported image type %T", m)
 }
 
-// clipped reports whether lines limits some values of an image.
+// needsClipping reports whether m is a 16-bit grayscale image with values above 255, which are clipped in the
+// conversion to 8 bits.
 func clipped(m image.Image) bool {
 	gray, ok := m.(*image.Gray16)
 	for i := 0; ok && i < len(gray.Pix); i += 2 {
@@ -59,7 +60,8 @@ func clipped(m image.Image) bool {
 	return false
 }
 
-// line reads a line of the canvas. read reads one of the image.
+// canvasReader wraps read, which reads the lines of the frame, in a lineReader for the whole canvas. Pixels outside
+// the frame are black.
 func (p onCanvas) line(read readLine) readLine {
 	return func(line []byte, x, y int) []byte {
 		clear(line)
@@ -95,12 +97,12 @@ func palettedLine(m *image.Paletted) readLine {
 	}
 }
 
-// rgbLine reads an image whose pixels have 4 bytes.
+// rgbaReader returns a lineReader for 8-bit RGBA pixels whose lines are stride bytes apart.
 func rgbLine(pix []byte, stride int) readLine {
 	return func(_ []byte, x, y int) []byte { return pix[y*stride+4*x:] }
 }
 
-// rgb16Line reads an image whose pixels have 4 big-endian numbers of 16 bits.
+// rgba16Reader returns a lineReader for big-endian 16-bit RGBA pixels. It keeps the upper 8 bits of each value.
 func rgb16Line(pix []byte, stride int) readLine {
 	return func(line []byte, x, y int) []byte {
 		pix := pix[y*stride+8*x:]
@@ -120,5 +122,5 @@ func grayLine(m *image.Gray) readLine {
 	}
 }
 
-// fill makes a pixel gray.
+// setGray sets an RGBA pixel to opaque gray with brightness v.
 func fill(pixel []byte, v byte) { pixel[0], pixel[1], pixel[2], pixel[3] = v, v, v, 255 }

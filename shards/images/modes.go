@@ -1,9 +1,9 @@
 package images
 
-// luma returns the gray value of a color, with the weights of ITU-R BT.601 in 16 bits.
+// luma converts an RGB color to gray, using the ITU-R BT.601 weights in 16-bit fixed point.
 func luma(r, g, b uint32) uint32 { return (19595*r + 38470*g + 7471*b + 1<<15) >> 16 }
 
-// inGray reads lines whose first channel is the gray value.
+// withGrayscale wraps read so that the first channel of each returned pixel contains the pixel's gray value.
 func inGray(read readLine) readLine {
 	return func(line []byte, x, y int) []byte {
 		grayPixels(line, read(line, x, y))
@@ -11,7 +11,7 @@ func inGray(read readLine) readLine {
 	}
 }
 
-// grayPixelsSlowly is grayPixels without vector instructions.
+// grayPixelsGeneric is the portable (non-SIMD) implementation of grayPixels.
 func grayPixelsSlowly(dst, src []byte) {
 	for i := 0; i < len(dst); i += 4 {
 		p := (*[4]byte)(src[i:])
@@ -19,7 +19,7 @@ func grayPixelsSlowly(dst, src []byte) {
 	}
 }
 
-// premultiplied reads lines whose colors are multiplied by alpha. divide undoes that.
+// withPremultipliedAlpha wraps read so that the color channels of each returned pixel are multiplied by its alpha.
 func premultiplied(read readLine) readLine {
 	return func(line []byte, x, y int) []byte {
 		copy(line, read(line, x, y))
@@ -32,10 +32,11 @@ func premultiplied(read readLine) readLine {
 	}
 }
 
-// times multiplies two values in which 255 stands for 1.
+// mul255 returns a*b/255, rounded to the nearest integer.
 func times(a, b byte) byte { return byte((uint32(a)*uint32(b) + 127) / 255) }
 
-// cmyk converts a CMYK pixel to RGB, as Pillow does. 255 means no ink.
+// setCMYK converts a CMYK color to RGBA as Pillow does, and stores it in pixel. The inputs are inverted: 255 means no
+// ink.
 func cmyk(pixel []byte, c, m, y, k byte) {
 	pixel[0], pixel[1], pixel[2], pixel[3] = k-times(255-c, k), k-times(255-m, k), k-times(255-y, k), 255
 }

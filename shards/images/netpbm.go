@@ -9,12 +9,12 @@ import (
 	"math"
 )
 
-// splitNetpbm returns the numbers at the start of a PBM, PGM or PPM file, which are width,
-// height and the largest value, and the pixels.
+// splitNetpbm splits a PBM, PGM or PPM file into its header and its pixel data. The header consists of the width, the
+// height and the maximum pixel value.
 func splitNetpbm(file []byte) (numbers [3]int, pixels []byte, err error) {
 	rest := file[2:]
 	for i := range numbers {
-		if i == 2 && file[1] == '4' { // PBM has only 0 and 1
+		if i == 2 && file[1] == '4' { // PBM omits the maximum, which is always 1
 			numbers[i] = 1
 			break
 		}
@@ -41,7 +41,7 @@ func netpbmHeader(file []byte) (image.Config, error) {
 	return image.Config{Width: n[0], Height: n[1]}, err
 }
 
-// plainPPM reports whether a file has 8 bits a channel, and a header as Pillow writes it.
+// isCompatiblePPM reports whether file is an 8-bit PPM image whose header is formatted exactly as Pillow writes it.
 func plainPPM(file []byte) bool {
 	n, _, err := splitNetpbm(file)
 	return err == nil && bytes.HasPrefix(file, fmt.Appendf(nil, "P6\n%d %d\n255\n", n[0], n[1]))

@@ -50,7 +50,7 @@ var (
 
 func isFloat(t batch.Type) bool { return t >= batch.Float16 }
 
-// valueType returns the type of the values that a file is decoded to.
+// valueType returns the element type of decoded images: d.Type if it is set, or else the default for d.Mode.
 func (d Decoder) valueType() batch.Type {
 	if d.Mode == Labels {
 		return cmp.Or(d.Type, batch.Int64)
@@ -58,7 +58,7 @@ func (d Decoder) valueType() batch.Type {
 	return cmp.Or(d.Type, batch.Uint8)
 }
 
-// validate returns an error for options that are wrong, or contradict each other.
+// validate returns an error if the decoder's options are invalid or conflict with each other.
 func (d Decoder) validate() error {
 	types := pixelTypes
 	if d.Mode == Labels {
@@ -84,7 +84,7 @@ func (d Decoder) validate() error {
 	return cmp.Or(d.validateNorm("Mean", d.Mean), d.validateNorm("Std", d.Std), d.validateAugment())
 }
 
-// validateNorm checks Mean or Std.
+// validateNorm validates the values of a normalization option. name is the option's name, "Mean" or "Std".
 func (d Decoder) validateNorm(name string, values []float64) error {
 	switch channels := d.Mode.channels(); {
 	case values == nil:

@@ -7,13 +7,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
-// libdeflate is the library of that name.
+// libdeflate wraps the dynamically loaded library that decompresses PNG data.
 type libdeflate struct {
-	name    string // of the file
+	name    string // the path of the shared library
 	inflate fastpng.Inflater
 }
 
-// findDeflate loads libdeflate when it is called first. Tests replace it.
+// findDeflate loads libdeflate on the first call, and caches the result. Tests override it.
 var findDeflate = sync.OnceValues(loadDeflate)
 
 // PNGLibrary returns the file name of libdeflate, which decompresses PNG files. If the library cannot be
@@ -26,7 +26,8 @@ func PNGLibrary() (string, error) {
 	return l.name, nil
 }
 
-// fastPNG decodes the used part of a PNG file. It returns nil if the file is unusual or damaged.
+// decodeFastPNG decodes the needed rectangle of a PNG file, using libdeflate if it is available. It returns nil if
+// the file is corrupt, or is a PNG variant that package fastpng does not support.
 func (c *codec) fastPNG(file []byte, used image.Rectangle) image.Image {
 	if l, err := findDeflate(); err == nil {
 		return c.png.Decode(file, used, l.inflate)
@@ -34,7 +35,7 @@ func (c *codec) fastPNG(file []byte, used image.Rectangle) image.Image {
 	return c.png.Decode(file, used, fastpng.Inflate)
 }
 
-// Offsets in a PNG file whose first chunk is the header.
+// Byte offsets of header fields in a PNG file, assuming that IHDR is the first chunk.
 const (
 	pngDepth     = 24
 	pngColorType = 25

@@ -33,7 +33,8 @@ func loadDeflate() (*libdeflate, error) {
 		}
 		defer purego.SyscallN(destroy, handle)
 		var read uintptr
-		// Without a place for the number of bytes written, the call fails unless it fills dst.
+		// The last argument, a pointer to the output size, is NULL. This makes the call fail unless it fills dst
+		// exactly.
 		rc, _, _ := purego.SyscallN(decompress, handle, uintptr(unsafe.Pointer(&src[0])), uintptr(len(src)),
 			uintptr(unsafe.Pointer(&dst[0])), uintptr(len(dst)), uintptr(unsafe.Pointer(&read)), 0)
 		return int32(rc) == 0 && int(read) == len(src)

@@ -63,7 +63,7 @@ func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) 
 	return w.finish(r.Ops, alloc)
 }
 
-// finish applies operations to the canvas, and stores the image in the memory that alloc returns.
+// applyAndStore applies ops to the image on w.canvas, and writes the result to the buffer that alloc returns.
 func (w *recipeRun) finish(ops augment.List, alloc func(augment.Shape) []byte) (augment.Result, error) {
 	c := &w.canvas
 	if err := ops.Apply(c); err != nil {
@@ -100,12 +100,13 @@ func formOf(c *canvas.Canvas) augment.Form {
 	return augment.Picture
 }
 
-// recipeRun is the memory for augmenting one image. It is the Scaler of its canvas.
+// recipeWorker holds the reusable buffers for decoding and augmenting one image at a time. It implements
+// canvas.Scaler.
 type recipeRun struct {
 	codec  codec
 	canvas canvas.Canvas
 	source source
-	plain  []byte // the image that a Decoder gives without Augment
+	plain  []byte // the decoded 8-bit image, before Decoder.Augment is applied
 }
 
 var recipeRuns = sync.Pool{New: func() any { return new(recipeRun) }}

@@ -41,12 +41,13 @@ func parseRawRecipe(text []byte) (rawimage.Recipe, error) {
 	}, nil
 }
 
-// fillFromRaw copies an image of the same size to m.
+// fillFromRaw copies the uncompressed image src, whose memory layout is l, into m. Both images must have the same
+// dimensions.
 func fillFromRaw(m *pixels.Image, src []byte, l rawimage.Layout) {
 	isByLine := l.LineStride == l.Width*l.PixelStride
 	isInterleaved := l.PixelStride == l.Channels && (l.Channels == 1 || l.ChannelStride == 1)
 	switch {
-	case isByLine && isInterleaved && cap(src) > len(src): // expand reads a byte more
+	case isByLine && isInterleaved && cap(src) > len(src): // expandPixels reads one extra byte
 		expand(m, src[:len(src)+1], l.Channels)
 	case isByLine:
 		joinChannels(m.Pix, src, l)
@@ -57,7 +58,7 @@ func fillFromRaw(m *pixels.Image, src []byte, l rawimage.Layout) {
 	}
 }
 
-// joinChannels fills dst with the pixels that are PixelStride apart in src.
+// gatherPixels fills dst with 4-byte pixels, reading their channels from src at the pixel and channel strides in l.
 func joinChannels(dst, src []byte, l rawimage.Layout) {
 	red, green, blue := src, src, src
 	if l.Channels == 3 {

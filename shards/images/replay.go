@@ -1,20 +1,20 @@
 package images
 
-// This file computes deferred images, which doc.go introduces. It avoids repeated work if
-// several results come from one input, such as the two views of a photo in contrastive training.
+// This file computes deferred images, which doc.go introduces. It avoids repeated work when several results come from
+// one input, such as the two views of an image in contrastive training.
 //
-// The results are sorted by their operations, so those that begin alike are neighbors. They form a
-// branch, whose common operations run once. The image after these is a fork, from which the rest of
-// each result goes on (replayWorker.follow). For crop-resize-blur and crop-resize-gray with the same
-// box and size, the crop and the resize run once.
+// The results are sorted by their operation lists, so that results with a common prefix are adjacent. They form a
+// branch, whose common operations run once. The intermediate image after those operations is called a fork, and is
+// the input to each result's remaining operations (replayWorker.runBranch). For crop-resize-blur and crop-resize-gray
+// with the same box and size, the crop and the resize run once.
 //
-// A file is decoded once for all its branches. To learn which pixels they need, replayWorker.open first
-// runs each branch with a regionFinder, which stops at the first request for pixels. By then the canvas
-// has merged the leading crops, resize and flip. The bounding box of these requests is decoded.
+// A file is decoded once for all its branches. To learn which pixels they need, replayWorker.open first runs each
+// branch with a regionFinder, which stops at the first request for pixels. By then the canvas has merged the leading
+// crops, resize and flip. The bounding box of these requests is decoded.
 //
-// Python often asks for the views of one photo in successive calls. So a worker keeps its last file and
-// the decoded region (replayWorker.decode). If a call with one input needs more of that file, the
-// worker decodes all of it. It then decodes the next file whole at once, until a file comes only once.
+// Python often requests several views of one image in successive calls, so a worker caches its last file and the
+// decoded region (replayWorker.decode). If a single-input call needs pixels outside that region, the worker decodes
+// the whole file. It then also decodes the following files in full, until it sees a file that is requested only once.
 
 import (
 	"bytes"
@@ -42,13 +42,13 @@ import (
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Replayer struct {
 	mu   sync.Mutex
-	idle []*replayWorker // unlike a sync.Pool, it gives the last one back, which has the last file
+	idle []*replayWorker // a stack rather than a sync.Pool, so that the worker that cached the last file is reused first
 }
 
 const (
-	// keptPixels is the size of the largest image whose memory a worker keeps.
+	// maxRetainedPixels is the size of the largest image whose buffers an idle worker keeps for reuse.
 	keptPixels = 1 << 24
-	// maxForks limits the nesting of branches, each of which holds an image.
+	// maxForks limits how deeply branches nest, because each level stores an intermediate image.
 	maxForks = 4
 )
 
@@ -67,7 +67,7 @@ func (r *Replayer) Replay(inputs []deferred.Input, widthFirst bool) {
 		_ = parallel.For(context.Background(), len(inputs), workers, replay)
 		return
 	}
-	for i := range inputs { // another goroutine would wake another thread
+	for i := range inputs { // run inline, to avoid waking another thread
 		_ = replay(context.Background(), i)
 	}
 }
@@ -86,38 +86,40 @@ func (r *Replayer) take() *replayWorker {
 func (r *Replayer) release(w *replayWorker) {
 	if max(w.largest, w.canvas.Capacity(), cap(w.codec.scaler.lines)/4) > keptPixels {
 		*w = replayWorker{}
-		debug.FreeOSMemory() // little else is allocated, so the next collection may be minutes away
+		debug.FreeOSMemory() // little else is allocated, so the next garbage collection may be minutes away
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.idle = append(r.idle, w)
 }
 
-// replayWorker is the memory for replaying one input. It is the Scaler of its canvas.
+// replayWorker applies recorded Pillow operations to one input image at a time, reusing its buffers. It implements
+// canvas.Scaler.
 type replayWorker struct {
 	widthFirst bool
-	alone      bool // whether the call has no other input
+	alone      bool // whether the current Replay call has only one input
 
 	codec     codec
 	canvas    canvas.Canvas
-	read      readLine // the image that the canvas begins with
-	doubtful  bool     // whether a resize on the canvas may have other weights than Pillow's
+	read      readLine // reads the canvas's input image
+	doubtful  bool     // whether a resize may have used different weights than Pillow would
 	forks     [maxForks]pixels.Image
-	largest   int // the most pixels that a file or a fork has had
+	largest   int // the size of the largest input or intermediate image so far
 	last      decodedFile
-	converted pixels.Image // the part of the file that several branches read
+	converted pixels.Image // an RGBA copy of the decoded region, shared by results with overlapping crops
 }
 
-// decodedFile is a file of which a codec holds a part.
+// decodedFile describes the most recently decoded image file, so that its pixels can be reused.
 type decodedFile struct {
 	file     []byte
 	size     image.Point
 	part     image.Rectangle
 	read     readLine
-	repeated bool // whether it was the input of several calls
+	repeated bool // whether the file was requested more than once in a row
 }
 
-// A branch is some results, and the operations that all of them run next.
+// A branch is a group of requested output images whose remaining operations start with a common prefix, which only
+// needs to be computed once.
 type branch struct {
 	common  []deferred.Operation
 	results []*deferred.Result
@@ -161,8 +163,8 @@ func compareOperations(a, b deferred.Operation) int {
 	return cmp.Or(cmp.Compare(a.Op, b.Op), slices.Compare(a.Args, b.Args), bytes.Compare(a.Table, b.Table))
 }
 
-// branchesOf groups sorted results by their next operation, after the first done operations. Without
-// share, each result is a branch.
+// splitIntoBranches groups results whose operation lists continue with a common prefix after the first numApplied
+// operations. The results must be sorted by their operations. If share is false, every result gets a separate branch.
 func branchesOf(results []*deferred.Result, done int, share bool) []branch {
 	var branches []branch
 	for len(results) > 0 {
@@ -183,8 +185,10 @@ func branchesOf(results []*deferred.Result, done int, share bool) []branch {
 	return branches
 }
 
-// follow computes the results of a branch. read and size describe the image after their first done
-// operations. forks is how many of w.forks the callers still need.
+// runBranch applies the operations that all results in b have in common, stores the results that are then complete,
+// and recurses for the rest. read and size describe the input image, to which the first numApplied operations have
+// already been applied. depth is the recursion depth; the callers are still using the intermediate images in
+// w.forks[:depth].
 func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, forks int) {
 	w.read = read
 	w.doubtful = false
@@ -206,14 +210,15 @@ func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, f
 		return
 	}
 	fork := &w.forks[forks]
-	*fork, *m = *m, *fork // the canvas is reset before its next use
+	*fork, *m = *m, *fork // swapping is safe, because the canvas is reset before its next use
 	w.largest = max(w.largest, cap(fork.Pix)/4)
 	for _, next := range branchesOf(rest, done, forks+1 < maxForks) {
 		w.follow(next, linesOf(fork.Pix, fork.Width), fork.Size(), done, forks+1)
 	}
 }
 
-// apply returns the result of a list of operations. It is valid until the next call.
+// apply runs a list of operations on an image of the given size, whose pixels s provides. The returned image is valid
+// until the next call.
 func (w *replayWorker) apply(s canvas.Scaler, size image.Point, list []deferred.Operation) (*pixels.Image, error) {
 	w.canvas.Begin(s, size)
 	if err := operations.Apply(&w.canvas, list, w.widthFirst); err != nil {
@@ -233,12 +238,13 @@ func (w *replayWorker) Resize(dst, src *pixels.Image, r pixels.Resizing) {
 	w.doubtful = w.doubtful || !exact
 }
 
-// linesOf reads pixels of 4 bytes.
+// contiguousReader returns a lineReader for an image with 4 bytes per pixel and no padding between lines.
 func linesOf(pix []byte, width int) readLine {
 	return func(_ []byte, x, y int) []byte { return pix[4*(y*width+x):] }
 }
 
-// open returns the pixels of an input. Only the part that the branches need is valid.
+// open returns a reader for the pixels of the input image, decoding it if necessary. Only the region that the
+// operations in branches read is guaranteed to be valid.
 func (w *replayWorker) open(in *deferred.Input, branches []branch) (readLine, error) {
 	size := image.Pt(in.Width, in.Height)
 	if err := operations.CheckSize(size); err != nil {
@@ -255,26 +261,27 @@ func (w *replayWorker) open(in *deferred.Input, branches []branch) (readLine, er
 	}
 	var needed regionFinder
 	for _, b := range branches {
-		_, _ = w.apply(&needed, size, b.common) // follow reports the errors of operations
+		_, _ = w.apply(&needed, size, b.common) // runBranch reports any errors later
 	}
 	if needed.part.Empty() {
-		return nil, nil // each branch fails before it reads
+		return nil, nil // every branch fails before it reads any pixels
 	}
 	read, err := w.decode(in.Data, size, needed.part)
 	part := needed.part
 	if err != nil || needed.pixels < 3*part.Dx()*part.Dy()/2 {
 		return read, err
 	}
-	// The branches overlap much, and a decoder converts the colors of a line each time it is read.
+	// The branches overlap heavily, and the decoder would repeat the color conversion each time a line is read.
+	// Convert the region once instead.
 	m := &w.converted
 	w.codec.resizeLines(m, read, pixels.Resizing{Part: part, Size: part.Size(), Window: image.Rectangle{Max: part.Size()}})
 	return func(_ []byte, x, y int) []byte { return m.Line(y - part.Min.Y)[4*(x-part.Min.X):] }, nil
 }
 
-// regionFinder is a Scaler that only notes which pixels canvases begin with.
+// regionFinder is a canvas.Scaler for dry runs. It records which source pixels are requested, without decoding them.
 type regionFinder struct {
 	part   image.Rectangle
-	pixels int // that all of them read together
+	pixels int // the total area of all requests, counting overlaps repeatedly
 }
 
 var errRegionOnly = errors.New("images: internal error: attempted to decode pixels while computing the crop region")
@@ -288,7 +295,8 @@ func (s *regionFinder) Decode(_ *pixels.Image, r pixels.Resizing) error {
 
 func (s *regionFinder) Resize(_, _ *pixels.Image, _ pixels.Resizing) {}
 
-// decode returns the pixels of a file. They are valid at least in part.
+// decode decodes at least the given region of an image file, and returns a reader for its pixels. It reuses the
+// previous call's pixels if possible. It returns an error if the image does not have the given size.
 func (w *replayWorker) decode(file []byte, size image.Point, part image.Rectangle) (readLine, error) {
 	last := &w.last
 	same := size == last.size && bytes.Equal(file, last.file)

@@ -6,23 +6,22 @@ import (
 	"slices"
 )
 
-// readLine returns the pixels of an image from (x, y) to the right, and any bytes after
-// them. A pixel has 4 bytes: red, green, blue, and alpha. readLine may
-// use buffer, which has room for the pixels to read.
+// A lineReader returns len(buffer)/4 RGBA pixels from line y of an image, starting at column x. It may store them in
+// buffer, or return a slice of other memory. The result may be longer than requested.
 type readLine func(buffer []byte, x, y int) []byte
 
-// scaler scales images. It reuses its memory.
+// scaler resizes images, reusing its buffers from one image to the next.
 type scaler struct {
 	storer
 	x, y   axis
-	in     []byte // a line of the source
-	lines  []byte // the last lines of the source, scaled to the width of the result if that comes first
-	out    []byte // a line of the result
-	stored []byte // the sources of an image that must be turned
+	in     []byte // one line of the source image
+	lines  []byte // a sliding window of input lines for the vertical pass
+	out    []byte // one line of the output image
+	stored []byte // a copy of the source pixels, for applying an EXIF orientation
 }
 
-// scale scales a part of an image and stores it in dst. The image that read returns is
-// smaller than the one that has the part, by the factor reduced.
+// scale resizes a region of an image as described by out, and writes the result to dst. region is in full-resolution
+// coordinates, whereas read returns lines that the decoder has already shrunk by the factor downscale.
 func (s *scaler) scale(dst []byte, read readLine, part image.Rectangle, reduced int, to target) {
 	s.begin(to)
 	if !to.resamples(part) && !to.flip {
@@ -47,8 +46,9 @@ func (s *scaler) scale(dst []byte, read readLine, part image.Rectangle, reduced 
 	})
 }
 
-// resample applies s.x and s.y to their sources, and calls write for each line of the result.
-// Values are rounded to bytes between the two passes, so their order matters.
+// resample resizes a region of an image using the horizontal weights s.x and the vertical weights s.y, and calls
+// write for each output line. If heightFirst is true, the vertical pass runs first. The order matters, because values
+// are rounded to 8 bits between the passes.
 func (s *scaler) resample(read readLine, sources image.Rectangle, heightFirst bool, write func(y int, line []byte)) {
 	s.x.prepareAcross()
 	s.y.prepareDown()
@@ -58,8 +58,8 @@ func (s *scaler) resample(read readLine, sources image.Rectangle, heightFirst bo
 	if heightFirst {
 		stride = inVectors(sources.Dx())
 	}
-	s.lines = resized(s.lines, stride*(16+s.y.n)) // few, so that they stay in the cache
-	begin, end := 0, 0                            // the lines that s.lines has
+	s.lines = resized(s.lines, stride*(16+s.y.n)) // small enough to stay in the CPU cache
+	begin, end := 0, 0                            // the range of source lines in s.lines
 	for y, first := range s.y.first[:s.y.count] {
 		first, n := int(first), s.y.used(y)
 		if first >= end {
@@ -75,7 +75,7 @@ func (s *scaler) resample(read readLine, sources image.Rectangle, heightFirst bo
 				copy(kept, line)
 				continue
 			}
-			if cap(line) < len(s.in) { // scaleLine reads a few pixels more
+			if cap(line) < len(s.in) { // scaleLine reads a few pixels past the end
 				copy(s.in, line)
 				line = s.in
 			}
@@ -92,27 +92,26 @@ func (s *scaler) resample(read readLine, sources image.Rectangle, heightFirst bo
 	}
 }
 
-// inVectors returns the bytes of the whole vectors that hold n pixels.
+// paddedLineSize returns the size in bytes of n RGBA pixels, rounded up to a whole number of 32-byte SIMD vectors.
 func inVectors(n int) int { return (n + 7) / 8 * 32 }
 
-// Without vector instructions, a number holds two values of 32 bits, so that one multiplication
-// applies a weight to both.
+// The portable code packs two 32-bit values into an int64, so that one multiplication applies a weight to both.
 const (
 	pair     = 1 | 1<<32
 	lowBits  = 255 * pair
 	rounding = whole / 2 * pair
-	overflow = ^((256*whole - 1) * pair) // the bits of a sum that is no byte
+	overflow = ^((256*whole - 1) * pair) // bits that are set only if a sum is outside the range of a byte
 )
 
 type pixel struct{ redBlue, greenAlpha int64 }
 
-// limited limits two sums, so that they are bytes once they are divided by whole.
+// clampPair clamps each of the two 32-bit fixed-point values packed in v to the range 0 to 255.
 func limited(v int64) int64 {
 	low := int64(int32(v))
 	return min(max(low, 0), 255*whole) | min(max((v-low)>>32, 0), 255*whole)<<32
 }
 
-// scaleLineSlowly is scaleLine without vector instructions.
+// scaleLineGeneric is the portable (non-SIMD) implementation of scaleLine.
 func scaleLineSlowly(dst, src []byte, a *axis) {
 	a.pixels = resized(a.pixels, len(src)/4)
 	pixels, weights, n := a.pixels, a.weights, a.n
@@ -138,7 +137,7 @@ func scaleLineSlowly(dst, src []byte, a *axis) {
 	}
 }
 
-// sumLinesSlowly is sumLines without vector instructions. It computes two pixels at a time.
+// sumLinesGeneric is the portable implementation of sumLines. It computes two pixels at a time.
 func sumLinesSlowly(dst, lines []byte, down *axis, y int) {
 	weights := down.weights[y*down.n:][:len(lines)/len(dst)]
 	for x := 0; x < len(dst); x += 8 {
@@ -156,6 +155,6 @@ func sumLinesSlowly(dst, lines []byte, down *axis, y int) {
 	}
 }
 
-// resized returns a slice of n elements of any value. It reuses s if it is large
-// enough.
+// ensureLen returns a slice of length n with unspecified contents. It reuses the memory of s if its capacity is
+// sufficient.
 func resized[E any](s []E, n int) []E { return slices.Grow(s[:0], n)[:n] }

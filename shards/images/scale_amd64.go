@@ -2,7 +2,8 @@ package images
 
 import "golang.org/x/sys/cpu"
 
-// split returns two weights as pairs of int16: their coarse parts, and the rest.
+// splitWeights splits two fixed-point weights for 16-bit SIMD multiplication. high contains both weights truncated to
+// a.bits fractional bits, and low contains their remaining bits. Each result is a packed pair of int16 values.
 func (a *axis) split(first, second int32) (high, low uint32) {
 	bits := uint(shift - a.bits)
 	high = uint32(uint16(first>>bits)) | uint32(second>>bits)<<16
@@ -10,9 +11,9 @@ func (a *axis) split(first, second int32) (high, low uint32) {
 	return high, low
 }
 
-// prepareAcross arranges the weights for scaleLine. A block has four weights of four pixels, each
-// pair repeated for the four channels. Unless the weights are coarse, a block of their low parts
-// follows.
+// prepareHorizontal rearranges the weights into a.pairs, in the layout that scaleLine's AVX2 code expects. Each block
+// contains four weights for each of four output pixels, with every pair of weights repeated for the four channels. If
+// the weights do not fit in 16 bits, each block is followed by a block with their low bits.
 func (a *axis) prepareAcross() {
 	const block = 32
 	step := 2 * block
@@ -37,13 +38,14 @@ func (a *axis) prepareAcross() {
 	}
 }
 
-// repeat fills one half of two vectors.
+// broadcastPairs sets dst[0:4] to first and dst[8:12] to second. This fills the same 128-bit half of two consecutive
+// AVX2 vectors.
 func repeat(to *[12]uint32, first, second uint32) {
 	to[0], to[1], to[2], to[3] = first, first, first, first
 	to[8], to[9], to[10], to[11] = second, second, second, second
 }
 
-// prepareDown arranges the weights for sumLines.
+// prepareVertical rearranges the weights into a.pairs, in the layout that the AVX2 code in sumLines expects.
 func (a *axis) prepareDown() {
 	a.pairs = resized(a.pairs, len(a.weights))
 	for k := 0; k < len(a.weights); k += 2 {
@@ -51,8 +53,8 @@ func (a *axis) prepareDown() {
 	}
 }
 
-// scaleLine scales a line of pixels. It may read a.n pixels after the end of the part to
-// scale, whose values don't matter.
+// scaleLine resizes one line of pixels horizontally, using the weights in a. It may read up to a.n pixels past the
+// last source pixel, so src must be padded. The padding does not affect the result.
 func scaleLine(dst, src []byte, a *axis) {
 	switch {
 	case !cpu.X86.HasAVX2:
@@ -64,8 +66,8 @@ func scaleLine(dst, src []byte, a *axis) {
 	}
 }
 
-// sumLines computes line y of the result. It is the weighted sum of an even number of lines that
-// have the length of dst, a multiple of 32.
+// sumLines computes output line y of a vertical resize as a weighted sum of input lines, and stores it in dst. lines
+// must contain an even number of lines of len(dst) bytes each, and len(dst) must be a multiple of 32.
 func sumLines(dst, lines []byte, a *axis, y int) {
 	switch {
 	case !cpu.X86.HasAVX2:

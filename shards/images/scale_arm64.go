@@ -2,12 +2,12 @@ package images
 
 import "github.com/shardfeed/shardfeed/shards/images/internal/neon"
 
-// NEON multiplies by the weights as they are.
+// prepareHorizontal and prepareVertical do nothing on arm64, because the NEON code needs no special weight layout.
 func (a *axis) prepareAcross() {}
 func (a *axis) prepareDown()   {}
 
-// scaleLine scales a line of pixels. It may read a.n pixels after the end of the part to
-// scale, whose values don't matter.
+// scaleLine resizes one line of pixels horizontally, using the weights in a. It may read up to a.n pixels past the
+// last source pixel, so src must be padded. The padding does not affect the result.
 func scaleLine(dst, src []byte, a *axis) {
 	if !neon.Enabled() {
 		scaleLineSlowly(dst, src, a)
@@ -16,8 +16,8 @@ func scaleLine(dst, src []byte, a *axis) {
 	neon.ScaleLine(dst[:4*len(a.first)], src, a.first, a.weights, a.n)
 }
 
-// sumLines computes line y of the result. It is the weighted sum of an even number of lines that
-// have the length of dst, a multiple of 32.
+// sumLines computes output line y of a vertical resize as a weighted sum of input lines, and stores it in dst. lines
+// must contain an even number of lines of len(dst) bytes each, and len(dst) must be a multiple of 32.
 func sumLines(dst, lines []byte, a *axis, y int) {
 	if !neon.Enabled() {
 		sumLinesSlowly(dst, lines, a, y)

@@ -6,7 +6,7 @@ import (
 	"iter"
 )
 
-// Markers of JPEG files, from ITU-T T.81, table B.1.
+// JPEG markers, from ITU-T T.81, table B.1.
 const (
 	baselineFrame              = 0xc0
 	extendedFrame              = 0xc1
@@ -25,8 +25,8 @@ const (
 	commentMarker              = 0xfe
 )
 
-// segments returns the markers of a JPEG file with their data. It skips the compressed pixels and their
-// restart markers. It stops at the end of the image, because cameras append videos.
+// jpegSegments yields the marker and payload of each segment in a JPEG file, skipping compressed pixel data and
+// restart markers. It stops at the end-of-image marker, because some cameras append a video to the file.
 func segments(file []byte) iter.Seq2[byte, []byte] {
 	return func(yield func(byte, []byte) bool) {
 		for rest := file[min(2, len(file)):]; ; {
@@ -42,7 +42,7 @@ func segments(file []byte) iter.Seq2[byte, []byte] {
 				return
 			case marker == 0 || marker == 0xff || firstRestart <= marker && marker < startOfImage:
 				continue
-			case marker >= baselineFrame && marker != startOfImage: // the others have no data
+			case marker >= baselineFrame && marker != startOfImage: // other markers have no payload
 				end := min(max(1+int(binary.BigEndian.Uint16(rest[1:])), 3), len(rest))
 				data, rest = rest[3:end], rest[end:]
 			}
@@ -53,7 +53,7 @@ func segments(file []byte) iter.Seq2[byte, []byte] {
 	}
 }
 
-// scans returns the number of scans in a JPEG file, without those of previews.
+// countScans returns the number of scans in a JPEG file, excluding those in embedded thumbnails.
 func scans(file []byte) (n int) {
 	for marker := range segments(file) {
 		if marker == startOfScan {
@@ -63,7 +63,7 @@ func scans(file []byte) (n int) {
 	return n
 }
 
-// jpegIsRGB reports whether a file has three components.
+// jpegIsRGB reports whether a JPEG file has three color components, in which case Pillow opens it in RGB mode.
 func jpegIsRGB(file []byte) bool {
 	const extension, conditioning = 0xc8, 0xcc
 	for marker, data := range segments(file) {

@@ -8,21 +8,20 @@ import (
 	"slices"
 )
 
-// source is an encoded image.
+// source is an encoded image file whose header has been parsed.
 type source struct {
 	*format
 	file  []byte
-	size  image.Point // in pixels
+	size  image.Point // the width and height in pixels, before the EXIF orientation is applied
 	turn  orientation
-	cmyk  bool   // only set for JPEG files
-	turbo *turbo // decodes the file, unless it is nil
+	cmyk  bool   // whether the file is a CMYK JPEG
+	turbo *turbo // libjpeg-turbo; nil if it is unavailable or the file is not a JPEG
 	warn  func(string)
-	// strict makes codec.pixels return ErrNotAsPillow unless Pillow would certainly give the
-	// same pixels, and no error.
+	// strict makes decoding fail with ErrNotAsPillow unless Pillow is certain to decode the file to the same pixels.
 	strict bool
 }
 
-// open reads the header of a file.
+// openSource detects the format of an image file and parses its header.
 func open(file []byte) (s source, err error) {
 	s.file = file
 	if len(file) == 0 {
@@ -45,5 +44,5 @@ func open(file []byte) (s source, err error) {
 	return s, err
 }
 
-// isRGB reports whether Image.open gives the file the mode "RGB" in Pillow.
+// isRGB reports whether Pillow's Image.open would open the file in mode "RGB".
 func (s source) isRGB() bool { return s.rgb != nil && s.rgb(s.file) }

@@ -8,28 +8,31 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// period is a multiple of all numbers of channels, and of the values in a vector.
+// normPeriod is the number of values after which the normalization coefficients repeat. It is a multiple of every
+// channel count (1, 3 and 4), and of the SIMD vector length.
 const period = 24
 
-// norm makes value i of a line factor[i%period]*value + addend[i%period].
+// norm contains the coefficients for normalizing a line of pixels. The value v at index i becomes
+// factor[i%normPeriod]*v + addend[i%normPeriod].
 type norm struct{ factor, addend [period]float32 }
 
-// of returns what value i of a line becomes.
+// apply normalizes the value at index i of a line.
 func (n *norm) of(value byte, i int) float32 {
 	k := uint(i) % period
-	return float32(float32(value)*n.factor[k]) + n.addend[k] // the conversion forbids a fused operation
+	return float32(float32(value)*n.factor[k]) + n.addend[k] // the conversion prevents a fused multiply-add
 }
 
-// storer writes lines of pixels to the result, in its layout and type. It reuses its memory.
+// lineWriter converts lines of RGBA pixels to the layout and element type of the output image. It can be reused for
+// many images.
 type storer struct {
 	typ           batch.Type
-	planes, depth int // the number of planes, and the channels in each
+	planes, depth int // the number of output planes, and the number of interleaved channels per plane
 	width, height int
-	norms         [4]norm // by plane
-	values        []byte  // of a line in a plane
+	norms         [4]norm // the normalization coefficients for each plane
+	values        []byte  // scratch space for one line of one plane, before type conversion
 }
 
-// begin prepares for an image.
+// begin prepares s to write an image with the size, layout, type and normalization in out.
 func (s *storer) begin(to target) {
 	s.typ, s.width, s.height = to.typ, to.width, to.height
 	if s.planes, s.depth = 1, to.mode.channels(); to.planar {
@@ -47,7 +50,7 @@ func (s *storer) begin(to target) {
 	}
 }
 
-// store writes line y to dst.
+// writeLine converts a line of RGBA pixels to the output format, and writes it to line y of the image dst.
 func (s *storer) store(dst []byte, y int, line []byte) {
 	size := max(1, s.typ.Size())
 	n := s.width * s.depth * size
@@ -71,7 +74,7 @@ func (s *storer) store(dst []byte, y int, line []byte) {
 	}
 }
 
-// normalizeSlowly is normalize without vector instructions, for the values from first on.
+// normalizeGeneric is the portable implementation of normalize. It processes only values[first:].
 func normalizeSlowly(dst, values []byte, n *norm, t batch.Type, first int) {
 	if t == batch.Float32 { // a loop without calls keeps its variables in registers
 		for i := first; i < len(values); i++ {
@@ -84,7 +87,7 @@ func normalizeSlowly(dst, values []byte, n *norm, t batch.Type, first int) {
 	}
 }
 
-// putValue sets value i of dst, which has one of the wide pixelTypes.
+// putValue converts v to type t, and stores it as element i of dst. t must be Float32, BFloat16, Float16 or Uint16.
 func putValue(dst []byte, i int, v float32, t batch.Type) {
 	switch bits := math.Float32bits(v); t {
 	case batch.Float32:
@@ -98,7 +101,7 @@ func putValue(dst []byte, i int, v float32, t batch.Type) {
 	}
 }
 
-// toFloat16 rounds the bits of a float32 to the nearest float16.
+// toFloat16 rounds a float32 to the nearest float16. Both the argument and the result are IEEE 754 bit patterns.
 func toFloat16(bits uint32) uint16 {
 	const infinity = 0x7c00
 	sign, abs := uint16(bits>>16&0x8000), bits&^(1<<31)

@@ -5,7 +5,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/neon"
 )
 
-// normalize converts values to a wider type.
+// normalize scales and offsets 8-bit values by the coefficients in n, and writes them to dst as elements of type t.
 func normalize(dst, values []byte, n *norm, t batch.Type) {
 	done := 0
 	if len(values) >= 8 && isFloat(t) && neon.Enabled() {

@@ -14,16 +14,17 @@ var (
 		"the library is unavailable or rejected the file")
 )
 
-// pillowPixels is the default of Image.MAX_IMAGE_PIXELS. Pillow warns about larger images.
+// pillowMaxPixels is the default value of Pillow's Image.MAX_IMAGE_PIXELS. Pillow warns about larger images.
 const pillowPixels = 1 << 30 / 4 / 3
 
-// isPlain reports whether Pillow gives the same pixels as we do, provided that our decoder finds no
-// damage in the compressed pixels. Any doubt makes it false, because Pillow can then take the file.
+// isPillowCompatible reports whether Pillow is certain to decode s to the same pixels as this package, assuming that
+// the compressed pixel data is intact. The check is conservative, because callers can fall back to Pillow.
 func (s source) isPlain() bool {
 	return s.plain != nil && s.size.X*s.size.Y <= pillowPixels && s.plain(s.file)
 }
 
-// doubt marks the error of a strict source, because Pillow decodes some damaged files.
+// wrapStrictError wraps a decoding error in ErrNotAsPillow if s.strict is set, because Pillow can decode some corrupt
+// files that this package rejects. It returns nil if err is nil.
 func (s source) doubt(err error) error {
 	if err == nil || !s.strict || errors.Is(err, ErrNotAsPillow) {
 		return err

@@ -10,8 +10,8 @@ import (
 
 var xmpTurn = lazy.Regexp(`tiff:Orientation(="|>)[2-8]`)
 
-// turnsAsPillow reports whether ImageOps.exif_transpose in Pillow certainly finds the orientation
-// that we find.
+// orientationMatchesPillow reports whether Pillow's ImageOps.exif_transpose is certain to find the same orientation
+// in the file as this package.
 func (s source) turnsAsPillow() bool {
 	if s.format == pngFormat && hasOtherEXIF(s.file) {
 		return false
@@ -21,11 +21,11 @@ func (s source) turnsAsPillow() bool {
 		exif = s.exif(s.file)
 	}
 	has, plain := plainOrientation(exif)
-	return plain && (has || !xmpTurn().Match(s.file)) // Pillow looks at XMP only if EXIF has none
+	return plain && (has || !xmpTurn().Match(s.file)) // Pillow checks XMP only if EXIF has no orientation
 }
 
-// hasOtherEXIF reports whether a PNG file may have a second eXIf chunk, one after its end, or an
-// orientation in a text chunk.
+// hasExtraEXIF reports whether a PNG file may store an orientation outside its first eXIf chunk: in a second eXIf
+// chunk, in a text chunk, or after the end of the image.
 func hasOtherEXIF(file []byte) bool {
 	for _, keyword := range []string{"XML:com.adobe.xmp", "Raw profile type exif", "Xtexif\x00"} {
 		if bytes.Contains(file, []byte(keyword)) {
@@ -41,8 +41,9 @@ func hasOtherEXIF(file []byte) bool {
 	return bytes.Count(file, []byte("eXIf")) > first
 }
 
-// plainOrientation reports whether EXIF data has an orientation. plain is false unless its first
-// directory is whole, and has at most one orientation, which is one number of 16 bits.
+// checkOrientationTag reports whether the EXIF data contains an orientation tag, and whether the data is well formed.
+// It is well formed if it is nil, or if its first directory is complete and has at most one orientation tag, which
+// holds a single 16-bit value.
 func plainOrientation(exif []byte) (has, plain bool) {
 	const short = 3
 	order, entries, whole := tiffDirectory(exif)
@@ -53,7 +54,7 @@ func plainOrientation(exif []byte) (has, plain bool) {
 	for entry := range slices.Chunk(entries, tiffEntrySize) {
 		kind, count := order.Uint16(entry[2:]), uint64(order.Uint32(entry[4:]))
 		if n := count * exifValueSize(kind); n > 4 && uint64(order.Uint32(entry[8:]))+n > size {
-			return false, false // Pillow stops at a value that lies outside
+			return false, false // Pillow stops parsing at an out-of-bounds value
 		}
 		if order.Uint16(entry) == tagOrientation {
 			if has || kind != short || count != 1 {
@@ -65,7 +66,8 @@ func plainOrientation(exif []byte) (has, plain bool) {
 	return has, true
 }
 
-// exifValueSize returns the bytes of a value of one of TIFF's types. Unknown types count as the largest.
+// exifValueSize returns the size in bytes of one value of the given TIFF field type. For types above the known range,
+// it returns the largest size, 8.
 func exifValueSize(kind uint16) uint64 {
 	sizes := [...]uint64{1: 1, 2: 1, 3: 2, 4: 4, 5: 8, 6: 1, 7: 1, 8: 2, 9: 4, 10: 8, 11: 4, 12: 8, 13: 4}
 	if int(kind) < len(sizes) {

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// plainJPEG reports whether a file has only Huffman coding, and only metadata that Pillow's parser accepts.
-// The decoders check the tables and the pixels.
+// isCompatibleJPEG reports whether a JPEG file uses Huffman coding, and contains only metadata that Pillow accepts. A
+// progressive file must also have a complete set of scans. Validating the tables and pixel data is left to the
+// decoders.
 func plainJPEG(file []byte) bool {
 	var p *progression
 	for marker, data := range segments(file) {
@@ -31,14 +32,14 @@ func plainJPEG(file []byte) bool {
 	return p != nil && p.complete()
 }
 
-// A progression follows the scans of a progressive file. If they leave coefficients inexact,
-// libjpeg-turbo estimates them, and its versions do that in different ways.
+// A scanTracker records which DCT coefficients the scans of a progressive JPEG file provide at full precision.
+// libjpeg-turbo estimates any other coefficients, and the estimates differ between its versions.
 type progression struct {
 	components int
-	exact      map[byte]uint64 // for each component, a bit for each coefficient whose last bit was sent
+	exact      map[byte]uint64 // maps each component ID to a bitmask of its full-precision coefficients
 }
 
-// add notes the header of a scan.
+// add parses a JPEG scan header, and records which coefficients that scan brings to full precision.
 func (p *progression) add(scan []byte) {
 	if len(scan) < 4 {
 		return
@@ -57,7 +58,7 @@ func (p *progression) add(scan []byte) {
 	}
 }
 
-// complete reports whether all coefficients are exact.
+// isComplete reports whether the scans provided every DCT coefficient of every component at full precision.
 func (p *progression) complete() bool {
 	for _, exact := range p.exact {
 		if exact != 1<<64-1 {
@@ -67,31 +68,31 @@ func (p *progression) complete() bool {
 	return len(p.exact) == p.components
 }
 
-// plainApplication reports whether Pillow reads the segment APPn as mere metadata. It fails for some
-// that are too short.
+// isCompatibleAppSegment reports whether Pillow treats the JPEG segment APPn, whose payload is data, as harmless
+// metadata. Pillow fails on certain segments if they are too short.
 func plainApplication(n byte, data []byte) bool {
 	is := func(number byte, prefix string) bool { return n == number && bytes.HasPrefix(data, []byte(prefix)) }
 	switch {
 	case is(0, "JFIF"), is(14, "Adobe"):
-		return len(data) >= 7 // up to the version
+		return len(data) >= 7 // long enough to include the version
 	case is(1, exifPrefix):
 		return plainEXIF(data[len(exifPrefix):])
 	case is(2, "ICC_PROFILE\x00"):
-		return len(data) >= 14 // up to the number of segments
+		return len(data) >= 14 // long enough to include the segment count
 	case is(2, "MPF\x00"):
-		return false // the file may have several images
+		return false // the file may contain several images
 	case is(13, "Photoshop 3.0\x00"):
-		return !bytes.HasPrefix(data[len(data)-6:], []byte("8BIM")) // a resource that ends before its name
+		return !bytes.HasPrefix(data[len(data)-6:], []byte("8BIM")) // a resource that is truncated before its name
 	}
 	return true
 }
 
-// plainEXIF reports whether the first directory of EXIF data is complete, and its resolution is a
-// number. Pillow reads that when it opens a JPEG file.
+// isCompatibleEXIF reports whether the first directory of the EXIF data is complete, and its resolution tags each
+// hold a single number. Pillow reads these tags when it opens a JPEG file.
 func plainEXIF(exif []byte) bool {
 	const (
 		resolution, unit = 0x11a, 0x128 // tags
-		short, rational  = 3, 5         // types, with long between them
+		short, rational  = 3, 5         // field types; LONG is 4
 	)
 	order, entries, whole := tiffDirectory(exif)
 	for entry := range slices.Chunk(entries, tiffEntrySize) {

@@ -10,23 +10,23 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
-// pillowText is the most bytes that Pillow inflates for a text or a color profile. We allow that much
-// for all of them together.
+// pillowMaxTextSize is Pillow's limit on the decompressed size of a PNG text chunk or color profile. This package
+// applies the limit to their combined size.
 const pillowText = 1 << 20
 
-// shortestChunks has the lengths below which Pillow refuses a chunk.
+// minChunkLengths maps PNG chunk types to the minimum data length that Pillow accepts.
 var shortestChunks = map[string]int{"gAMA": 4, "cHRM": 32, "sRGB": 1, "pHYs": 9}
 
-// pillowKeys are keywords of texts that change how Pillow decodes or converts an image, because it keeps
-// texts and its own settings in one dictionary.
+// pillowReservedKeys lists the PNG text keywords that change how Pillow decodes or converts an image. They have this
+// effect because Pillow stores text chunks and its internal settings in the same dictionary.
 var pillowKeys = []string{"bbox", "default_image", "interlace", "transparency"}
 
-// plainPNG reports whether a file is a still image whose chunks Pillow accepts. The decoders check the
-// checksums, the order of the critical chunks, and the pixels.
+// isCompatiblePNG reports whether file is a non-animated PNG image whose chunks Pillow accepts. Validating the
+// checksums, the order of the critical chunks and the pixel data is left to the decoders.
 func plainPNG(file []byte) bool {
 	budget := pillowText
 	previous := ""
-	ended := false // whether a chunk has followed the pixels
+	ended := false // whether another chunk type has followed the IDAT chunks
 	for chunk := range fastpng.Chunks(file) {
 		kind, data := chunk.Type(), chunk.Data()
 		ended = ended || previous == "IDAT" && kind != "IDAT"
@@ -39,7 +39,8 @@ func plainPNG(file []byte) bool {
 		case "acTL", "fcTL", "fdAT", "DDAT": // animations
 			ok = false
 		case "tRNS":
-			// We keep the upper 8 bits of such a gray image, and Pillow clips it.
+			// For 16-bit grayscale with transparency, this package keeps the upper 8 bits, whereas Pillow clips to
+			// 255.
 			ok = ok && (file[pngDepth] != 16 || file[pngColorType] != fastpng.Gray)
 		case "tEXt", "zTXt", "iTXt", "iCCP":
 			size, plain := textSize(kind, data)
@@ -58,8 +59,8 @@ func plainPNG(file []byte) bool {
 
 func notLetter(r rune) bool { return (r < 'A' || r > 'Z') && (r < 'a' || r > 'z') }
 
-// textSize returns the size of the text or color profile in a chunk, and whether it is well formed.
-// It stops inflating at pillowText.
+// textSize returns the decompressed size of the text or color profile in a PNG chunk of the given kind. It stops
+// decompressing at pillowMaxTextSize. ok is false if the chunk is malformed, or its keyword is in pillowReservedKeys.
 func textSize(kind string, data []byte) (size int, ok bool) {
 	zero := []byte{0}
 	key, text, ok := bytes.Cut(data, zero)

@@ -8,11 +8,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// stillWebP matches the types of the chunks of a still image, in the order of the specification.
+// stillWebPChunks matches the concatenated chunk types of a non-animated WebP file, in the order that the
+// specification requires.
 var stillWebP = lazy.Regexp(`^(VP8[ L]|VP8X(ICCP)?(VP8[ L]|ALPHVP8 )(EXIF|XMP |PSAI)*)$`)
 
-// plainWebP reports whether a file is a still image with a container that is exactly right. Pillow
-// checks the container with a library that we don't load.
+// isCompatibleWebP reports whether file is a non-animated WebP image with a strictly valid RIFF container. The check
+// is needed because Pillow validates the container with a library that this package does not load.
 func plainWebP(file []byte) bool {
 	const stillFlags = 0x3c // color profile, alpha, EXIF and XMP
 	if 8+uint64(binary.LittleEndian.Uint32(file[4:])) != uint64(len(file)) {

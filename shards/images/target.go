@@ -8,25 +8,27 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// target describes the result of decoding an image.
+// target describes the desired output of decoding an image: its size, resampling and pixel format.
 type target struct {
 	width, height int
-	// Unless scaled is zero, the image is resized to it, and the result is cropped at offset.
+	// If scaledSize is nonzero, the image is first resized to scaledSize, and then cropped to width×height at offset.
 	scaled, offset image.Point
-	// box is the exact part, in fine steps from the corner of its first pixel. It is zero if the
-	// part has whole pixels.
+	// subpixelBox is the exact source region in subpixel units, relative to the top-left corner of its first pixel.
+	// It is zero if the region is aligned to whole pixels.
 	box           image.Rectangle
 	interpolation Interpolation
-	turn          orientation // the orientation to apply to the result
-	flip          bool        // left to right
+	turn          orientation // the EXIF orientation that will be applied after resizing
+	flip          bool        // whether to flip the image horizontally
 
 	mode      Mode
 	planar    bool
-	typ       batch.Type // 0 means uint8
+	typ       batch.Type // the element type; 0 means uint8
 	mean, std []float64
 }
 
-// target returns the part to resize of an upright image of this size, and what becomes of it.
+// planResize returns the region to crop from an image, and a description of the output to produce from that region.
+// size is the image's size after its EXIF orientation is applied. epoch and sample determine the random crop and
+// flip.
 func (d Decoder) target(size image.Point, epoch, sample int) (part image.Rectangle, to target, err error) {
 	to = target{
 		width: d.Width, height: d.Height, interpolation: d.Interpolation,
@@ -44,18 +46,19 @@ func (d Decoder) target(size image.Point, epoch, sample int) (part image.Rectang
 	return part, to, err
 }
 
-// centered returns the size of an image after torchvision's Resize, and the corner of its
-// CenterCrop.
+// planCenterCrop returns the size of an image after torchvision's Resize(d.Resize), and the top-left corner of the
+// CenterCrop that follows.
 func (d Decoder) centered(size image.Point) (scaled, offset image.Point) {
 	scaled = size.Mul(d.Resize).Div(max(1, min(size.X, size.Y)))
 	half := func(n int) int { return int(math.RoundToEven(float64(n) / 2)) }
 	return scaled, image.Pt(half(scaled.X-d.Width), half(scaled.Y-d.Height))
 }
 
-// resizedTo returns the size to which the part of the image is resized.
+// sizeAfterResize returns the size that the source region is resized to, before any final crop.
 func (t target) resizedTo() image.Point { return cmp.Or(t.scaled, image.Pt(t.width, t.height)) }
 
-// filters returns the filters for a part of an image that is decoded smaller by the factor reduced.
+// filters returns the horizontal and vertical filters for resizing region to t. downscale is the factor by which the
+// decoder has already shrunk the image.
 func (t target) filters(part image.Rectangle, reduced int) (x, y filter) {
 	box := cmp.Or(t.box, image.Rectangle{Max: part.Size().Mul(fine)})
 	margin := image.Pt(part.Min.X%reduced, part.Min.Y%reduced).Mul(fine).Add(box.Min)
@@ -65,7 +68,8 @@ func (t target) filters(part image.Rectangle, reduced int) (x, y filter) {
 		filter{t.interpolation, float64(margin.Y) / by, float64(box.Dy()) / by, scaled.Y, t.offset.Y, t.height, corner.Y > 0}
 }
 
-// sources returns the pixels of the decoded image that the result can depend on.
+// sourceRegion returns the rectangle of decoded pixels needed to resize region to t. region is in full-resolution
+// coordinates, whereas the result refers to the image after the decoder has shrunk it by the factor downscale.
 func (t target) sources(part image.Rectangle, reduced int) (r image.Rectangle) {
 	x, y := t.filters(part, reduced)
 	r.Min.X, r.Max.X = x.sources()
@@ -73,19 +77,20 @@ func (t target) sources(part image.Rectangle, reduced int) (r image.Rectangle) {
 	return r.Add(part.Min.Div(reduced))
 }
 
-// blendsAlpha reports whether colors are multiplied by alpha while a part is resized. Otherwise,
-// the colors of transparent pixels would show.
+// needsPremultiply reports whether colors must be premultiplied by alpha when resizing region. This keeps the colors
+// of transparent pixels from bleeding into their neighbors.
 func (t target) blendsAlpha(part image.Rectangle) bool {
 	return t.mode == RGBA && t.interpolation != Nearest && t.resamples(part)
 }
 
-// resamples reports whether the pixels of the result differ from those of a part in size or position.
+// needsResampling reports whether region must be interpolated to produce the output, because its size changes or it
+// is not aligned to whole pixels.
 func (t target) resamples(part image.Rectangle) bool {
 	return part.Size() != t.resizedTo() || !t.box.Empty()
 }
 
-// norm returns the factor and the addend that make a value of a channel, from 0 to white, a value
-// of the result.
+// normCoefficients returns the coefficients that convert a value v of the given channel, between 0 and maxValue, to
+// the normalized output value v*factor + addend.
 func (t target) norm(channel int, white float64) (factor, addend float32) {
 	mean, std := 0.0, 1.0
 	if t.typ == batch.Uint16 {

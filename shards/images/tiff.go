@@ -13,11 +13,12 @@ import (
 	"golang.org/x/image/tiff"
 )
 
-// tiffEntrySize is the size of an entry in a directory: its tag, type, count and value.
+// tiffEntrySize is the size in bytes of a TIFF directory entry, which consists of a tag, type, count and value.
 const tiffEntrySize = 12
 
-// tiffDirectory returns the byte order of a TIFF file, and the entries of its first directory that lie
-// within the file. whole is false if some don't, or if the file doesn't begin as a TIFF file does.
+// tiffDirectory returns the byte order of a TIFF file, and the raw entries of its first image file directory (IFD).
+// If the directory is truncated, it returns the entries that are present. isComplete is false in that case, or if the
+// file lacks the TIFF signature.
 func tiffDirectory(file []byte) (order binary.ByteOrder, entries []byte, whole bool) {
 	if len(file) < 8 {
 		return nil, nil, false
@@ -37,8 +38,7 @@ func tiffDirectory(file []byte) (order binary.ByteOrder, entries []byte, whole b
 	return order, entries[:present*tiffEntrySize], hasMagic && present == count
 }
 
-// tiffTag returns a number of 16 bits from the first directory of a TIFF file, or 0 if it
-// isn't there.
+// tiffTag returns the 16-bit value of a tag in the first directory of a TIFF file, or 0 if the tag is absent.
 func tiffTag(file []byte, tag uint16) uint16 {
 	order, entries, _ := tiffDirectory(file)
 	for entry := range slices.Chunk(entries, tiffEntrySize) {
@@ -49,10 +49,10 @@ func tiffTag(file []byte, tag uint16) uint16 {
 	return 0
 }
 
-// tiffEXIF returns the file itself, because EXIF data is a TIFF file.
+// tiffEXIF returns the EXIF data of a TIFF file. This is the file itself, because EXIF uses the TIFF format.
 func tiffEXIF(file []byte) []byte { return file }
 
-// tiffIsRGB reports whether a file has three colors and no alpha.
+// tiffIsRGB reports whether a TIFF file has three color channels (RGB or YCbCr) and no alpha channel.
 func tiffIsRGB(file []byte) bool {
 	const rgb, ycbcr = 2, 6
 	if photometric := tiffTag(file, tagPhotometric); photometric != rgb && photometric != ycbcr {
@@ -61,23 +61,24 @@ func tiffIsRGB(file []byte) bool {
 	return tiffTag(file, tagSamples) == 3
 }
 
-// Tags of TIFF files.
+// TIFF tag numbers.
 const (
-	tagBits        = 258 // of a value
+	tagBits        = 258
 	tagCompression = 259
-	tagPhotometric = 262 // what the values mean
+	tagPhotometric = 262 // the color space
 	tagFillOrder   = 266
-	tagSamples     = 277 // of a pixel
+	tagSamples     = 277
 	tagPlanes      = 284
 )
 
-// expansions has the kinds of compression, and the most bytes that a byte can stand for. For
-// those of fax machines there is no limit.
+// maxCompressionRatios maps each supported TIFF compression scheme to its highest possible compression ratio. The
+// CCITT fax schemes have no limit.
 var expansions = map[uint16]int{0: 1, 1: 1, 3: math.MaxInt, 4: math.MaxInt, 5: 4096, 8: 1032, 32773: 64, 32946: 1032}
 
 func isFax(file []byte) bool { return expansions[tiffTag(file, tagCompression)] == math.MaxInt }
 
-// errWideTIFF is the error for values that PNG files can't hold either.
+// errTIFFSampleFormat is returned for unsupported TIFF sample types that PNG cannot store either, so converting the
+// file would not help.
 var errWideTIFF = errors.New("TIFF files with floats, signed integers or more than 16 bits per sample are not supported")
 
 func tiffHeader(file []byte) (image.Config, error) {
@@ -89,7 +90,7 @@ func tiffHeader(file []byte) (image.Config, error) {
 	if err != nil {
 		return c, err
 	}
-	size := c.Width * c.Height // in bytes, at least
+	size := c.Width * c.Height // a lower bound on the uncompressed size in bytes
 	if tiffTag(file, tagBits) <= 1 {
 		size /= 8
 	}
@@ -107,7 +108,7 @@ func tiffHeader(file []byte) (image.Config, error) {
 	return c, nil
 }
 
-// decodeTIFF decodes a file whose header is good.
+// decodeTIFF decodes a TIFF file whose header has already been validated by tiffHeader.
 func decodeTIFF(file []byte) (image.Image, error) {
 	m, err := tiff.Decode(bytes.NewReader(file))
 	if err != nil {
@@ -119,7 +120,7 @@ func decodeTIFF(file []byte) (image.Image, error) {
 	case *image.RGBA64:
 		divide(m.Pix, 2)
 	case *image.Gray:
-		if isFax(file) && tiffTag(file, tagPhotometric) == 1 { // package tiff takes black for white
+		if isFax(file) && tiffTag(file, tagPhotometric) == 1 { // package tiff swaps black and white in this case
 			for i := range m.Pix {
 				m.Pix[i] = 255 - m.Pix[i]
 			}
@@ -128,8 +129,8 @@ func decodeTIFF(file []byte) (image.Image, error) {
 	return m, nil
 }
 
-// divide divides the colors of pixels by their alpha, as Pillow does. Values have size
-// bytes, of which the first counts.
+// unpremultiply divides the color channels of each RGBA pixel by its alpha, in place, as Pillow does. Each channel is
+// bytesPerValue bytes wide, but only its first (most significant) byte is used.
 func divide(pix []byte, size int) {
 	for ; len(pix) > 0; pix = pix[4*size:] {
 		alpha := int(pix[3*size])

@@ -7,18 +7,17 @@ import (
 	"sync"
 )
 
-// turbo is libjpeg-turbo.
+// turbo wraps the dynamically loaded libjpeg-turbo library.
 type turbo struct {
-	name string // of the file
+	name string // the path of the shared library
 	// header returns the size of a JPEG image, and whether its pixels are CMYK.
 	header func(file []byte) (size image.Point, cmyk bool, err error)
-	// decode decodes an image into dst. Each pixel has 4 bytes: CMYK or RGBA.
-	// The size may be a half, a quarter or an eighth of the image's,
-	// rounded up. decode returns whether the library gave a warning.
+	// decode decodes a JPEG file into dst as 4-byte CMYK or RGBA pixels. size is the output size: either the full
+	// image size, or 1/2, 1/4 or 1/8 of it, rounded up. warned is true if the library issued a warning.
 	decode func(dst, file []byte, size image.Point, cmyk bool) (warned bool, err error)
 }
 
-// findTurbo loads libjpeg-turbo when it is called first. Tests replace it.
+// findTurbo loads libjpeg-turbo on the first call, and caches the result. Tests override it.
 var findTurbo = sync.OnceValues(loadTurbo)
 
 // Library returns the file name of libjpeg-turbo, which decodes the JPEG files that the built-in decoder
@@ -32,9 +31,10 @@ func Library() (string, error) {
 	return t.name, nil
 }
 
-// reduction returns the downscaling factor to use while decoding a JPEG image: 1, 2, 4 or 8. That saves
-// time, but is less accurate than Pillow's scaling. If 10 pixels are left for each pixel of the result,
-// values differ by up to 2 of 255. With 5 it would be up to 8 in sharp images.
+// downscaleFactor returns the factor (1, 2, 4 or 8) by which the JPEG decoder should shrink the image before region
+// is resized. Downscaling in the decoder is faster but less accurate than Pillow's resize, so the factor leaves at
+// least 10 source pixels per output pixel in each dimension. Values then differ by at most 2 out of 255; with 5
+// source pixels, they would differ by up to 8 in sharp images.
 func (s source) reduction(part image.Rectangle, to target) int {
 	if s.format != jpegFormat || to.scaled.X > 0 || to.interpolation == Bicubic || to.interpolation == Nearest {
 		return 1
@@ -46,8 +46,8 @@ func (s source) reduction(part image.Rectangle, to target) int {
 	return factor
 }
 
-// decodeTurbo decodes a JPEG file with libjpeg-turbo. The image is smaller by the
-// factor reduced.
+// decodeTurbo decodes the JPEG image s with libjpeg-turbo, shrinking it by the factor downscale. It returns a reader
+// for the decoded pixels.
 func (c *codec) decodeTurbo(s source, reduced int) (readLine, error) {
 	size := s.size.Add(image.Pt(reduced-1, reduced-1)).Div(reduced)
 	stride := 4 * size.X
@@ -57,8 +57,8 @@ func (c *codec) decodeTurbo(s source, reduced int) (readLine, error) {
 		return nil, ErrNotAsPillow
 	}
 	if warned {
-		// The library warns about a few harmless bytes, and about half an image. The
-		// standard library fails only for the second.
+		// libjpeg-turbo only warns, whether the file has a few harmless stray bytes or half the image is missing. Use
+		// image/jpeg to tell these cases apart, because it fails only in the second.
 		_, err = jpeg.Decode(bytes.NewReader(s.file))
 	}
 	if err != nil {

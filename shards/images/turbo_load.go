@@ -11,7 +11,7 @@ import (
 	"github.com/ebitengine/purego"
 )
 
-// Constants of turbojpeg.h. Versions 2 and 3 of the library have the same.
+// Constants from turbojpeg.h. They are the same in versions 2 and 3 of the library.
 const (
 	pixelsRGBA = 7  // TJPF_RGBA
 	pixelsCMYK = 11 // TJPF_CMYK
@@ -40,8 +40,8 @@ func loadTurbo() (*turbo, error) {
 	var message func(uintptr) string
 	purego.RegisterFunc(&message, errorText)
 
-	// Each call has a handle of its own, which takes a microsecond. A handle that has
-	// decoded a file would use its tables for the next one, if that lacks some.
+	// Create a new handle for each call, which takes a microsecond. A reused handle would apply the previous file's
+	// tables to a file whose tables are missing.
 	with := func(call func(handle uintptr) uintptr) (warned bool, err error) {
 		handle, _, _ := purego.SyscallN(create)
 		if handle == 0 {
@@ -64,7 +64,7 @@ func loadTurbo() (*turbo, error) {
 			return rc
 		})
 		if width > 0 && height > 0 {
-			err = nil // it also fails if the subsampling is unusual, but can decode that
+			err = nil // the call also fails for unusual subsampling, which the library can still decode
 		} else if warned {
 			err = io.ErrUnexpectedEOF
 		}

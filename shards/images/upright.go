@@ -17,8 +17,8 @@ func (o orientation) size(p image.Point) image.Point {
 	return p
 }
 
-// stored maps pixel p of the upright image to its coordinates in the file. The image in the
-// file has the given size.
+// storedPoint maps pixel p of the upright image to its position in the image as it is stored in the file, before
+// orientation o is applied. size is the size of the stored image.
 func (o orientation) stored(p, size image.Point) image.Point {
 	p = o.size(p)
 	if o == 2 || o == 3 || o == 7 || o == 8 {
@@ -30,7 +30,8 @@ func (o orientation) stored(p, size image.Point) image.Point {
 	return p
 }
 
-// storedPart is stored for a rectangle.
+// storedRect maps rectangle r of the upright image to its position in the image as it is stored in the file, before
+// orientation o is applied. size is the size of the stored image.
 func (o orientation) storedPart(r image.Rectangle, size image.Point) image.Rectangle {
 	one := image.Pt(1, 1)
 	r = image.Rectangle{o.stored(r.Min, size), o.stored(r.Max.Sub(one), size)}.Canon()
@@ -38,8 +39,8 @@ func (o orientation) storedPart(r image.Rectangle, size image.Point) image.Recta
 	return r
 }
 
-// storedTarget returns the target of scaling an image before it is turned, which leaves fewer
-// pixels to turn.
+// storedTarget converts out, which describes the upright output image, into the equivalent resize of the image as it
+// is stored in the file. Resizing before applying orientation o leaves fewer pixels to rotate.
 func (o orientation) storedTarget(to target) target {
 	if o <= 1 {
 		return to
@@ -52,7 +53,8 @@ func (o orientation) storedTarget(to target) target {
 	return stored
 }
 
-// turn stores the pixels of small, which is the storedTarget of to, upright in dst.
+// applyOrientation rotates or mirrors an already resized image according to in.orientation, and writes it to dst in
+// the format described by out. in describes the input pixels, and must be the result of storedTarget(out).
 func (s *scaler) turn(dst, pixels []byte, small, to target) {
 	n := to.mode.channels()
 	at := func(x, y int) int {
@@ -76,7 +78,7 @@ const (
 	tagOrientation = 0x112
 )
 
-// jpegEXIF returns the EXIF data of a file, or nil if there is none.
+// jpegEXIF returns the EXIF data of a JPEG file, or nil if there is none.
 func jpegEXIF(file []byte) []byte {
 	for at := 2; at+4 <= len(file) && file[at] == 0xff && file[at+1] != 0xda; {
 		end := at + 2 + int(binary.BigEndian.Uint16(file[at+2:]))
@@ -91,8 +93,7 @@ func jpegEXIF(file []byte) []byte {
 	return nil
 }
 
-// pngEXIF returns the EXIF data of a file, or nil if there is none. It may lie behind the
-// pixels.
+// pngEXIF returns the EXIF data of a PNG file, or nil if there is none. The eXIf chunk may come after the pixel data.
 func pngEXIF(file []byte) []byte {
 	for chunks := file[8:]; len(chunks) >= 12; {
 		size := uint64(binary.BigEndian.Uint32(chunks))
@@ -107,7 +108,7 @@ func pngEXIF(file []byte) []byte {
 	return nil
 }
 
-// orientationIn returns the orientation in EXIF data.
+// parseOrientation returns the orientation stored in the EXIF data, or 1 (upright) if it is missing or invalid.
 func orientationIn(exif []byte) orientation {
 	if v := tiffTag(exif, tagOrientation); 1 <= v && v <= 8 {
 		return orientation(v)

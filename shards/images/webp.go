@@ -12,29 +12,30 @@ import (
 	xwebp "golang.org/x/image/webp"
 )
 
-// webp is the first image of a WebP file. Package golang.org/x/image/webp only decodes its
-// alpha, because it fails on animations, and can't skip alpha.
+// webpFrame is the first frame of a WebP file, parsed but not yet decompressed. The container is parsed here because
+// golang.org/x/image/webp rejects animations and cannot skip the alpha channel. That package is used only to decode
+// alpha.
 type webp struct {
 	canvas   image.Point
-	area     image.Rectangle // of the image, on the canvas
+	area     image.Rectangle // the frame's position on the canvas
 	lossless bool
-	opaque   bool // the header says that there is no alpha
+	opaque   bool // whether the header declares that there is no alpha channel
 	animated bool
 	data     []byte
-	alpha    []byte // of a lossy image
+	alpha    []byte // the payload of the ALPH chunk, which stores the alpha channel of a lossy image
 	exif     []byte
-	// chunk is the chunk of data with its header and padding, or nil if it is truncated.
-	// withAlpha has the same end, but begins with the chunk of alpha.
+	// imageChunk is the VP8 or VP8L chunk including its header and padding, or nil if it is truncated. alphaAndImage
+	// extends from the start of the ALPH chunk to the end of imageChunk.
 	chunk, withAlpha []byte
 }
 
-// Flags of the header.
+// Flags in the VP8X header of a WebP file.
 const (
 	isAnimated = 0x02
 	hasAlpha   = 0x10
 )
 
-// splitWebP finds the parts of a file.
+// splitWebP parses the RIFF container of a WebP file, and locates the first frame's chunks and the EXIF data.
 func splitWebP(file []byte) (w webp) {
 	number := func(b []byte) int { return int(b[0]) | int(b[1])<<8 | int(b[2])<<16 }
 	var fromAlpha []byte
@@ -42,7 +43,7 @@ func splitWebP(file []byte) (w webp) {
 		kind, data := string(chunks[:4]), chunks[8:]
 		if kind == "ANMF" && len(data) >= 16 && w.data == nil {
 			w.area.Min = image.Pt(2*number(data), 2*number(data[3:]))
-			chunks = data[16:] // chunks with an image of an animation
+			chunks = data[16:] // descend into the chunks of the animation frame
 			continue
 		}
 		size := uint64(binary.LittleEndian.Uint32(chunks[4:]))
@@ -71,8 +72,8 @@ func splitWebP(file []byte) (w webp) {
 	return w
 }
 
-// openWebP reads the header of the image. If it is lossy, the decoder can go on with its
-// pixels.
+// openWebP parses a WebP file and the header of its first frame. For a lossy frame, it also returns a VP8 decoder
+// that is ready to decode the pixels.
 func openWebP(file []byte) (w webp, d *vp8.Decoder, err error) {
 	w = splitWebP(file)
 	var size image.Point
@@ -90,7 +91,7 @@ func openWebP(file []byte) (w webp, d *vp8.Decoder, err error) {
 			return w, nil, err
 		}
 		size = image.Pt(h.Width, h.Height)
-		if size.X*size.Y/(8*16*16) > len(w.data) { // a block of 16×16 takes at least a bit
+		if size.X*size.Y/(8*16*16) > len(w.data) { // a 16×16 block takes at least one bit
 			return w, nil, io.ErrUnexpectedEOF
 		}
 	}
@@ -111,7 +112,7 @@ func webpHeader(file []byte) (image.Config, error) {
 
 func webpEXIF(file []byte) []byte { return splitWebP(file).exif }
 
-// webpIsRGB reports whether libwebp finds no alpha in the headers of a file.
+// webpIsRGB reports whether libwebp would treat a WebP file as having no alpha channel, based on its headers.
 func webpIsRGB(file []byte) bool {
 	w := splitWebP(file)
 	extended := w.canvas != image.Point{}
@@ -119,15 +120,15 @@ func webpIsRGB(file []byte) bool {
 	case w.animated:
 		return w.opaque
 	case w.lossless:
-		return len(w.data) > 4 && w.data[4]&0x10 == 0 // the bit after the size
+		return len(w.data) > 4 && w.data[4]&0x10 == 0 // the alpha flag, which follows the image size
 	}
 	return !extended || w.opaque && w.alpha == nil
 }
 
-// lossyWebP is an image whose YCbCr values are those of video.
+// lossyWebP is a decoded lossy WebP image. Unlike JPEG, it uses limited-range (video) YCbCr values.
 type lossyWebP struct{ *image.YCbCr }
 
-// onCanvas is an image on a black canvas.
+// positionedFrame is a decoded WebP frame that covers only part of its canvas. The rest of the canvas is black.
 type onCanvas struct {
 	image.Image
 	area   image.Rectangle
@@ -153,7 +154,8 @@ func decodeWebP(file []byte) (image.Image, error) {
 	return m, err
 }
 
-// webpAlpha adds the alpha of a lossy image to its lines. The header of the file must be good.
+// withWebPAlpha decodes the alpha channel of a lossy WebP file, and wraps read so that the returned lines include it.
+// If the file is lossless or has no alpha channel, it returns read unchanged. The file's header must be valid.
 func webpAlpha(file []byte, read readLine) (readLine, error) {
 	w, _, err := openWebP(file)
 	if err != nil || w.lossless || w.alpha == nil {
@@ -179,7 +181,8 @@ func webpAlpha(file []byte, read readLine) (readLine, error) {
 	}, nil
 }
 
-// videoToRGB converts packed YCbCr pixels to RGB, as libwebp does in src/dsp/yuv.h.
+// limitedRangeToRGB converts a line of packed, limited-range YCbCr pixels to opaque RGBA, stores them in rgb, and
+// returns rgb. It follows libwebp's src/dsp/yuv.h.
 func videoToRGB(rgb []byte, line []uint64) []byte {
 	for x, v := range line {
 		y, cb, cr := int32(v&255)*19077>>8, int32(v>>lane&255), int32(v>>(2*lane)&255)

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// or returns the value of a field, or its default.
+// valueOr returns *field, or fallback if field is nil.
 func or[T any](field *T, byDefault T) T {
 	if field == nil {
 		return byDefault
@@ -16,7 +16,7 @@ func or[T any](field *T, byDefault T) T {
 	return *field
 }
 
-// checkWithin returns an error unless a field's value is from low to high.
+// checkWithin returns an error unless low <= value <= high. name is the field name to use in the error message.
 func checkWithin[T int | float64](name string, value, low, high T) error {
 	if low <= value && value <= high {
 		return nil
@@ -26,21 +26,22 @@ func checkWithin[T int | float64](name string, value, low, high T) error {
 
 func checkProbability(p *float64) error { return checkWithin("P", or(p, 0), 0, 1) }
 
-// happens draws whether something with the probability p happens.
+// randomBool returns true with probability p, using the canvas's random number generator.
 func happens(c *canvas.Canvas, p float64) bool { return c.Rand.Float32() < float32(p) }
 
-// Limits for arguments that have no natural ones.
+// Bounds for arguments that have no natural minimum or maximum.
 const (
 	tiny = 1e-6
 	huge = 1e6
-	// maxSide limits paddings and the shorter side of a resized image.
+	// maxSide is the limit, in pixels, for padding and for the shorter side of a resized image.
 	maxSide = 1 << 16
 )
 
 // Range is the interval, as minimum and maximum, from which a random value is sampled.
 type Range [2]float64
 
-// check returns an error unless r is nil, or ordered and within low and high.
+// check returns an error unless r is nil or low <= r[0] <= r[1] <= high. name is the field name to use in the error
+// message.
 func (r *Range) check(name string, low, high float64) error {
 	if r == nil || low <= r[0] && r[0] <= r[1] && r[1] <= high {
 		return nil
@@ -48,7 +49,7 @@ func (r *Range) check(name string, low, high float64) error {
 	return fmt.Errorf("invalid %s range %v: must satisfy %v <= min <= max <= %v", name, *r, low, high)
 }
 
-// draw returns a uniform number.
+// sample returns a uniformly distributed random number in r, using the canvas's random number generator.
 func (r Range) draw(c *canvas.Canvas) float64 {
 	return float64(c.Rand.Uniform(float32(r[0]), float32(r[1])))
 }
@@ -85,7 +86,7 @@ func (i Interpolation) check() error {
 	return nil
 }
 
-// or returns the filter, or byDefault if i is empty.
+// filterOr returns the pixels.Filter that corresponds to i, or fallback if i is empty.
 func (i Interpolation) or(byDefault pixels.Filter) pixels.Filter {
 	switch i {
 	case Nearest:
@@ -98,7 +99,8 @@ func (i Interpolation) or(byDefault pixels.Filter) pixels.Filter {
 	return byDefault
 }
 
-// checkChannels returns an error unless values has a finite float32 for each channel, or one for all.
+// checkChannels returns an error unless values contains either one value per channel or a single value, and every
+// value is finite as a float32.
 func checkChannels(name string, values []float64, channels int) error {
 	if len(values) != 1 && len(values) != channels {
 		return fmt.Errorf("%s has %d values, but the image has %d channels; specify a single value or one per channel",
@@ -112,7 +114,8 @@ func checkChannels(name string, values []float64, channels int) error {
 	return nil
 }
 
-// byChannel returns the value of each channel.
+// broadcastChannels converts values to one float32 per RGB channel. A single value is repeated for all three
+// channels.
 func byChannel(values []float64) (each [3]float32) {
 	for i := range each {
 		each[i] = float32(values[i%len(values)])
@@ -120,5 +123,5 @@ func byChannel(values []float64) (each [3]float32) {
 	return each
 }
 
-// round rounds as Python does: halves go to the even neighbor.
+// round rounds x to the nearest integer, with ties to even, like Python's round.
 func round(x float64) int { return int(math.RoundToEven(x)) }

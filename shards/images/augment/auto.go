@@ -86,7 +86,7 @@ func (o TrivialAugmentWide) apply(c *canvas.Canvas) error {
 	return p.apply(c, chosen, bin)
 }
 
-// change is one of the choices of RandAugment, in torchvision's order.
+// opKind identifies one of the operations that RandAugment chooses from. The values are in torchvision's order.
 type change int
 
 const (
@@ -104,12 +104,13 @@ const (
 	solarize
 	autoContrast
 	equalize
-	changes // their number
+	changes
 )
 
 func drawChange(c *canvas.Canvas) change { return change(c.Rand.IntN(int(changes))) }
 
-// policy has the largest magnitude of each change, and the arguments that all changes share.
+// policy contains the settings of RandAugment or TrivialAugmentWide: the maximum magnitude of each operation, and the
+// arguments that all operations share.
 type policy struct {
 	shear, shiftX, shiftY, degrees, enhance float32
 	lostBits                                int
@@ -120,7 +121,7 @@ type policy struct {
 	v2     bool
 }
 
-// apply makes a change with the magnitude of a bin.
+// apply runs the chosen operation on c. bin selects its magnitude, from 0 (weakest) to p.bins-1 (strongest).
 func (p *policy) apply(c *canvas.Canvas, chosen change, bin int) error {
 	switch chosen {
 	case shearX:
@@ -148,7 +149,7 @@ func (p *policy) apply(c *canvas.Canvas, chosen change, bin int) error {
 	return nil
 }
 
-// signed returns the magnitude of a bin with a random sign.
+// signedMagnitude maps bin linearly from [0, p.bins-1] to [0, largest], and negates the result with probability 0.5.
 func (p *policy) signed(c *canvas.Canvas, largest float32, bin int) float64 {
 	var negative bool
 	if p.v2 {
@@ -163,7 +164,7 @@ func (p *policy) signed(c *canvas.Canvas, largest float32, bin int) float64 {
 	return magnitude
 }
 
-// bits returns the number of bits that posterize keeps.
+// posterizeBits returns the number of bits per channel that posterize keeps at the given magnitude bin.
 func (p *policy) bits(bin int) int {
 	lost := float32(bin) / float32(float64(p.bins-1)/float64(p.lostBits))
 	if p.v2 {
@@ -172,7 +173,7 @@ func (p *policy) bits(bin int) int {
 	return 8 - round(float64(lost))
 }
 
-// threshold returns the least value that solarize inverts.
+// solarizeThreshold returns the lowest pixel value that solarize inverts at the given magnitude bin.
 func (p *policy) threshold(bin int) float64 {
 	if p.v2 {
 		return 255 * float64(torchrand.Linspace(1, 0, p.bins, bin))
@@ -196,14 +197,15 @@ func (p *policy) translate(c *canvas.Canvas, by image.Point) error {
 	return p.affine(c, [6]float64{1, 0, float64(-by.X), 0, 1, float64(-by.Y)})
 }
 
-// applyShear shears about the top left corner. x or y is 0.
+// applyShear shears the image around its top-left corner. x and y are the horizontal and vertical slopes, one of
+// which must be 0.
 //
-// torchvision converts the slope to an angle and back, which can change its last bits in float64.
-// They matter only if the slope puts samples exactly on a boundary of Pillow's rounding.
+// torchvision converts the slope to an angle and back, which can change its least significant bits. This only affects
+// the result if a sampled position falls exactly on one of Pillow's rounding boundaries.
 func (p *policy) applyShear(c *canvas.Canvas, x, y float64) error {
 	slope := math.Abs(x + y)
 	onBoundary := slope != 0 && math.Mod(slope*(1<<12), 1) == 0
-	if p.filter == pixels.Nearest { // Pillow rounds the slope and its half to 16 fractional bits
+	if p.filter == pixels.Nearest { // Pillow rounds slope and slope/2 to 16 fractional bits
 		onBoundary = math.Mod(slope*(1<<16), 1) == 0.5 || math.Mod(slope*(1<<15), 1) == 0.5
 	}
 	if onBoundary {

@@ -8,14 +8,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
 )
 
-// boxTries is how often RandomResizedCrop and RandomErasing draw a size before they give up.
+// maxBoxAttempts is the number of random box sizes that RandomResizedCrop and RandomErasing try before giving up.
 const boxTries = 10
 
-// drawSize draws the size of a box: a share of the image's area from scale, and a log-uniform
-// width/height from ratio. It returns false if no try fits.
+// sampleBoxSize chooses a random box size. It samples the fraction of the image area uniformly from scale, and the
+// aspect ratio (width/height) log-uniformly from ratio. ok is false if fits rejects every attempt.
 //
-// torch computes the ratio with log and exp in float32, whose last bit depends on the processor.
-// drawSize rounds both to the nearest float32, and has a doubt if another rounding gives another box.
+// PyTorch computes the ratio with float32 log and exp, whose last bit depends on the CPU. This function rounds both
+// to the nearest float32. In strict mode, it returns an error if a different rounding would produce a different box.
 func drawSize(c *canvas.Canvas, scale, ratio Range, fits func(size image.Point) bool) (size image.Point, ok bool, err error) {
 	low := math.Log(float64(float32(ratio[0])))
 	high := math.Log(float64(float32(ratio[1])))
@@ -41,8 +41,9 @@ func sizeOf(area float64, ratio float32) image.Point {
 	return image.Pt(round(math.Sqrt(area*float64(ratio))), round(math.Sqrt(area/float64(ratio))))
 }
 
-// possibleRatios returns the least and the largest ratio for the draw x, if log and exp have
-// errors below one unit in the last place.
+// ratioBounds returns the smallest and largest aspect ratio that PyTorch could compute from the uniform random number
+// x, assuming that its log and exp are accurate to within one ULP. low and high are the logarithms of the ratio's
+// limits.
 func possibleRatios(low, high float64, x float32) [2]float32 {
 	least := float32(math.Inf(1))
 	largest := -least
@@ -56,7 +57,7 @@ func possibleRatios(low, high float64, x float32) [2]float32 {
 	return [2]float32{neighbors(math.Exp(float64(least)))[0], neighbors(math.Exp(float64(largest)))[1]}
 }
 
-// neighbors returns x rounded down and up to float32.
+// float32Bounds returns x rounded down and rounded up to a float32.
 func neighbors(x float64) [2]float32 {
 	nearest := float32(x)
 	switch {
@@ -68,7 +69,8 @@ func neighbors(x float64) [2]float32 {
 	return [2]float32{nearest, nearest}
 }
 
-// drawPlace draws the top and then the left of a box inside the image.
+// placeRandomly returns a box of the given size at a random position inside the image. It samples the top coordinate
+// before the left one.
 func drawPlace(c *canvas.Canvas, size image.Point) image.Rectangle {
 	room := c.Size().Sub(size)
 	top := c.Rand.IntN(room.Y + 1)

@@ -89,7 +89,8 @@ func (o RandomCrop) apply(c *canvas.Canvas) error {
 		return fmt.Errorf("RandomCrop: image size %d×%d is smaller than crop size %d×%d; %s",
 			c.Size().X, c.Size().Y, size.X, size.Y, advice)
 	}
-	// v1 draws both coordinates or none. v2 draws only those that have a choice.
+	// torchvision v1 samples either both coordinates or neither. v2 samples only those with more than one possible
+	// value.
 	both := !o.V2 && room != image.Point{}
 	var corner image.Point
 	if both || room.Y > 0 {
@@ -102,7 +103,8 @@ func (o RandomCrop) apply(c *canvas.Canvas) error {
 	return nil
 }
 
-// pad adds Padding, and for PadIfNeeded the missing pixels on both sides.
+// pad applies o.Padding to the image. If o.PadIfNeeded is set and a dimension is still smaller than the crop, it also
+// pads both sides of that dimension by the difference.
 func (o RandomCrop) pad(c *canvas.Canvas) error {
 	p := o.Padding
 	var x, y int
@@ -123,7 +125,7 @@ func (o RandomCrop) pad(c *canvas.Canvas) error {
 	return nil
 }
 
-// pad adds pixels on the left, top, right and bottom.
+// pad adds a border to the image. sides contains the left, top, right and bottom widths in pixels.
 func pad(c *canvas.Canvas, sides [4]int, mode pixels.Padding, fill Color) error {
 	if sides == [4]int{} {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"reflect"
 )
 
-// types has the operations by name.
+// opTypes maps the name of each operation to its Go type.
 var types = byName(
 	RandomResizedCrop{}, Resize{}, CenterCrop{}, RandomCrop{}, RandomHorizontalFlip{}, RandomVerticalFlip{},
 	RandAugment{}, TrivialAugmentWide{},
@@ -44,7 +44,8 @@ func (l List) MarshalJSON() ([]byte, error) {
 	return json.Marshal(objects)
 }
 
-// maxNesting limits the depth of JSON. Each RandomApply or Compose adds two levels, and parses them again.
+// maxNesting limits the nesting depth of a JSON operation list. Each RandomApply or Compose adds two levels, and
+// causes its contents to be parsed again.
 const maxNesting = 64
 
 // UnmarshalJSON decodes the output of MarshalJSON. It returns an error for unknown operations and fields,
@@ -109,7 +110,8 @@ func unmarshalOp(fields map[string]json.RawMessage) (Op, error) {
 	return op.Interface().(Op), nil
 }
 
-// unmarshalField also checks the length of an array, which encoding/json would truncate or pad.
+// unmarshalField decodes JSON data into field. Unlike encoding/json, which silently truncates or pads arrays, it
+// returns an error if an array has the wrong length.
 func unmarshalField(data []byte, field reflect.Value) error {
 	if err := json.Unmarshal(data, field.Addr().Interface()); err != nil {
 		return err

@@ -30,9 +30,9 @@ import (
 
 // Op is an image operation, such as [RandAugment]. Pass operations as struct values, not as pointers.
 type Op interface {
-	// check validates the fields, and updates s to describe the result.
+	// check validates the operation's fields, and updates s to describe its output image.
 	check(s *state) error
-	// apply runs an operation that check accepted.
+	// apply runs the operation on c. The operation must have passed check.
 	apply(c *canvas.Canvas) error
 }
 
@@ -70,13 +70,13 @@ type Result struct {
 	Drawn int // the number of 32-bit values consumed from PyTorch's random number generator
 }
 
-// state is what is known about an image without its file.
+// imageInfo tracks the properties of the image while a List is validated, before any actual image is available.
 type state struct {
 	Shape
-	erased bool // a box of floats may have been erased
+	erased bool // whether RandomErasing may have been applied after the conversion to floats
 }
 
-// setSize records a fixed size.
+// setSize validates an operation's output size, and records it as the current image size.
 func (s *state) setSize(height, width int) error {
 	if err := canvas.CheckSize(image.Pt(width, height)); err != nil {
 		return fmt.Errorf("invalid Height %d or Width %d: %w", height, width, err)
@@ -86,7 +86,8 @@ func (s *state) setSize(height, width int) error {
 	return nil
 }
 
-// needPicture returns an error if the image is a tensor. torchvision computes other values for tensors.
+// requirePicture returns an error if the image has already been converted to a tensor. It guards operations for which
+// torchvision produces different values on tensors than on Pillow images.
 func (s *state) needPicture() error {
 	if s.Form != Picture {
 		return errors.New("the image is already a tensor, but the operation is only supported on Pillow images; " +
@@ -95,7 +96,7 @@ func (s *state) needPicture() error {
 	return nil
 }
 
-// needBytes returns an error if the image has floats.
+// require8Bit returns an error if the image has already been converted to floating point.
 func (s *state) needBytes() error {
 	if s.Form == Floats {
 		return errors.New("the image has already been converted to floats, but the operation requires 8-bit pixels; " +
@@ -104,7 +105,8 @@ func (s *state) needBytes() error {
 	return nil
 }
 
-// needMovable returns an error if pixels can't move any more.
+// requireNotErased returns an error if RandomErasing may have been applied to a floating-point image. The erased box
+// is only filled in when the output is written, so a later crop or flip would misplace it.
 func (s *state) needMovable() error {
 	if s.erased {
 		return errors.New("a crop or flip cannot follow RandomErasing on a floating-point image; move it before RandomErasing")
@@ -128,7 +130,8 @@ func (l List) Shape() Shape {
 
 var start = state{Shape: Shape{Form: Picture, Channels: 3}}
 
-// check returns the state after the n leading operations that are valid.
+// check validates the operations in order, for an input image described by s. It stops at the first error, and
+// returns a description of the image at that point and the number of valid operations.
 func (l List) check(s state) (after state, n int, err error) {
 	next := s
 	for i, op := range l {
@@ -144,7 +147,8 @@ func (l List) check(s state) (after state, n int, err error) {
 	return s, len(l), nil
 }
 
-// nameOf returns the name of an operation's type.
+// opName returns the type name of op, such as "Resize". It returns an error if op is not one of this package's
+// operation structs.
 func nameOf(op Op) (string, error) {
 	t := reflect.TypeOf(op)
 	if t == nil || types[t.Name()] != t {

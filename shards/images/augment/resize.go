@@ -50,7 +50,7 @@ func (o RandomResizedCrop) draw(c *canvas.Canvas) (image.Rectangle, error) {
 	if ok {
 		return drawPlace(c, size), nil
 	}
-	// Use the largest box in the middle that has an allowed ratio.
+	// Fall back to the largest centered box with an allowed aspect ratio.
 	size = whole
 	switch own := float64(whole.X) / float64(whole.Y); {
 	case own < ratio[0]:
@@ -100,7 +100,7 @@ func (o Resize) apply(c *canvas.Canvas) error {
 	return resize(c, o.size(c.Size()), o.Interpolation, o.WidthFirst)
 }
 
-// size returns the size to which an image is resized.
+// outputSize returns the size that an image of size input is resized to.
 func (o Resize) size(from image.Point) image.Point {
 	if o.Shorter == 0 {
 		return image.Pt(o.Width, o.Height)
@@ -117,10 +117,10 @@ func (o Resize) size(from image.Point) image.Point {
 	return image.Pt(long, short)
 }
 
-// checkResizing returns an error if an image can't be resized as torchvision does.
+// checkResizing returns an error if this package cannot reproduce torchvision's resize for the image described by s.
 //
-// v1 resizes a tensor of bytes in floating point, and v2 in integers, as this package does. Their
-// values differ by little, but later operations such as solarizing can make that much.
+// torchvision v1 resizes uint8 tensors in floating point, whereas v2 and this package use integer arithmetic. The
+// differences are small, but later operations such as solarize can amplify them.
 func checkResizing(s *state, i Interpolation, v2 bool) error {
 	if s.Form == Bytes && i != Nearest && !v2 {
 		return errors.New("torchvision v1's bilinear and bicubic resizing is only supported on Pillow images; " +

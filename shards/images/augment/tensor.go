@@ -97,7 +97,7 @@ func (o RandomErasing) apply(c *canvas.Canvas) error {
 	if !happens(c, or(o.P, 0.5)) {
 		return nil
 	}
-	// The ratio is height/width here, so drawSize gives a transposed size.
+	// The ratio is height/width here, so sampleBoxSize returns a transposed size.
 	whole := c.Size()
 	transposed, ok, err := drawSize(c, or(o.Scale, Range{0.02, 0.33}), or(o.Ratio, Range{0.3, 3.3}), func(t image.Point) bool {
 		return t.X < whole.Y && t.Y < whole.X
@@ -113,7 +113,8 @@ func (o RandomErasing) apply(c *canvas.Canvas) error {
 	return c.Erase(canvas.Patch{Box: drawPlace(c, size), Values: values, Noise: o.Noise})
 }
 
-// values returns the values for a box of this size.
+// fillValues returns the values that overwrite an erased box of the given size: random noise for every pixel if
+// o.Noise is set, or else one constant per channel.
 func (o RandomErasing) values(c *canvas.Canvas, size image.Point) ([]float32, error) {
 	if o.Noise {
 		values := c.Values(c.Channels * size.X * size.Y)

@@ -1,16 +1,16 @@
-// Package baseline decodes a part of a baseline JPEG file, with the same pixels as libjpeg-turbo.
+// Package baseline decodes a rectangular region of a baseline JPEG file, producing the same pixels as libjpeg-turbo.
 //
-// It reads all Huffman codes, so it notices damage outside the part too. Only the blocks of the
-// part are transformed and converted to RGB. It is a fast path for processors with AVX2, and needs no
-// library. It declines any file that is unusual or damaged, and the caller then asks a complete decoder.
+// It reads all Huffman codes, so it also detects corruption outside the region, but it only transforms the blocks
+// inside the region and converts them to RGB. It is a fast path for CPUs with AVX2, and needs no external library. It
+// rejects unusual or corrupt files, and the caller then falls back to a full decoder.
 //
-// A block is 8×8 samples of one component, and a unit is JPEG's MCU: the blocks of all components
-// that cover the same pixels. Their Huffman codes vary in length, so a unit can only be found by
-// reading those before it (scan_amd64.go). Decoder.Decode drops the coefficients of the units outside
-// the part. It transforms the others two at a time (idct_amd64.go), into a plane for each component.
-// Decoder.Line then upsamples the chroma and converts to RGB, for one line at a time.
+// A block is 8×8 samples of one color component. An MCU (minimum coded unit, or "unit" in the assembly) consists of
+// the blocks of all components that cover the same pixels. Huffman codes vary in length, so an MCU can only be
+// located by reading all earlier ones (scan_amd64.go). Decoder.Decode discards the coefficients of the MCUs outside
+// the region. It transforms the remaining MCUs two at a time (idct_amd64.go), into one plane per component.
+// Decoder.Line then upsamples the chroma and converts to RGB, one line at a time.
 //
-// Take a photo of 640×480 pixels with 4:2:0 subsampling, which has 40×30 units of 16×16 pixels, and the
-// part from (32, 32) to (96, 96). It covers 4×4 units. But chroma is interpolated from neighboring
-// samples, so Decode widens it by a pixel on each side, and transforms 6×6 of the 1,200 units.
+// For example, a 640×480 image with 4:2:0 subsampling has 40×30 MCUs of 16×16 pixels. The region from (32, 32) to
+// (96, 96) covers 4×4 of them. Because chroma is interpolated from neighboring samples, Decode widens the region by
+// one pixel on each side, and transforms 6×6 of the 1,200 MCUs.
 package baseline

@@ -8,38 +8,41 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
-// margin is the number of bytes before and after each line of a plane. Vectors reach into it.
+// margin is the number of padding bytes before and after each line of a plane. SIMD loads and stores may extend into
+// the padding.
 const margin = 32
 
-// plane has the samples of a component in the decoded units.
+// plane stores the samples of one color component (Y, Cb or Cr) for the decoded region of a JPEG image.
 type plane struct {
 	samples []byte
 	stride  int
-	side    int         // of a block, in samples
-	unit    image.Point // in samples
-	corner  image.Point // the first sample
+	side    int         // the width and height of a decoded block: 8 samples, or fewer when downscaling
+	unit    image.Point // the size of a minimum coded unit (MCU), in samples
+	corner  image.Point // the position of the first stored sample within the whole component
 }
 
-// from returns the samples from (x, y) on.
+// samplesAt returns the plane's samples starting at (x, y). The coordinates are relative to the whole image, not the
+// decoded region.
 func (p *plane) from(x, y int) []byte {
 	return p.samples[(y-p.corner.Y)*p.stride+margin+x-p.corner.X:]
 }
 
-// Decoder decodes files, and reuses its memory. The zero Decoder is ready to use.
+// Decoder decodes baseline JPEG files, reusing its buffers between calls. The zero value is ready to use.
 type Decoder struct {
 	buffers  *buffers
 	scan     scan
 	planes   [3]plane
 	gray     bool
 	extreme  bool
-	sampling image.Point // the pixels that share a chroma sample
-	smooth   bool        // whether chroma is interpolated, or else repeated
-	chroma   image.Point // the size of the chroma planes of the whole image
+	sampling image.Point // the horizontal and vertical chroma subsampling factors
+	smooth   bool        // whether chroma is upsampled by interpolation rather than repetition
+	chroma   image.Point // the size of the whole image's chroma planes
 	line     []byte
-	cb, cr   []byte // a line with a sample for each pixel
+	cb, cr   []byte // the upsampled chroma of one line
 }
 
-// buffers are allocated on their own, which aligns them for vectors.
+// buffers contains the DCT coefficients and quantization tables. It is allocated separately from the Decoder, so that
+// it is aligned for SIMD access.
 type buffers struct {
 	blocks, skipped [maxBlocks]pair
 	quant           [3]pair
@@ -48,8 +51,8 @@ type buffers struct {
 // Available reports whether the processor has the instructions that a Decoder needs.
 func Available() bool { return cpu.X86.HasAVX2 && cpu.X86.HasBMI2 }
 
-// Decode decodes a part of an image, and reports whether it could. The image is first made smaller by
-// the factor reduced, which is 1, 2, 4 or 8. Decode keeps no reference to file.
+// Decode decodes a region of a JPEG file, and reports whether it succeeded. The image is shrunk by the factor
+// downscale (1, 2, 4 or 8), and region refers to the downscaled image. Decode does not retain file.
 func (d *Decoder) Decode(file []byte, part image.Rectangle, reduced int) bool {
 	var h header
 	rest, ok := h.parse(file)
@@ -82,16 +85,18 @@ func (d *Decoder) Decode(file []byte, part image.Rectangle, reduced int) bool {
 	return d.scan.endsImage()
 }
 
-// Extreme reports whether the last part had coefficients far beyond those of any image, as damage
-// can cause. Its pixels may then differ from libjpeg-turbo's. Only blocks of full size are checked.
+// HasExtremeCoefficients reports whether the last decoded region had DCT coefficients far outside the range of real
+// images, which corruption can cause. Its pixels may then differ from libjpeg-turbo's. Downscaled blocks are not
+// checked.
 func (d *Decoder) Extreme() bool { return d.extreme }
 
-// covering returns the cells of a grid that a rectangle touches.
+// coveringCells returns the range of grid cells that r overlaps, in a grid with the given cell size.
 func covering(r image.Rectangle, cell image.Point) image.Rectangle {
 	return image.Rect(r.Min.X/cell.X, r.Min.Y/cell.Y, (r.Max.X+cell.X-1)/cell.X, (r.Max.Y+cell.Y-1)/cell.Y)
 }
 
-// prepare makes room for the used units.
+// prepare allocates the sample planes for the given rectangle of MCUs (minimum coded units), and sets up the
+// quantization tables and chroma upsampling from header h.
 func (d *Decoder) prepare(h *header, used image.Rectangle, reduced int) {
 	if d.buffers == nil {
 		d.buffers = new(buffers)
@@ -119,13 +124,15 @@ func (d *Decoder) prepare(h *header, used image.Rectangle, reduced int) {
 	d.smooth = reduced < 8 && d.sampling.Y <= 2 && (d.sampling.X == 1 || d.sampling.X == 2 && d.chroma.X > 2)
 }
 
-// blockSide returns the width and height to which the blocks of a component are transformed. As in
-// libjpeg-turbo, chroma that is subsampled in both directions is reduced less than luma.
+// decodedBlockSize returns the side length of a component's 8×8 blocks after downscaling. luma and blocks are the
+// JPEG sampling factors of the luma and of that component. As in libjpeg-turbo, chroma that is subsampled in both
+// directions is downscaled less than luma.
 func blockSide(luma, blocks image.Point, reduced int) int {
 	return min(8, 8/reduced*min(luma.X/blocks.X, luma.Y/blocks.Y))
 }
 
-// transform computes the samples of the unit (x, y) and the next, which may lie in the margin.
+// transform applies the inverse DCT to the MCUs at (x, y) and (x+1, y), and stores the samples in d.planes. If the
+// second MCU is outside the decoded region, its samples are written to the planes' padding.
 func (d *Decoder) transform(components, x, y int) {
 	blocks := d.buffers.blocks[:]
 	for i := range components {
@@ -147,7 +154,8 @@ func (d *Decoder) transform(components, x, y int) {
 	}
 }
 
-// repeatEdges gives the samples at the edges of the image a neighbor.
+// repeatEdges copies the outermost sample of each line into the padding, so that chroma interpolation has a neighbor
+// at the image border. left and right select the edges, and width is the full image width in samples.
 func (p *plane) repeatEdges(left, right bool, width int) {
 	for line := range slices.Chunk(p.samples, p.stride) {
 		if left {
@@ -159,7 +167,7 @@ func (p *plane) repeatEdges(left, right bool, width int) {
 	}
 }
 
-// Line returns n pixels of the part from (x, y) on, as RGBA. They are valid until the next call.
+// Line returns n RGBA pixels of the decoded region, starting at (x, y). They are valid until the next call.
 func (d *Decoder) Line(x, y, n int) []byte {
 	odd := x % 2
 	x, n = x-odd, n+odd
@@ -187,13 +195,15 @@ func (d *Decoder) Line(x, y, n int) []byte {
 	return d.line[4*odd : 4*n]
 }
 
-// chromaLines returns the two nearest lines of chroma, if each stands for two lines of pixels.
+// chromaLines returns the indices of the nearest and second-nearest chroma lines to image line y, for chroma that is
+// vertically subsampled by 2.
 func (d *Decoder) chromaLines(y int) (near, far int) {
 	near = y / 2
 	return near, min(max(near-1+y%2*2, 0), d.chroma.Y-1)
 }
 
-// upsample computes the chroma of the pixels from (x, y) on, for the rarer kinds of subsampling.
+// upsample fills dst with one sample of chroma plane p per pixel, starting at pixel (x, y). It handles the uncommon
+// subsampling modes that have no SIMD implementation.
 func (d *Decoder) upsample(dst []byte, p *plane, x, y int) {
 	if !d.smooth {
 		shift := bits.TrailingZeros(uint(d.sampling.X))
@@ -214,7 +224,7 @@ func (d *Decoder) upsample(dst []byte, p *plane, x, y int) {
 
 func resized(s []byte, n int) []byte { return slices.Grow(s[:0], n)[:n] }
 
-// convert converts a multiple of 32 pixels to RGBA.
+// convert converts YCbCr samples to RGBA pixels in dst. The number of pixels must be a multiple of 32.
 //
 //go:noescape
 func convert(dst, luma, cb, cr []byte)
@@ -222,9 +232,12 @@ func convert(dst, luma, cb, cr []byte)
 //go:noescape
 func convertGray(dst, luma []byte)
 
-// convertHalved is convert with a chroma sample for two pixels. cb and cr begin one sample early.
-// In each direction, the nearest sample weighs 3/4 and the next 1/4. The next line is far bytes away.
-// Even and odd pixels are rounded by adding so many sixteenths.
+// convertHalved converts YCbCr samples to RGBA like convert, but for chroma at half the horizontal resolution. cb and
+// cr must start one sample before the first pixel.
+//
+// Chroma is interpolated in both directions, with weight 3/4 for the nearest sample and 1/4 for the second nearest.
+// far is the byte offset to the second-nearest chroma line. even and odd are the rounding biases for even and odd
+// pixels, in units of 1/16.
 //
 //go:noescape
 func convertHalved(dst, luma, cb, cr []byte, far int, even, odd int16)

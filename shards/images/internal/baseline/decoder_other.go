@@ -4,20 +4,20 @@ package baseline
 
 import "image"
 
-// Decoder declines all files on this processor.
+// Decoder is a stub that rejects every file, because the real decoder requires x86-64.
 type Decoder struct{}
 
-// Available returns false.
+// Available always returns false, because the decoder requires x86-64.
 func Available() bool { return false }
 
-// Accepts returns false.
+// Accepts always returns false, because the decoder requires x86-64.
 func Accepts([]byte) bool { return false }
 
-// Decode returns false.
+// Decode always returns false, because the decoder requires x86-64.
 func (*Decoder) Decode([]byte, image.Rectangle, int) bool { return false }
 
-// Line returns nil.
+// Line always returns nil, because the decoder requires x86-64.
 func (*Decoder) Line(x, y, n int) []byte { return nil }
 
-// Extreme returns false.
+// HasExtremeCoefficients always returns false, because the decoder requires x86-64.
 func (*Decoder) Extreme() bool { return false }

@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// The markers of ITU-T T.81, table B.1.
+// JPEG markers, from ITU-T T.81, table B.1.
 const (
 	sof0, sof1, dht    = 0xc0, 0xc1, 0xc4
 	rst0, soi, eoi     = 0xd0, 0xd8, 0xd9
@@ -17,29 +17,30 @@ const (
 	com                = 0xfe
 )
 
-// header is what a file says before its scan. The slices point into the file.
+// header contains the parsed JPEG segments that precede the compressed pixel data. The slices point into the file.
 type header struct {
 	size     image.Point
-	blocks   [3]image.Point // of each component in a unit (MCU)
-	frame    []byte         // for each component: its id, sampling and quantization table
-	scan     []byte         // for each component: its id and Huffman tables
-	quant    [4][]byte      // in zigzag order
-	huffman  [2][4][]byte   // DC and AC: the number of codes of each length, and their symbols
-	interval int            // the units between restart markers, or 0
-	adobe    []byte         // the segment that says whether the colors are YCbCr
+	blocks   [3]image.Point // each component's sampling factors: its blocks per MCU in each direction
+	frame    []byte         // 3 bytes per component: ID, sampling factors and quantization table index
+	scan     []byte         // 2 bytes per component: ID and Huffman table indices
+	quant    [4][]byte      // the quantization tables, in zigzag order
+	huffman  [2][4][]byte   // the DC and AC Huffman tables: 16 counts of codes by length, then the symbols
+	interval int            // the number of MCUs between restart markers, or 0 if there are no markers
+	adobe    []byte         // the Adobe APP14 segment, which specifies whether the colors are YCbCr
 }
 
 func (h *header) components() int { return len(h.frame) / 3 }
 
 func number(b []byte) int { return int(binary.BigEndian.Uint16(b)) }
 
-// Accepts reports whether a Decoder can decode a file, as far as its header tells.
+// Accepts reports whether a Decoder can decode file on this CPU, judging only by the file's header.
 func Accepts(file []byte) bool {
 	_, ok := new(header).parse(file)
 	return ok && Available()
 }
 
-// parse reads the segments of a file, and returns what follows the header of its scan.
+// parse reads the segments of a JPEG file up to and including the scan header, and returns the rest of the file. ok
+// is false if the header is invalid or unsupported.
 func (h *header) parse(file []byte) (rest []byte, ok bool) {
 	rest, ok = bytes.CutPrefix(file, []byte{0xff, soi})
 	for ok && len(rest) >= 4 && rest[0] == 0xff {
@@ -93,7 +94,8 @@ func (h *header) parseSegment(marker byte, b []byte) bool {
 	return app0 <= marker && marker <= app15 || marker == com
 }
 
-// parseFrame accepts gray, and colors whose chroma components have the same sampling.
+// parseFrame parses a start-of-frame segment, and reports whether the image is supported. It accepts 8-bit grayscale
+// images, and 8-bit color images whose two chroma components have the same sampling factors.
 func (h *header) parseFrame(b []byte) bool {
 	if h.frame != nil || len(b) < 9 || b[0] != 8 || len(b) != 6+3*int(b[5]) {
 		return false
@@ -101,7 +103,7 @@ func (h *header) parseFrame(b []byte) bool {
 	f := b[6:]
 	h.frame = f
 	h.size = image.Pt(number(b[3:]), number(b[1:]))
-	const longest = 65500 // libjpeg refuses larger images
+	const longest = 65500 // libjpeg rejects larger images
 	if max(h.size.X, h.size.Y) > longest || h.components() != 1 && h.components() != 3 {
 		return false
 	}
@@ -114,7 +116,7 @@ func (h *header) parseFrame(b []byte) bool {
 		h.blocks[i] = blocks
 		total += blocks.X * blocks.Y
 	}
-	if h.components() == 1 { // a scan of one component ignores the sampling
+	if h.components() == 1 { // sampling factors do not apply to a single-component scan
 		h.blocks[0] = image.Pt(1, 1)
 		return true
 	}
@@ -127,8 +129,8 @@ func (h *header) parseFrame(b []byte) bool {
 
 func isFactor(n int) bool { return n == 1 || n == 2 || n == 4 }
 
-// parseScan accepts a scan of all components. Like other decoders, it ignores the range of
-// coefficients, which some cameras leave zero.
+// parseScan parses a start-of-scan segment, and reports whether the scan is supported. The scan must include all
+// color components. Like other decoders, it ignores the spectral selection fields, which some cameras leave as zero.
 func (h *header) parseScan(b []byte) bool {
 	n := h.components()
 	if n == 0 || len(b) != 4+2*n || int(b[0]) != n {
@@ -141,14 +143,14 @@ func (h *header) parseScan(b []byte) bool {
 			return false
 		}
 	}
-	// A file that has Adobe's segment is YCbCr only if that says so. Components with the
-	// ids R, G and B are RGB, but their ids don't ascend.
+	// If there is an Adobe segment, it must specify YCbCr. Files with the component IDs 'R', 'G' and 'B' are not
+	// YCbCr either, but parseFrame has already rejected them, because those IDs are not ascending.
 	const ycbcr = 1
 	return n == 1 || h.adobe == nil || h.adobe[11] == ycbcr
 }
 
-// table returns a Huffman table of a class, or nil. Frames of Motion JPEG have no tables, and mean
-// the standard ones.
+// huffmanSpec returns the definition of the Huffman table with the given class (0 for DC, 1 for AC) and index. If the
+// file omits the table, as Motion JPEG frames do, it returns the standard table, or nil if there is none.
 func (h *header) table(class, number byte) []byte {
 	if h.huffman[class][number] == nil {
 		return standardTables()[class][number]
@@ -156,10 +158,11 @@ func (h *header) table(class, number byte) []byte {
 	return h.huffman[class][number]
 }
 
-// standardTables returns the Huffman tables of T.81, annex K.3, which package jpeg writes.
+// standardTables returns the standard Huffman tables from ITU-T T.81, annex K.3. It extracts them from a tiny file
+// encoded by image/jpeg.
 var standardTables = sync.OnceValue(func() [2][4][]byte {
 	var file bytes.Buffer
-	_ = jpeg.Encode(&file, image.NewRGBA(image.Rect(0, 0, 1, 1)), nil) // a Buffer never fails
+	_ = jpeg.Encode(&file, image.NewRGBA(image.Rect(0, 0, 1, 1)), nil) // writing to a bytes.Buffer never fails
 	var h header
 	h.parse(file.Bytes())
 	return h.huffman

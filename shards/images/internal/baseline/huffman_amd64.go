@@ -6,42 +6,47 @@ import (
 )
 
 const (
-	dcBits, acBits = 9, 11 // index a table
-	longBits       = 17    // decide any symbol: its code, and the sign of its value
-	endOfBlock     = 128   // a step that leaves any block
+	dcBits, acBits = 9, 11 // the index widths of the first-level DC and AC lookup tables
+	longBits       = 17    // enough bits for the longest Huffman code plus the sign bit of its value
+	endOfBlock     = 128   // a zigzag step large enough to move past the end of any block
 )
 
-// An entry decodes one or two coefficients. If it has only one, that counts as the first and as the
-// last. From the lowest bit on, it has:
+// A huffmanEntry is a lookup table entry that decodes one or two DCT coefficients. If it decodes only one, "first"
+// and "last" below both refer to that coefficient. Its fields are:
 //
-//	 8  the length of all, in bits
-//	 8  the length of the first
-//	 8  the step to the first, in zigzag order
-//	 8  the step from there to the last
-//	16  the value of the first, if there are two
-//	16  the value of the last, minus all bits read as a number
+//	bits  0-7   the total number of input bits consumed
+//	bits  8-15  the number of input bits in the first coefficient
+//	bits 16-23  the zigzag distance to the first coefficient
+//	bits 24-31  the zigzag distance from the first coefficient to the last
+//	bits 32-47  the value of the first coefficient, if there are two
+//	bits 48-63  a bias; adding the consumed bits, read as an integer, yields the last coefficient
 //
-// Of the last value, only the sign has to be in the index. If the length is 0, the code is longer
-// than the index. The last field then is the start of the entries for the rest of longBits, or is 0
-// if there is no such code.
+// Because of the bias, the table index only has to extend to the sign bit of the last coefficient. A total of 0 bits
+// means that the code is longer than the index. Bits 48-63 then contain the offset of a second-level table, or 0 if
+// the code is invalid. The two levels together are indexed by longBits bits.
 type entry uint64
 
 const noCode entry = endOfBlock << 16
 
-// A prefix is a code and the sign of its value.
+// A prefix is a Huffman code followed by the sign bit of its DCT coefficient, if it has one. It is the part of the
+// input that selects a lookup table entry.
 type prefix struct {
-	bits, width        int
-	length, step, base int // as in an entry
+	// bits is the bit pattern of the prefix, and width is its length in bits.
+	bits, width int
+	// length is the total number of bits in the code and its value. step is the zigzag distance from the previous
+	// coefficient. Adding bias to those bits, read as an integer, yields the coefficient.
+	length, step, base int
 }
 
-// table is a Huffman table. It reuses its memory.
+// huffmanTable is a lookup table for decoding Huffman codes. Its buffers are reused from one file to the next.
 type table struct {
-	source   []byte // as in header.huffman
+	source   []byte // the table definition from the JPEG file: 16 counts of codes by length, then the symbols
 	prefixes []prefix
 	entries  []entry
 }
 
-// set builds the table, unless it is the same as before. It reports whether source is valid.
+// build constructs the lookup table from spec, a JPEG Huffman table definition, and reports whether spec is valid. It
+// does no work if spec is unchanged since the last build. ac is true for an AC table, and false for a DC table.
 func (t *table) set(source []byte, ac bool) bool {
 	if source == nil || bytes.Equal(source, t.source) {
 		return source != nil
@@ -70,14 +75,14 @@ func (t *table) set(source []byte, ac bool) bool {
 	return true
 }
 
-// grow adds the entries for an index of some bits.
+// grow appends 1<<bits entries to the table, all initially marked as invalid codes.
 func (t *table) grow(bits int) {
 	n := len(t.entries)
 	t.entries = slices.Grow(t.entries, 1<<bits)[:n+1<<bits]
 	fill(t.entries[n:], 0, bits, noCode)
 }
 
-// fill sets the entries whose index is some bits followed by any free ones.
+// fillEntries stores e at every index that consists of the bit pattern bits followed by freeBits arbitrary bits.
 func fill(entries []entry, bits, free int, e entry) {
 	entries = entries[bits<<free : (bits+1)<<free]
 	for i := range entries {
@@ -85,8 +90,8 @@ func fill(entries []entry, bits, free int, e entry) {
 	}
 }
 
-// setPrefixes lists the prefixes, shorter codes first. It leaves out symbols that images of 8 bits
-// don't have.
+// setPrefixes fills t.prefixes with the codes of the Huffman table definition spec, shortest first, and reports
+// whether spec is valid. It skips symbols that cannot occur in 8-bit images.
 func (t *table) setPrefixes(source []byte, ac bool) bool {
 	t.prefixes = t.prefixes[:0]
 	code, symbols := 0, source[16:]
@@ -98,7 +103,7 @@ func (t *table) setPrefixes(source []byte, ac bool) bool {
 				return false
 			case symbol == 0:
 				t.prefixes = append(t.prefixes, prefix{code, width, width, endOfBlock, -code})
-			case symbol == 0xf0: // 16 zeros
+			case symbol == 0xf0: // a run of 16 zeros
 				t.prefixes = append(t.prefixes, prefix{code, width, width, step, -code})
 			case size > 0 && size <= 11:
 				t.prefixes = append(t.prefixes,
@@ -115,7 +120,8 @@ func (t *table) setPrefixes(source []byte, ac bool) bool {
 	return true
 }
 
-// addPairs adds the entries in which another coefficient follows first.
+// addPairs adds lookup table entries that decode two AC coefficients at once. It pairs first with every code that
+// still fits in the table index after it.
 func (t *table) addPairs(first prefix) {
 	rest := first.length - first.width
 	for _, last := range t.prefixes {

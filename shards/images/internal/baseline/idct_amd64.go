@@ -1,14 +1,15 @@
 package baseline
 
-// A pair has the coefficients of two blocks, eight of each in turn, so that each fills one half of
-// a vector. A last vector takes the values that readUnit stores beyond the end of a block.
+// A pair stores the DCT coefficients of two 8×8 blocks. They are interleaved in groups of eight, so that each block
+// occupies one half of every AVX2 vector. An extra vector at the end absorbs the values that readUnit writes past the
+// end of a block.
 type pair [pairValues]int16
 
 const pairValues = 2*64 + 16
 
-// positions has the position in a pair for each coefficient of the first block, in zigzag order. Both
-// passes of idct multiply the frequencies in twos: 0 and 4, 2 and 6, 1 and 3, 5 and 7. These lie
-// side by side, so that nothing has to be transposed.
+// positions maps the zigzag index of a coefficient to its index in a pair, for the pair's first block. Both passes of
+// idct process the frequencies two at a time: 0 and 4, 2 and 6, 1 and 3, 5 and 7. Storing these next to each other
+// avoids a transpose.
 var positions = func() (all [256]byte) {
 	rank, k := [8]byte{0, 4, 2, 5, 1, 6, 3, 7}, 0
 	for diagonal := range 15 {
@@ -27,8 +28,8 @@ var positions = func() (all [256]byte) {
 	return all
 }()
 
-// cosines has the weight of each frequency in the first four samples, times 2¹³. The other samples
-// mirror them. They are rounded as the factors of libjpeg's accurate integer transform add up.
+// cosines[i][f] is the inverse DCT weight of frequency f in output sample i, scaled by 2¹³. The other four samples
+// follow by symmetry. The values are rounded to match libjpeg's accurate integer transform.
 var cosines = [4][8]int16{
 	{8192, 11363, 10703, 9633, 8192, 6437, 4433, 2260},
 	{8192, 9633, 4433, -2259, -8192, -11362, -10704, -6436},
@@ -36,16 +37,17 @@ var cosines = [4][8]int16{
 	{8192, 2260, -10703, -6436, 8192, 9633, -4433, -11363},
 }
 
-// weights has the cosines as vectors, for each two frequencies.
+// weights contains the cosine factors of the inverse DCT, laid out as AVX2 vectors. Each vector interleaves the
+// factors for two frequencies.
 type weights struct {
-	down   [4][4][16]int16 // by sample
-	across [4][16]int16    // with all four samples
+	down   [4][4][16]int16 // for the vertical pass, indexed by output sample and frequency pair
+	across [4][16]int16    // for the horizontal pass, indexed by frequency pair; each vector covers four samples
 }
 
 var (
 	idctWeights = newWeights(cosines)
-	// A block that is reduced to 4, 2 or 1 samples has them in the middle of its 8. The weights are
-	// those of libjpeg's reduced transforms, which average neighboring samples.
+	// These weights downscale a block to 4, 2 or 1 samples per side, which are placed in the middle of the 8 outputs.
+	// They match libjpeg's reduced-size transforms, which average neighboring samples.
 	weights4 = newWeights([4][8]int16{
 		2: {8192, 20995, 15137, 7373, 0, -4926, -6270, -4176},
 		3: {8192, 8697, -15137, -17799, 0, 11893, 6270, -1730},
@@ -67,24 +69,27 @@ func newWeights(cosines [4][8]int16) *weights {
 	return w
 }
 
-// idct dequantizes two blocks, transforms them to 8×8 samples each, and clears them. The samples of
-// the second begin at dst[second]. It reports whether values are so large that sums of 16 bits may
-// overflow in libjpeg-turbo.
+// idct dequantizes two coefficient blocks, applies the inverse DCT, and zeroes the coefficients. It writes the 8×8
+// samples of the first block at dst[0], and those of the second at dst[second]. It reports whether the values are
+// large enough that libjpeg-turbo's 16-bit sums might overflow.
 //
 //go:noescape
 func idct(dst []byte, second, stride int, blocks, quant *pair, w *weights) (extreme bool)
 
-// idct4 is idct for 4 rows, each with its 4 samples in the middle of 8 bytes.
+// idct4 is like idct, but downscales each block to 4×4 samples. Each output row is 8 bytes wide, with the samples in
+// the middle 4 bytes.
 //
 //go:noescape
 func idct4(dst []byte, second, stride int, blocks, quant *pair, w *weights)
 
-// idct2 is idct4 for 2 rows of 2 samples.
+// idct2 is like idct, but downscales each block to 2×2 samples. Each output row is 8 bytes wide, with the samples in
+// the middle 2 bytes.
 //
 //go:noescape
 func idct2(dst []byte, second, stride int, blocks, quant *pair, w *weights)
 
-// idctReduced is idct for blocks that become side×side samples. side is 4, 2 or 1.
+// idctReduced applies the inverse DCT to two blocks like idct, but downscales each to side×side samples. side must be
+// 4, 2 or 1.
 func idctReduced(dst []byte, second, stride int, blocks, quant *pair, side int) {
 	var rows [4 * 16]byte
 	switch side {

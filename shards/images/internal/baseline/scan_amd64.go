@@ -6,31 +6,34 @@ import (
 )
 
 const (
-	maxBlocks = 10 // of a unit
-	// overrun is more than the bytes that readUnit reads: a coefficient has up to 27 bits.
+	maxBlocks = 10 // the maximum number of blocks in an MCU
+	// scanPadding is an upper bound on the number of bytes that one call to readUnit reads, given that a coefficient
+	// takes at most 27 bits.
 	overrun = maxBlocks * 64 * 4
 )
 
-// coder has what readUnit needs for a block.
+// coder points to the Huffman lookup tables and the DC predictor that readUnit uses to decode one 8×8 block.
 type coder struct {
 	dc, ac *entry
 	last   *int16 // the DC coefficient of the component's previous block
 }
 
-// scan reads the coefficients of a file. It reuses its memory.
+// scanReader decodes the Huffman-coded DCT coefficients of a JPEG scan, one MCU (minimum coded unit) at a time. Its
+// buffers are reused from one file to the next.
 type scan struct {
-	rest     []byte // of the file, from the marker after data on
-	data     []byte // a restart interval without stuffed bytes, with room for overrun
-	position int    // in data, in bits
-	left     int    // the units until the next restart
+	rest     []byte // the rest of the file, starting at the marker that follows data
+	data     []byte // the current restart interval with byte stuffing removed; has scanPadding bytes of spare capacity
+	position int    // the read position in data, in bits
+	left     int    // the number of MCUs until the next restart marker
 	interval int
 	restarts int
 	tables   [2][4]table
-	coders   []coder // for the blocks of a unit
+	coders   []coder // the decoding state for each block of an MCU
 	last     [3]int16
 }
 
-// begin prepares for the first unit.
+// begin builds the Huffman tables defined in h, and prepares to read the compressed data at the start of rest. It
+// returns false if a table is invalid or the data is truncated.
 func (s *scan) begin(h *header, rest []byte) bool {
 	s.coders, s.interval, s.restarts = s.coders[:0], h.interval, 0
 	for i := range h.components() {
@@ -46,7 +49,8 @@ func (s *scan) begin(h *header, rest []byte) bool {
 	return s.restart(rest)
 }
 
-// restart copies the bytes up to the next marker.
+// restart begins a new JPEG restart interval. It resets the DC predictors, and copies the bytes of rest up to the
+// next marker into s.data, removing byte stuffing. It returns false if there is no marker.
 func (s *scan) restart(rest []byte) bool {
 	s.position, s.left, s.last = 0, s.interval, [3]int16{}
 	for data := s.data[:0]; ; {
@@ -62,7 +66,7 @@ func (s *scan) restart(rest []byte) bool {
 	}
 }
 
-// withoutFill skips the fill bytes before a marker.
+// skipFillBytes returns rest without the optional 0xff fill bytes that may precede a JPEG marker.
 func withoutFill(rest []byte) []byte {
 	for len(rest) > 2 && rest[0] == 0xff && rest[1] == 0xff {
 		rest = rest[1:]
@@ -70,9 +74,9 @@ func withoutFill(rest []byte) []byte {
 	return rest
 }
 
-// endsImage reports whether the end of the image follows the last unit. Before it, cameras may
-// write padding or one more restart marker, which other decoders skip too. Other leftover bytes are
-// a sign of damage.
+// isAtEndOfImage reports whether the end-of-image marker follows the data read so far. Like other decoders, it
+// tolerates zero padding or one extra restart marker, which some cameras write. Any other leftover bytes indicate
+// corruption.
 func (s *scan) endsImage() bool {
 	rest := s.rest
 	if s.interval > 0 && s.endsWith(rst0+s.restarts%8) {
@@ -82,12 +86,14 @@ func (s *scan) endsImage() bool {
 	return bytes.HasPrefix(rest, []byte{0xff, eoi}) && len(bytes.Trim(left, "\x00")) == 0
 }
 
-// endsWith reports whether all data has been read, and this marker follows.
+// isAtMarker reports whether the current restart interval has been fully read, and is followed by the given marker.
 func (s *scan) endsWith(marker int) bool {
 	return (s.position+7)/8 == len(s.data) && int(s.rest[1]) == marker
 }
 
-// next reads a unit into one half of some pairs. It stores only coefficients that the file has.
+// readMCU decodes the coefficients of the next MCU, and reports whether its data is valid. Each element of dst has
+// space for two blocks, and half (0 or 1) selects which one to write. Coefficients that the file omits are left
+// unchanged.
 func (s *scan) next(to *[maxBlocks]pair, half int) bool {
 	if s.left == 0 && s.interval > 0 {
 		if !s.endsWith(rst0+s.restarts%8) || !s.restart(s.rest[2:]) {
@@ -100,7 +106,9 @@ func (s *scan) next(to *[maxBlocks]pair, half int) bool {
 	return 0 <= s.position && s.position <= 8*len(s.data)
 }
 
-// readUnit reads a block for each coder. It returns the new position, or -1 for a bad code.
+// readUnit decodes one JPEG MCU (minimum coded unit), which has one block per element of coders. It starts at the
+// given bit position in data, and stores the coefficients in the layout given by positions. It returns the new bit
+// position, or -1 if it finds an invalid Huffman code.
 //
 //go:noescape
 func readUnit(to *int16, coders []coder, data []byte, position int, positions *[256]byte) int

@@ -1,7 +1,10 @@
-// Package canvas holds one image while a list of augmentations changes it.
+// Package canvas holds the working image while a list of augmentations is applied to it.
 //
-// A canvas defers work. It merges crops, a resize and a flip into one step, which also decodes
-// the file. It keeps pixels as bytes until the end, and converts and normalizes them in one pass.
+// A canvas is lazy. It merges crops, a resize and a flip into a single step, which also decodes the file. It keeps
+// the pixels as bytes until the end, and then converts and normalizes them in one pass.
+//
+// In strict mode, an operation fails if its result might differ from torchvision's. A patch is a rectangle that
+// RandomErasing overwrites.
 package canvas
 
 import (
@@ -12,41 +15,43 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// MaxPixels limits the size of an image that an operation makes.
+// MaxPixels is the maximum number of pixels in the output of an operation.
 const MaxPixels = 1 << 27
 
-// Scaler decodes and resizes for a canvas.
+// Scaler decodes and resizes images on behalf of a Canvas.
 type Scaler interface {
-	// Decode decodes the canvas's file, and resizes it.
+	// Decode decodes the input image into dst, cropping, resizing and flipping it as described by r.
 	Decode(dst *pixels.Image, r pixels.Resizing) error
-	// Resize resizes decoded pixels.
+	// Resize is like Decode, but reads the already decoded image src.
 	Resize(dst, src *pixels.Image, r pixels.Resizing)
 }
 
-// Canvas is an image and the generator that its augmentations draw from. It reuses its memory
-// from one image to the next.
+// Canvas holds an image that is being augmented, and the random number generator for the augmentations. It reuses its
+// buffers from one image to the next.
 type Canvas struct {
 	Rand     torchrand.MT19937
-	Channels int  // 1 or 3. One channel is held as three equal ones.
-	Tensor   bool // torchvision would hold a tensor, and not a Pillow image
+	Channels int  // 1 or 3; a single channel is stored as three identical channels
+	Tensor   bool // whether torchvision would have a tensor at this point, rather than a Pillow image
 
 	scaler  Scaler
 	strict  bool
 	decoded bool
-	pending pixels.Resizing // of the file, or of current once it is decoded
+	pending pixels.Resizing // the crops, resize and flip that have not been applied yet
 	current pixels.Image
 	spare   pixels.Image
 	floats
 }
 
-// Reset starts an image of this size. With strict, [Canvas.Doubt] returns errors.
+// Reset prepares the canvas for a new image of the given size, which s decodes on demand, and seeds c.Rand. If strict
+// is true, [Canvas.FailIfStrict] returns errors.
 func (c *Canvas) Reset(s Scaler, size image.Point, seed uint64, strict bool) {
 	c.Begin(s, size)
 	c.Rand.Seed(seed)
 	c.strict = strict
 }
 
-// Begin is a strict Reset for operations that draw no random numbers.
+// ResetUnseeded is like Reset in strict mode, but does not seed c.Rand. Use it for operations that need no random
+// numbers.
 func (c *Canvas) Begin(s Scaler, size image.Point) {
 	c.Channels = 3
 	c.Tensor = false
@@ -57,20 +62,22 @@ func (c *Canvas) Begin(s Scaler, size image.Point) {
 	c.floats.reset()
 }
 
-// Blank returns pixels for the caller to fill, instead of decoding a file. It follows Reset.
+// AllocPixels returns an uninitialized image for the caller to fill, which the canvas then uses instead of decoding a
+// file. Call it right after Reset.
 func (c *Canvas) Blank() *pixels.Image {
 	c.current.Reset(c.Size().X, c.Size().Y)
 	c.decoded = true
 	return &c.current
 }
 
-// unchanged returns the Resizing that copies an image of this size.
+// identityResizing returns a Resizing that leaves an image of the given size unchanged.
 func unchanged(size image.Point) pixels.Resizing {
 	whole := image.Rectangle{Max: size}
 	return pixels.Resizing{Part: whole, Size: size, Window: whole}
 }
 
-// Doubt reports that torchvision might give another result. It returns nil unless the canvas is strict.
+// FailIfStrict is called by operations whose result might differ from torchvision's. It returns an error containing
+// reason if the canvas is in strict mode, and nil otherwise.
 func (c *Canvas) Doubt(reason string) error {
 	if !c.strict {
 		return nil
@@ -81,10 +88,10 @@ func (c *Canvas) Doubt(reason string) error {
 // Size returns the width and the height of the image.
 func (c *Canvas) Size() image.Point { return c.pending.Window.Size() }
 
-// Capacity returns the pixels of the largest image that the canvas has memory for.
+// Capacity returns the capacity of the canvas's largest image buffer, in pixels.
 func (c *Canvas) Capacity() int { return max(cap(c.current.Pix), cap(c.spare.Pix)) / 4 }
 
-// CheckSize returns an error if an operation must not make an image of this size.
+// CheckSize returns an error if an image of the given size would be empty or exceed MaxPixels.
 func CheckSize(size image.Point) error {
 	if size.X < 1 || size.Y < 1 || size.X > MaxPixels/size.Y {
 		return fmt.Errorf("invalid output image size %d×%d: must have between 1 and %d pixels", size.X, size.Y, MaxPixels)
@@ -92,7 +99,7 @@ func CheckSize(size image.Point) error {
 	return nil
 }
 
-// Crop keeps the part r, which must be inside the image and not empty.
+// Crop crops the image to r, which must be non-empty and inside the image.
 func (c *Canvas) Crop(r image.Rectangle) {
 	p := &c.pending
 	if p.Mirror {
@@ -108,15 +115,15 @@ func (c *Canvas) Crop(r image.Rectangle) {
 	p.Window = image.Rectangle{Max: p.Size}
 }
 
-// resizes reports whether a resize is pending.
+// hasPendingResize reports whether a resize has been requested but not yet applied.
 func (c *Canvas) resizes() bool { return c.pending.Resamples() }
 
-// Resize scales the image to a size. widthFirst is as in pixels.Resizing.
+// Resize resizes the image to the given size with filter f. For widthFirst, see [pixels.Resizing].
 func (c *Canvas) Resize(size image.Point, f pixels.Filter, widthFirst bool) error {
 	return c.ResizeArea(pixels.WholeArea(c.Size()), size, f, widthFirst)
 }
 
-// ResizeArea is Resize for an area, which must be inside the image and not empty.
+// ResizeArea is like Resize, but resizes only the given area, which must be non-empty and inside the image.
 func (c *Canvas) ResizeArea(area pixels.Area, size image.Point, f pixels.Filter, widthFirst bool) error {
 	if area == pixels.WholeArea(c.Size()) {
 		if size == c.Size() {
@@ -127,7 +134,7 @@ func (c *Canvas) ResizeArea(area pixels.Area, size image.Point, f pixels.Filter,
 	if err := CheckSize(size); err != nil {
 		return err
 	}
-	// Rounding isn't symmetric, so an earlier flip can't be moved behind the resize.
+	// Rounding is not symmetric, so a pending flip cannot be postponed until after the resize.
 	if c.resizes() || c.pending.Mirror {
 		if _, err := c.Pixels(); err != nil {
 			return err
@@ -145,7 +152,7 @@ func (c *Canvas) ResizeArea(area pixels.Area, size image.Point, f pixels.Filter,
 // Mirror flips the image left to right.
 func (c *Canvas) Mirror() { c.pending.Mirror = !c.pending.Mirror }
 
-// Pixels does the pending crops, resize and flip. The caller may change the result in place.
+// Pixels applies any pending crops, resize and flip, and returns the image. The caller may modify it in place.
 func (c *Canvas) Pixels() (*pixels.Image, error) {
 	switch {
 	case !c.decoded:
@@ -171,7 +178,7 @@ func (c *Canvas) Pixels() (*pixels.Image, error) {
 
 func (c *Canvas) swap() { c.current, c.spare = c.spare, c.current }
 
-// Change calls a function that changes the pixels in place.
+// Modify applies any pending operations, and then calls change to edit the image in place.
 func (c *Canvas) Change(change func(m *pixels.Image)) error {
 	m, err := c.Pixels()
 	if err != nil {
@@ -181,7 +188,7 @@ func (c *Canvas) Change(change func(m *pixels.Image)) error {
 	return nil
 }
 
-// Replace calls a function that computes a new image from the current one.
+// Replace calls compute with the current image as src, and makes its output, dst, the new current image.
 func (c *Canvas) Replace(compute func(dst, src *pixels.Image)) error {
 	src, err := c.Pixels()
 	if err != nil {

@@ -8,25 +8,26 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// floats says how the bytes of a canvas become float32 values.
+// floatConversion records how to convert a canvas's 8-bit pixels to float32 when the output is written, including any
+// normalization and erased rectangles.
 type floats struct {
 	isFloat  bool
 	multiply bool
 	norms    []pixels.Norm
 	patches  []Patch
-	values   []float32 // the memory of patches
+	values   []float32 // the backing storage for Patch.Values
 }
 
-// Patch is an erased box. Its values replace those of the pixels.
+// Patch is a rectangle that RandomErasing overwrites, together with the replacement values.
 type Patch struct {
 	Box image.Rectangle
-	// Values has a value for each channel, or with Noise, channels×height×width values.
+	// Values contains one value per channel, or channels×height×width values if Noise is set.
 	Values []float32
 	Noise  bool
 }
 
-// Line returns the values of a channel in line y of the box, counted from the top of the box.
-// Without Noise, it returns one value.
+// Line returns the replacement values for one channel of line y, counted from the top of the box. If p.Noise is
+// false, it returns a single value that applies to the whole line.
 func (p Patch) Line(channel, y int) []float32 {
 	if !p.Noise {
 		return p.Values[channel:][:1]
@@ -44,14 +45,15 @@ func (f *floats) reset() {
 // IsFloat reports whether ToFloats was called.
 func (c *Canvas) IsFloat() bool { return c.isFloat }
 
-// ToFloats divides each value by 255, or multiplies it by 1/255.
+// ToFloats marks the image for conversion to float32. Each value will be divided by 255, or multiplied by 1/255 if
+// multiply is true.
 func (c *Canvas) ToFloats(multiply bool) {
 	c.Tensor = true
 	c.isFloat = true
 	c.multiply = multiply
 }
 
-// Normalize makes each value (value-mean)/std. It follows ToFloats.
+// Normalize records that each value is to be replaced with (value-mean)/std. It must be called after ToFloats.
 func (c *Canvas) Normalize(norm pixels.Norm) {
 	c.norms = append(c.norms, norm)
 	for _, p := range c.patches {
@@ -65,7 +67,7 @@ func (c *Canvas) Normalize(norm pixels.Norm) {
 	}
 }
 
-// StoreFloats writes the image to dst as channels×height×width of float32. It follows Pixels.
+// StoreFloats writes the image to dst as a channels×height×width array of float32. It must be called after Pixels.
 func (c *Canvas) StoreFloats(dst []byte) {
 	m := &c.current
 	pixels.ToFloats(dst, m, c.Channels, c.multiply, c.norms)
@@ -74,7 +76,7 @@ func (c *Canvas) StoreFloats(dst []byte) {
 		for channel := range c.Channels {
 			for y := range p.Box.Dy() {
 				line := planes[(channel*m.Height+p.Box.Min.Y+y)*m.Width:][p.Box.Min.X:p.Box.Max.X]
-				// Doubling the filled part repeats a single value.
+				// If the patch has a single value, fill the line by repeatedly doubling the filled prefix.
 				for n := copy(line, p.Line(channel, y)); n < len(line); n *= 2 {
 					copy(line[n:], line[:n])
 				}
@@ -83,14 +85,14 @@ func (c *Canvas) StoreFloats(dst []byte) {
 	}
 }
 
-// Values returns memory for n values of a patch. It is valid until the next Reset.
+// AllocValues returns a buffer of length n for use as Patch.Values. It is valid until the next Reset.
 func (c *Canvas) Values(n int) []float32 {
 	c.values = slices.Grow(c.values, n)[:len(c.values)+n]
 	return c.values[len(c.values)-n:]
 }
 
-// Erase replaces the values in a box. If the image has floats, the patch is applied when they
-// are stored, and no pixel may move until then.
+// Erase overwrites the rectangle p.Box with p.Values. After ToFloats, the patch is only applied when the output is
+// written, so the image must not be cropped, resized or flipped in between.
 func (c *Canvas) Erase(p Patch) error {
 	if c.IsFloat() {
 		c.patches = append(c.patches, p)
@@ -105,7 +107,7 @@ func (c *Canvas) Erase(p Patch) error {
 		for channel := range 3 {
 			values := p.Line(channel%c.Channels, y)
 			for x := range p.Box.Dx() {
-				line[4*x+channel] = byte(int(values[min(x, len(values)-1)])) // wraps, as in PyTorch
+				line[4*x+channel] = byte(int(values[min(x, len(values)-1)])) // wraps around, as in PyTorch
 			}
 		}
 	}

@@ -6,10 +6,10 @@ import (
 	"iter"
 )
 
-// Signature is how each PNG file begins.
+// Signature is the byte sequence at the start of every PNG file.
 const Signature = "\x89PNG\r\n\x1a\n"
 
-// A Chunk is a part of a file: a length, a type, data and a checksum.
+// A Chunk is a raw PNG chunk, consisting of a length, a type, data and a checksum.
 type Chunk []byte
 
 // Type returns the four letters that name the chunk.
@@ -18,7 +18,7 @@ func (c Chunk) Type() string { return string(c[4:8]) }
 // Data returns the content of the chunk.
 func (c Chunk) Data() []byte { return c[8 : len(c)-4] }
 
-// intact reports whether the checksum is right.
+// hasValidChecksum reports whether the chunk's CRC-32 matches its contents.
 func (c Chunk) intact() bool {
 	end := len(c) - 4
 	return crc32.ChecksumIEEE(c[4:end]) == binary.BigEndian.Uint32(c[end:])

@@ -1,9 +1,8 @@
-// Package fastpng decodes a part of a common PNG file, with the same pixels as image/png.
+// Package fastpng decodes a rectangular region of a PNG file, producing the same pixels as image/png.
 //
-// Common files have 8 bits a channel, and are not interlaced. The decoder inflates all rows and
-// verifies all checksums, so it notices damage outside the part too. It unfilters only the pixels
-// that the part depends on. It declines any file that is unusual or damaged, and the caller then
-// asks a complete decoder.
+// It supports the common case of non-interlaced files with 8 bits per channel. The decoder inflates all rows and
+// verifies all checksums, so it also detects corruption outside the region, but it only unfilters the pixels that the
+// region depends on. It rejects unusual or corrupt files, and the caller then falls back to a full decoder.
 package fastpng
 
 import (
@@ -14,7 +13,7 @@ import (
 	"slices"
 )
 
-// The color types of a header.
+// PNG color types, as stored in the IHDR chunk.
 const (
 	Gray      = 0
 	RGB       = 2
@@ -23,30 +22,30 @@ const (
 	RGBA      = 6
 )
 
-// pixelBytes has the size of a pixel for each color type.
+// pixelBytes maps each PNG color type to its number of bytes per pixel. It is 0 for invalid types.
 var pixelBytes = [256]int{Gray: 1, RGB: 3, Paletted: 1, GrayAlpha: 2, RGBA: 4}
 
-// Decoder decodes files, and reuses its memory. The zero Decoder is ready to use.
+// Decoder decodes PNG files, reusing its buffers between calls. The zero value is ready to use.
 type Decoder struct {
 	size       image.Point
 	colorType  byte
-	palette    []byte // red, green and blue of each index
-	alpha      []byte // of the first indices
-	compressed []byte // the data of all IDAT chunks
-	filtered   []byte // each row begins with its filter type
-	row, above []byte // unfiltered
+	palette    []byte // the PLTE chunk: one RGB triple per palette entry
+	alpha      []byte // the tRNS chunk: the alpha values of the leading palette entries
+	compressed []byte // the concatenated data of all IDAT chunks
+	filtered   []byte // the decompressed rows, each prefixed with its filter type
+	row, above []byte // the current and the previous row, after unfiltering
 	pix        []byte
 }
 
-// Decode decodes a part of an image, or returns nil. The result has the size of the whole image,
-// but its pixels outside the part are undefined. It is valid until the next call.
+// Decode decodes a region of a PNG file. It returns nil if the file is unsupported or corrupt. The result has the
+// size of the whole image, but pixels outside the region are undefined. It is valid until the next call.
 //
 // Decode allocates memory for all pixels, so the caller must check the size in the header first.
 func (d *Decoder) Decode(file []byte, part image.Rectangle, inflate Inflater) image.Image {
 	if !d.parse(file) || part.Empty() || !part.In(image.Rectangle{Max: d.size}) {
 		return nil
 	}
-	const densest = 1032 // the most bytes that deflate makes of one
+	const densest = 1032 // the highest compression ratio that deflate can achieve
 	stride := 1 + d.size.X*pixelBytes[d.colorType]
 	if d.size.Y > densest*len(d.compressed)/stride {
 		return nil
@@ -56,7 +55,7 @@ func (d *Decoder) Decode(file []byte, part image.Rectangle, inflate Inflater) im
 	if !inflate(d.filtered[:length], d.compressed) {
 		return nil
 	}
-	first := 0 // no row of the part depends on the rows before it
+	first := 0 // the first row that the region depends on
 	for y := range d.size.Y {
 		filter := d.filtered[y*stride]
 		if filter > paeth {
@@ -69,7 +68,7 @@ func (d *Decoder) Decode(file []byte, part image.Rectangle, inflate Inflater) im
 	return d.unfilterPart(part, first, stride)
 }
 
-// parse reads the chunks of a file, and reports whether it is common and intact.
+// parse reads the chunks of a PNG file into d, and reports whether the file is valid and supported.
 func (d *Decoder) parse(file []byte) bool {
 	if !bytes.HasPrefix(file, []byte(Signature)) {
 		return false
@@ -111,12 +110,13 @@ func (d *Decoder) parse(file []byte) bool {
 	return false
 }
 
-// parseHeader accepts 8 bits a channel without interlacing.
+// parseHeader parses the IHDR chunk data b, and reports whether the image is supported: it must have 8 bits per
+// channel, and not be interlaced.
 func (d *Decoder) parseHeader(b []byte) bool {
 	if len(b) != 13 {
 		return false
 	}
-	const longest = 1 << 24 // keeps the bytes of a row within any int
+	const longest = 1 << 24 // ensures that the row size fits in a 32-bit int
 	width := binary.BigEndian.Uint32(b)
 	height := binary.BigEndian.Uint32(b[4:])
 	d.size = image.Pt(int(width), int(height))
@@ -124,7 +124,8 @@ func (d *Decoder) parseHeader(b []byte) bool {
 	return max(width, height) <= longest && b[8] == 8 && pixelBytes[d.colorType] > 0 && string(b[10:]) == "\x00\x00\x00"
 }
 
-// unfilterPart computes the pixels of a part, beginning with the row first.
+// unfilterRegion reverses the PNG row filters from firstRow to the bottom of region, and returns an image whose
+// pixels are valid inside region. stride is the size in bytes of a row in d.filtered.
 func (d *Decoder) unfilterPart(part image.Rectangle, first, stride int) image.Image {
 	step := pixelBytes[d.colorType]
 	channels := 4
@@ -155,8 +156,8 @@ func (d *Decoder) unfilterPart(part image.Rectangle, first, stride int) image.Im
 	return &image.NRGBA{Pix: d.pix, Stride: 4 * d.size.X, Rect: bounds}
 }
 
-// store fills dst with pixels of a row. Pixels with several channels become RGBA. row must have one
-// more byte.
+// storeRow copies pixels from an unfiltered PNG row to dst, expanding RGB and gray-alpha pixels to RGBA. row must
+// have at least one byte of padding after the last pixel.
 func store(dst, row []byte, colorType byte) {
 	switch colorType {
 	case RGB:
@@ -181,7 +182,7 @@ func store(dst, row []byte, colorType byte) {
 	}
 }
 
-// colors returns a palette for all 256 indices. Those that the file leaves out are black.
+// fullPalette returns the image's palette, padded with black to 256 entries.
 func (d *Decoder) colors() color.Palette {
 	palette := make(color.Palette, 256)
 	for i := range palette {

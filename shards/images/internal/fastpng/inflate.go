@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// An Inflater decompresses src into dst. It reports whether src is exactly one intact zlib stream
-// of len(dst) bytes. Neither slice is empty.
+// An Inflater decompresses src into dst. It reports whether src is exactly one valid zlib stream that expands to
+// len(dst) bytes. Neither slice may be empty.
 type Inflater func(dst, src []byte) bool
 
 // Inflate is an Inflater in pure Go.

@@ -1,6 +1,6 @@
 package fastpng
 
-// The filter types. Each predicts a byte from the pixels to its left, above it, or both.
+// PNG filter types. A filter predicts each byte from the pixel to its left, the pixel above it, or both.
 const (
 	none = iota
 	sub
@@ -12,7 +12,7 @@ const (
 // slack is the number of bytes after a row that vector instructions may read or overwrite.
 const slack = 32
 
-// unfilterSlowly is unfilter without vector instructions.
+// unfilterGeneric is the portable (non-SIMD) implementation of unfilter.
 func unfilterSlowly(dst, src, above []byte, filter byte, step int) {
 	src, above = src[:len(dst)], above[:len(dst)]
 	switch filter {

@@ -2,8 +2,9 @@ package fastpng
 
 import "golang.org/x/sys/cpu"
 
-// unfilter reverses the filter of the row src. A pixel has step bytes, and the row has at least one
-// pixel. The three slices must have room for slack.
+// unfilter reverses the PNG filter of the non-empty row src, and writes the result to dst. above is the previous
+// unfiltered row, and step is the number of bytes per pixel. All three slices must have rowPadding bytes of spare
+// capacity.
 func unfilter(dst, src, above []byte, filter byte, step int) {
 	if !cpu.X86.HasAVX2 || filter == none {
 		unfilterSlowly(dst, src, above, filter, step)

@@ -5,7 +5,7 @@ import (
 	"runtime"
 )
 
-// HarshPixels returns n random pixels whose values are often 0 or 255.
+// HighContrastPixels returns n random RGBA pixels, biased toward the extreme values 0 and 255.
 func HarshPixels(r *rand.Rand, n int) []byte {
 	pix := make([]byte, 4*n)
 	for i := range pix {
@@ -14,7 +14,8 @@ func HarshPixels(r *rand.Rand, n int) []byte {
 	return pix
 }
 
-// GoldenName returns the name in testdata of the results of the libraries' builds for this processor.
+// GoldenName returns the path, relative to testdata, of the named golden file for this CPU architecture. The
+// reference libraries produce different results on arm64, so it has separate files.
 func GoldenName(name string) string {
 	if runtime.GOARCH == "arm64" {
 		return "arm64/" + name

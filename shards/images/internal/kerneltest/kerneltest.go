@@ -1,9 +1,9 @@
-// Package kerneltest tests vector kernels against their portable twins. The same tests check AVX2
-// on x86-64 and NEON on arm64.
+// Package kerneltest tests SIMD assembly functions, called kernels, against their portable Go implementations. The
+// same tests cover AVX2 on x86-64 and NEON on arm64.
 //
-// Assembly checks no bounds, so the tests do. They put each slice directly after a protected page,
-// then directly before one, and then at an unaligned address. A stray read or write faults at the
-// protected page, and a stray write on the other side changes canary bytes.
+// Assembly has no bounds checks, so the tests look for out-of-bounds accesses. They place each slice directly after a
+// protected guard page, then directly before one, and then at an unaligned address. A stray read or write faults on
+// the guard page, and a stray write on the other side overwrites canary bytes.
 package kerneltest
 
 import (
@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
-// Portably calls f with the vector kernels turned off. No other test may run meanwhile.
+// WithoutSIMD calls f with the SIMD kernels disabled. It changes global state, so no other test may run concurrently.
 func Portably(f func()) {
 	hadAVX2, hadNEON := cpu.X86.HasAVX2, cpu.ARM64.HasASIMD
 	defer func() { cpu.X86.HasAVX2, cpu.ARM64.HasASIMD = hadAVX2, hadNEON }()
@@ -24,12 +24,13 @@ func Portably(f func()) {
 	f()
 }
 
-// A Call copies its arguments with [Place], passes them to a function that chooses between a kernel
-// and its twin, and returns the result.
+// A Call invokes the function under test and returns its output. It must copy every slice argument with [Place]. The
+// function under test must dispatch to either a SIMD kernel or the portable implementation, based on the CPU's
+// features.
 type Call func() []byte
 
-// Compare fails the test unless the kernel gives the result of its twin, and stays inside its
-// slices. The format and its arguments describe the call.
+// Compare runs call with and without SIMD. It fails the test if the results differ, or if the kernel accesses memory
+// outside its slices. format and args describe the call in the failure message.
 func (m *Memory) Compare(call Call, format string, args ...any) {
 	m.t.Helper()
 	var want []byte
@@ -55,9 +56,9 @@ func (m *Memory) Compare(call Call, format string, args ...any) {
 	}
 }
 
-// RequireKernel fails the test unless a call runs assembly, so that Compare doesn't compare the twin
-// with itself. It gives the call only protected memory, and looks at which function faults. It does
-// nothing on processors that have no kernels.
+// RequireKernel fails the test unless call runs assembly code, which ensures that Compare does not compare the
+// portable implementation with itself. It places all slices in protected memory, and checks which function faults. It
+// does nothing on CPUs without SIMD kernels.
 func (m *Memory) RequireKernel(call Call, name string) {
 	m.t.Helper()
 	if !cpu.X86.HasAVX2 && runtime.GOARCH != "arm64" {
@@ -70,7 +71,8 @@ func (m *Memory) RequireKernel(call Call, name string) {
 	}
 }
 
-// faultOf calls f, and returns the function that touched protected memory, if any.
+// catchFault calls f, and reports whether it caused a memory fault. If so, it also returns the stack frame of the
+// faulting function.
 func faultOf(f func()) (frame runtime.Frame, faulted bool) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

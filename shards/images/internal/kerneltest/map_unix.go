@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mapArea maps a guard, an area and another guard. Only the area can be read and written.
+// mapArea maps areaSize bytes of readable and writable memory between two inaccessible guard regions of the same
+// size. It returns the whole mapping, which is unmapped when the test ends.
 func mapArea(t *testing.T) []byte {
 	mapping, err := unix.Mmap(-1, 0, 3*areaSize, unix.PROT_NONE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {

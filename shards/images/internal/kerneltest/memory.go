@@ -16,24 +16,26 @@ const (
 	inGuard     placement = "in protected pages"
 )
 
-// areaSize is the size of an area, and of the protected memory on each side of it. It is a multiple
-// of every page size.
+// areaSize is the size of the accessible memory reserved for one slice, and of the guard region on each side of it.
+// It is a multiple of every page size.
 const areaSize = 1 << 20
 
-// canary lies on both sides of a slice, unless a protected page does.
+// canary is a byte pattern that detects out-of-bounds writes. It is placed on each side of a slice that does not
+// border a guard page.
 var canary = bytes.Repeat([]byte{0xa5}, 256)
 
-// Memory holds the slices of one call at a time, each in its own area between protected pages.
+// Memory allocates the slices for one kernel call at a time. Each slice is placed in a separate area between guard
+// pages.
 type Memory struct {
 	t        *testing.T
 	where    placement
-	mappings [][]byte // each has an area and its two guards
-	used     int      // of the mappings
+	mappings [][]byte // one mapping per slice, including the guard pages
+	used     int      // the number of mappings that the current call uses
 	canaries [][]byte
-	skew     int // varies the unaligned addresses
+	skew     int // a changing offset that varies the alignment of unaligned slices
 }
 
-// NewMemory returns memory that lasts until the test ends.
+// NewMemory returns a Memory whose mappings are released when the test ends.
 func NewMemory(t *testing.T) *Memory { return &Memory{t: t} }
 
 func (m *Memory) reset(where placement) {
@@ -42,7 +44,8 @@ func (m *Memory) reset(where placement) {
 	m.canaries = m.canaries[:0]
 }
 
-// Place returns a copy of values that has no spare capacity. It is valid during one [Call].
+// Place copies values into guarded memory from m, and returns the copy, which has no spare capacity. The copy is
+// valid for the duration of one [Call].
 func Place[T byte | int32 | uint32 | float32](m *Memory, values []T) []T {
 	size := int(unsafe.Sizeof(T(0)))
 	memory := m.take(size*len(values), size)
@@ -53,7 +56,8 @@ func Place[T byte | int32 | uint32 | float32](m *Memory, values []T) []T {
 	return placed
 }
 
-// take returns n bytes in the next area, at a multiple of alignment.
+// alloc returns n bytes with the given alignment from the next unused mapping. m.placement determines their position
+// relative to the guard pages.
 func (m *Memory) take(n, alignment int) []byte {
 	if m.used == len(m.mappings) {
 		m.mappings = append(m.mappings, mapArea(m.t))

@@ -1,13 +1,13 @@
-// Package neon has the image kernels for arm64. They use only the Advanced SIMD instructions of
-// ARMv8.0, which every such processor has. Each kernel gives the same bits as a portable function
-// in the package that calls it, and is tested against it there.
+// Package neon contains the SIMD image processing functions, called kernels, for arm64. They use only the Advanced
+// SIMD instructions of ARMv8.0, which every arm64 CPU supports. Each kernel matches a portable function in the
+// calling package bit for bit, and is tested against it there.
 //
-// Kernels check no bounds. The caller cuts the slices to the lengths that a kernel's comment names,
-// and leaves the remaining pixels to the portable function. A pixel has 4 bytes.
+// Kernels have no bounds checks. The caller must trim the slices to the lengths that the kernel's comment requires,
+// and process the remaining pixels with the portable function. A pixel is 4 bytes.
 //
-// bench/instructions.py counts each kernel's instructions a pixel under qemu, beside those of its
-// portable twin. It runs BenchmarkKernel of the calling packages.
+// bench/instructions.py counts the instructions per pixel of each kernel and its portable equivalent, by running the
+// calling packages' BenchmarkKernel under QEMU.
 //
-// Go's assembler lacks most of NEON's arithmetic, so instructions.h encodes it. All kernels are in
-// this package because the go command notices changes only to the headers in a package's own folder.
+// Go's assembler lacks most NEON arithmetic instructions, so instructions.h encodes them. All kernels are in one
+// package because the go command only detects changes to header files in the package's directory.
 package neon

@@ -1,24 +1,26 @@
 package neon
 
-// SumGray returns the sum of the gray values of whole blocks of pixels.
+// SumGray returns the sum of the gray values of all pixels in pix. The pixel count must be a positive multiple of
+// BlockPixels.
 //
 //go:noescape
 func SumGray(pix []byte) uint64
 
-// BlendGray blends whole blocks of pixels with their gray values. A value v becomes
-// gray + factor*(v-gray), with a fused multiply-add.
+// BlendGray blends each pixel with its gray value, in place. Each channel value v becomes gray + factor*(v-gray),
+// computed with a fused multiply-add. The pixel count must be a positive multiple of BlockPixels.
 //
 //go:noescape
 func BlendGray(pix []byte, factor float32)
 
-// BlendSmooth is like BlendGray, but it blends with the mean of 3×3 pixels, in which the center
-// counts 5 times. dst has whole blocks. src has a line of stride bytes and a pixel more on each side.
+// BlendSmooth is like BlendGray, but blends each pixel with the weighted mean of its 3×3 neighborhood, in which the
+// center has weight 5. The pixel count of dst must be a positive multiple of BlockPixels. src must include a margin
+// of one line (stride bytes) plus one pixel at each end.
 //
 //go:noescape
 func BlendSmooth(dst, src []byte, stride int, factor float32)
 
-// MapLevels replaces each color value of whole blocks of pixels by its entry in the table of its
-// channel.
+// MapLevels maps the color channels of each pixel through the red, green and blue lookup tables, in place. The pixel
+// count must be a positive multiple of BlockPixels.
 //
 //go:noescape
 func MapLevels(pix []byte, red, green, blue *[256]byte)

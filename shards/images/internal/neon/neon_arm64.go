@@ -2,14 +2,15 @@ package neon
 
 import "golang.org/x/sys/cpu"
 
-// Block is the number of pixels that most kernels need a positive multiple of.
+// BlockPixels is the kernels' block size. Most kernels require the pixel count to be a positive multiple of it.
 const Block = 16
 
-// Enabled reports whether to use the kernels. GODEBUG=cpu.asimd=off turns them off, although Go's
-// runtime warns that it doesn't know that name.
+// Enabled reports whether the NEON kernels should be used. GODEBUG=cpu.asimd=off disables them, although the Go
+// runtime then warns about an unknown CPU feature.
 func Enabled() bool { return cpu.ARM64.HasASIMD }
 
-// WholeBlocks returns how many of n pixels to give to a kernel. It is 0 if they are turned off.
+// VectorPixels returns how many of n pixels a NEON kernel can process: n rounded down to a multiple of BlockPixels,
+// or 0 if NEON is disabled.
 func WholeBlocks(n int) int {
 	if !Enabled() {
 		return 0

@@ -1,33 +1,39 @@
 package neon
 
-// PickChannel copies one channel of whole blocks of pixels. dst has a byte for each.
+// PickChannel copies the given channel of each pixel in pix to dst, one byte per pixel. The pixel count must be a
+// positive multiple of BlockPixels.
 //
 //go:noescape
 func PickChannel(dst, pix []byte, channel int)
 
-// DropAlpha copies the first three channels of whole blocks of pixels. dst has 3 bytes for each.
+// DropAlpha converts the RGBA pixels in pix to 3-byte RGB pixels in dst. The pixel count must be a positive multiple
+// of BlockPixels.
 //
 //go:noescape
 func DropAlpha(dst, pix []byte)
 
-// Opaque copies whole blocks of pixels, with 255 as the fourth byte of each.
+// Opaque copies the pixels in pix to dst, setting their alpha to 255. The pixel count must be a positive multiple of
+// BlockPixels.
 //
 //go:noescape
 func Opaque(dst, pix []byte)
 
-// SpreadGray fills whole blocks of pixels. Each repeats one byte of gray.
+// SpreadGray expands each byte of gray to a pixel in pix with that value in every channel. The pixel count must be a
+// positive multiple of BlockPixels.
 //
 //go:noescape
 func SpreadGray(pix, gray []byte)
 
-// StoreFloats stores a float32 for one channel of whole blocks of pixels. A byte b becomes
-// (b*high + b*low - mean) / std. The product with low isn't rounded before the sum.
+// StoreFloats converts the given channel of each pixel in pix to a float32 in dst. A byte b becomes (b*high + b*low -
+// mean) / std, where b*low is added with a fused multiply-add. The pixel count must be a positive multiple of
+// BlockPixels.
 //
 //go:noescape
 func StoreFloats(dst, pix []byte, channel int, high, low, mean, std float32)
 
-// ComputePlane stores the bits of a float32 for the first channel of a positive multiple of 2*Block
-// pixels. For each byte b, it computes these steps. FMA is a fused multiply-add, which rounds once.
+// ComputePlane converts the first channel of each pixel in pix to a normalized float32, and stores its bit pattern in
+// dst. The pixel count must be a positive multiple of 2*BlockPixels. Each byte b is converted as follows, where FMA
+// is a fused multiply-add:
 //
 //	x = b / 256
 //	y = FMA(x, extra, x) - mean
@@ -36,8 +42,8 @@ func StoreFloats(dst, pix []byte, channel int, high, low, mean, std float32)
 //go:noescape
 func ComputePlane(dst []int32, pix []byte, extra, mean, high, low float32)
 
-// Normalize stores values[i]*factor[i%24] + addend[i%24] for a positive multiple of 8 values. The
-// product is rounded before the sum. The results are float32, unless float16 or bfloat16 is set.
+// Normalize sets element i of dst to values[i]*factor[i%24] + addend[i%24], without using a fused multiply-add. The
+// elements are float32, unless float16 or bfloat16 is set. len(values) must be a positive multiple of 8.
 //
 //go:noescape
 func Normalize(dst, values []byte, factor, addend *[24]float32, float16, bfloat16 bool)

@@ -1,5 +1,6 @@
-// Package operations applies the recorded operations of a deferred image to a canvas, and stores the
-// result. It returns an error if the pixels might differ from Pillow's.
+// Package operations applies the operations of a deferred image to a canvas, and stores the result. A deferred image
+// is a Python object that records Pillow calls instead of running them. An operation returns an error if its output
+// might differ from Pillow's.
 package operations
 
 import (
@@ -13,12 +14,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// maxSide limits the width and the height of images, and coordinates.
+// maxSide is the limit for image widths, image heights and pixel coordinates.
 const maxSide = 1 << 16
 
 var errArguments = errors.New("cannot transform the image: a size, coordinate or other argument is out of range")
 
-// An argument is the range of a number.
+// An argRange describes the valid values of an operation's numeric argument. Both bounds are inclusive.
 type argument struct {
 	low, high float64
 	whole     bool
@@ -31,14 +32,15 @@ var (
 	level       = argument{0, 255, true}
 	method      = argument{0, 6, true}
 	filter      = argument{0, 5, true}
-	antialiased = argument{1, 3, true} // the filters that PyTorch has
+	antialiased = argument{1, 3, true} // the filters that PyTorch supports
 	distance    = argument{0, maxSide, false}
-	slope       = argument{-1 << 14, 1 << 14, false} // fits Pillow's fixed point
+	slope       = argument{-1 << 14, 1 << 14, false} // fits in Pillow's fixed-point format
 	shift       = argument{-1 << 30, 1 << 30, false}
-	factor      = argument{-1e30, 1e30, false} // its products are finite in float32
+	factor      = argument{-1e30, 1e30, false} // small enough that products stay finite in float32
 )
 
-// match reports whether there is a value for each argument, and it is in its range.
+// matchArgs reports whether values and ranges have the same length, and each value is valid for the corresponding
+// range.
 func match(values []float64, arguments ...argument) bool {
 	if len(values) != len(arguments) {
 		return false
@@ -51,7 +53,7 @@ func match(values []float64, arguments ...argument) bool {
 	return true
 }
 
-// filters has the filter for each of Pillow's numbers.
+// filters maps the values of Pillow's Image.Resampling enum to filters.
 var filters = [...]pixels.Filter{pixels.Nearest, pixels.Lanczos, pixels.Bilinear, pixels.Bicubic, pixels.Box, pixels.Hamming}
 
 func pointOf(a []float64) image.Point  { return image.Pt(int(a[0]), int(a[1])) }
@@ -65,7 +67,7 @@ func CheckSize(size image.Point) error {
 	return canvas.CheckSize(size)
 }
 
-// Apply applies operations in their order. widthFirst is as in pixels.Resizing.
+// Apply applies the operations in list to c, in order. For widthFirst, see [pixels.Resizing].
 func Apply(c *canvas.Canvas, list []deferred.Operation, widthFirst bool) error {
 	for i := range list {
 		if err := apply(c, &list[i], widthFirst); err != nil {
@@ -118,14 +120,14 @@ func apply(c *canvas.Canvas, o *deferred.Operation, widthFirst bool) error {
 	return errors.New("cannot transform the image: shardfeed does not support the requested operation with the given arguments")
 }
 
-// crop keeps the part r. Pixels outside the image get the color fill.
+// crop crops the image to r. Any part of r that lies outside the image is padded with the fill color.
 func crop(c *canvas.Canvas, r image.Rectangle, fill pixels.Color) error {
 	if err := CheckSize(r.Size()); err != nil {
 		return err
 	}
 	inside := r.Intersect(image.Rectangle{Max: c.Size()})
 	if inside.Empty() {
-		inside = image.Rect(0, 0, 1, 1) // a canvas needs a pixel
+		inside = image.Rect(0, 0, 1, 1) // a canvas cannot be empty
 	}
 	c.Crop(inside)
 	if inside == r {
@@ -145,11 +147,11 @@ func resize(c *canvas.Canvas, size image.Point, f pixels.Filter, box pixels.Area
 	if widthFirst && from.Y > 100*from.X {
 		return errors.New("cannot reproduce Pillow's resize of a very narrow image: the result depends on the Pillow version")
 	}
-	// This also limits the image between the two passes.
+	// This also limits the size of the intermediate image between the two resize passes.
 	if err := CheckSize(image.Pt(max(size.X, from.X), max(size.Y, from.Y))); err != nil {
 		return err
 	}
-	// Pillow only crops if the box has the new size and begins at a whole pixel.
+	// Pillow crops instead of resampling if the box is pixel-aligned and already has the requested size.
 	corner := image.Pt(int(box.Left), int(box.Top))
 	if float32(corner.X) == box.Left && float32(corner.Y) == box.Top && box.Right-box.Left == float32(size.X) && box.Bottom-box.Top == float32(size.Y) {
 		return crop(c, image.Rectangle{corner, image.Pt(int(box.Right), int(box.Bottom))}, pixels.Color{})
@@ -157,7 +159,8 @@ func resize(c *canvas.Canvas, size image.Point, f pixels.Filter, box pixels.Area
 	return c.ResizeArea(box, size, f, widthFirst)
 }
 
-// transpose is Image.transpose. Each method swaps the axes or not, and then flips some.
+// transpose implements Pillow's Image.transpose. method is a value of the Image.Transpose enum, and is carried out as
+// an optional swap of the axes, followed by optional flips.
 func transpose(c *canvas.Canvas, method int) error {
 	m := [...]struct{ swap, upsideDown, mirror bool }{
 		{false, false, true}, // FLIP_LEFT_RIGHT

@@ -8,10 +8,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// maxAxes limits the loops of a strided result. Each has at least 2 steps, so no tensor needs more.
+// maxAxes limits the number of dimensions in a strided output. Every dimension has a length of at least 2, so no
+// realistic tensor needs more.
 const maxAxes = 32
 
-// identity is the table that leaves the bytes of three channels as they are.
+// identityTable is a three-channel lookup table that maps every byte to itself.
 var identity = func() (table [3 * 256]byte) {
 	for i := range table {
 		table[i] = byte(i)
@@ -19,7 +20,8 @@ var identity = func() (table [3 * 256]byte) {
 	return table
 }()
 
-// Store writes an image to the output of a result.
+// Store writes image m to r.Output, in the layout that r requests. If r has a lookup table, each value is mapped
+// through it.
 func Store(r *deferred.Result, m *pixels.Image) error {
 	if r.Form == deferred.Strided {
 		return storeStrided(r, m)
@@ -63,8 +65,8 @@ func storeStrided(r *deferred.Result, m *pixels.Image) error {
 	return nil
 }
 
-// checkAxes returns an error unless the loops of a result stay within the channels of an image of
-// size bytes, and end with the output.
+// checkAxes validates the strided copy described by r.Origin and r.Axes. Every read must address a color channel
+// within an image of size bytes, and the last write must be to the final element of r.Output.
 func checkAxes(r *deferred.Result, size int) error {
 	errOutside := errors.New("internal error: cannot copy the image to the output array: " +
 		"the requested shape and strides do not match the size of the image or the array")
@@ -85,7 +87,7 @@ func checkAxes(r *deferred.Result, size int) error {
 		distance := steps * a.Source
 		low += min(distance, 0)
 		high += max(distance, 0)
-		if a.Source%4 != 0 { // then it only moves among the channels of a pixel
+		if a.Source%4 != 0 { // this axis must stay within the channels of one pixel
 			lowChannel += min(distance, 0)
 			highChannel += max(distance, 0)
 		}

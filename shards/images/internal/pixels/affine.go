@@ -6,16 +6,16 @@ import (
 	"math"
 )
 
-// In this file, a conversion to float64 keeps the compiler from fusing a product with a sum,
-// which would round differently. MulAdd stands where Pillow's compiler fuses them on arm64.
+// In this file, explicit float64 conversions prevent fused multiply-adds, which would round differently. MulAdd is
+// used wherever Pillow's arm64 build does fuse them.
 
-// Affine transforms an image as Pillow's Image.transform does. The point (x, y) of dst shows the
-// point (m[0]*x + m[1]*y + m[2], m[3]*x + m[4]*y + m[5]) of src, or fill if that lies outside.
+// Affine applies an affine transform, like Pillow's Image.transform. The point (x, y) of dst is sampled from src at
+// (m[0]*x + m[1]*y + m[2], m[3]*x + m[4]*y + m[5]), or set to fill if that point is outside src.
 func Affine(dst, src *Image, m [6]float64, f Filter, fill Color) {
 	AffineTo(dst, src, src.Size(), m, f, fill)
 }
 
-// AffineTo is Affine with a result of any size.
+// AffineTo is like Affine, but produces an image of the given size instead of the size of src.
 func AffineTo(dst, src *Image, size image.Point, m [6]float64, f Filter, fill Color) {
 	dst.Reset(size.X, size.Y)
 	shift := image.Pt(int(int32(m[2])), int(int32(m[5])))
@@ -35,7 +35,8 @@ func AffineTo(dst, src *Image, size image.Point, m [6]float64, f Filter, fill Co
 	}
 }
 
-// fitsFixedPoint reports whether all corners have coordinates of 16 bits.
+// fitsFixedPoint reports whether the affine matrix m maps all four corners of an image of the given size to
+// coordinates that fit in 16.16 fixed point.
 func fitsFixedPoint(m [6]float64, size image.Point) bool {
 	for corner := range 4 {
 		x, y := float64(corner%2*size.X), float64(corner/2*size.Y)
@@ -48,7 +49,8 @@ func fitsFixedPoint(m [6]float64, size image.Point) bool {
 	return true
 }
 
-// A walk is a point and the step to the next one, with 16 bits for fractions.
+// A walk describes the source positions that an affine transform samples for one output line. It starts at (x, y),
+// and advances by (dx, dy) per pixel. All values are in 16.16 fixed point.
 type walk struct{ x, y, dx, dy int32 }
 
 func fixedPoint(v float64) int32 { return int32(math.Floor(float64(v*(1<<16)) + 0.5)) }
@@ -67,7 +69,7 @@ func nearestInFixedPoint(dst, src *Image, m [6]float64, fill Color) {
 	}
 }
 
-// sampleSlowly is sample without vector instructions.
+// sampleNearestGeneric is the portable implementation of sampleNearest.
 func sampleSlowly(line []byte, src *Image, w walk, fill Color) {
 	outside := fill.packed()
 	for ; len(line) >= 4; line = line[4:] {
@@ -81,7 +83,8 @@ func sampleSlowly(line []byte, src *Image, w walk, fill Color) {
 	}
 }
 
-// nearestInFloats adds up the steps, so that ties round as in Pillow.
+// affineNearestFloat applies the affine matrix m with nearest-neighbor sampling, using floating-point coordinates.
+// Like Pillow, it computes them by repeated addition, so that ties round the same way.
 func nearestInFloats(dst, src *Image, m [6]float64, fill Color) {
 	left := m[2] + float64(m[1]/2) + float64(m[0]/2)
 	top := m[5] + float64(m[4]/2) + float64(m[3]/2)
@@ -104,10 +107,11 @@ func (m *Image) contains(x, y float64) bool {
 	return x >= 0 && x < float64(m.Width) && y >= 0 && y < float64(m.Height)
 }
 
-// A path is an affine matrix for one line: its second column is multiplied by the line's y.
+// A path is a 2×3 affine matrix specialized for one output line: its second column has already been multiplied by the
+// line's y coordinate.
 type path [6]float64
 
-// interpolateSlowly is interpolate without vector instructions.
+// interpolateGeneric is the portable (non-SIMD) implementation of interpolate.
 func interpolateSlowly(line []byte, src *Image, p *path, f Filter, fill Color) {
 	for i := range len(line) / 4 {
 		across := float64(i) + 0.5
@@ -123,7 +127,7 @@ func interpolateSlowly(line []byte, src *Image, p *path, f Filter, fill Color) {
 	}
 }
 
-// bilinear returns the color at a point. Pixels lie at whole coordinates.
+// bilinear returns the color at (x, y) using bilinear interpolation. Pixel centers are at integer coordinates.
 func (m *Image) bilinear(x, y float64) (c Color) {
 	left, top := math.Floor(x), math.Floor(y)
 	x0, x1 := 4*max(int(left), 0), 4*min(int(left)+1, m.Width-1)
@@ -138,14 +142,14 @@ func (m *Image) bilinear(x, y float64) (c Color) {
 
 func linear(a, b, t float64) float64 { return MulAdd(b-a, t, a) }
 
-// bicubic is like bilinear.
+// bicubic returns the color at (x, y) using bicubic interpolation. Pixel centers are at integer coordinates.
 func (m *Image) bicubic(x, y float64) (c Color) {
 	left, top := math.Floor(x), math.Floor(y)
 	var columns [4]int
 	for k := range columns {
 		columns[k] = 4 * min(max(int(left)+k-1, 0), m.Width-1)
 	}
-	var values [3][4]float64 // by channel and line
+	var values [3][4]float64 // indexed by channel and line
 	for k := range 4 {
 		line := m.Line(min(max(int(top)+k-1, 0), m.Height-1))
 		for i := range values {
@@ -159,7 +163,8 @@ func (m *Image) bicubic(x, y float64) (c Color) {
 	return c
 }
 
-// cubic interpolates between b and c. Its kernel is sharper than the one for resizing.
+// cubic interpolates four consecutive samples at position t, where t = 0 yields b and t = 1 yields c. It uses a
+// sharper kernel than bicubic resizing does.
 func cubic(a, b, c, d, t float64) float64 {
 	v := MulAdd(t, b-a-c+d, float64(2*(a-b))+c-d)
 	v = MulAdd(t, v, c-a)

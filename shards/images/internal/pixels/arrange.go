@@ -5,7 +5,7 @@ import (
 	"image"
 )
 
-// Padding says which pixels Pad adds.
+// Padding specifies how Pad fills the border.
 type Padding int
 
 // The padding modes of torchvision and numpy.
@@ -16,7 +16,8 @@ const (
 	Symmetric                // b a | a b c | c b
 )
 
-// source returns the pixel of a line of n pixels that is repeated at position i.
+// sourceIndex maps position i, which may be outside a line of n pixels, to the index of the pixel that padding mode p
+// copies there.
 func (p Padding) source(i, n int) int {
 	if p == Edge || n == 1 {
 		return min(max(i, 0), n-1)
@@ -29,8 +30,8 @@ func (p Padding) source(i, n int) int {
 	return min(i, last-i)
 }
 
-// Pad adds pixels around an image, as torchvision's pad does. A negative number removes pixels
-// first. Except in the mode Constant, some pixels must remain.
+// Pad copies src to dst with a border of the given widths, like torchvision's pad. A negative width crops that side
+// before any padding is added. Unless mode is Constant, the cropped image must not be empty.
 func Pad(dst, src *Image, left, top, right, bottom int, mode Padding, fill Color) {
 	r := image.Rectangle{image.Pt(-left, -top), src.Size().Add(image.Pt(right, bottom))}
 	if mode == Constant {
@@ -54,7 +55,7 @@ func Pad(dst, src *Image, left, top, right, bottom int, mode Padding, fill Color
 	}
 }
 
-// Crop copies a part of an image. Pixels outside the image are black.
+// Crop copies the rectangle r of src to dst. Any part of r that lies outside src is filled with black.
 func Crop(dst, src *Image, r image.Rectangle) { cropWithFill(dst, src, r, Color{}) }
 
 func cropWithFill(dst, src *Image, r image.Rectangle, fill Color) {
@@ -90,7 +91,7 @@ func FlipVertically(m *Image) {
 
 // Transpose swaps the axes of an image.
 func Transpose(dst, src *Image) {
-	const band = 16 // the pixels in a line of the cache
+	const band = 16 // the number of pixels in a CPU cache line
 	dst.Reset(src.Height, src.Width)
 	for top := 0; top < src.Height; top += band {
 		for x := range src.Width {
@@ -102,7 +103,7 @@ func Transpose(dst, src *Image) {
 	}
 }
 
-// reverseSlowly is reverse without vector instructions.
+// reverseGeneric is the portable (non-SIMD) implementation of reverse.
 func reverseSlowly(line []byte) {
 	for i, k := 0, len(line)-4; i < k; i, k = i+4, k-4 {
 		left, right := (*[4]byte)(line[i:]), (*[4]byte)(line[k:])
@@ -114,10 +115,10 @@ func copyPixel(dst []byte, to int, src []byte, from int) {
 	*(*[4]byte)(dst[4*to:]) = [4]byte(src[4*from:])
 }
 
-// packed returns the 4 bytes of a pixel as a little-endian number.
+// pack returns c as a little-endian 4-byte pixel, with red in the lowest byte and 0 in the highest.
 func (c Color) packed() uint32 { return uint32(c[0]) | uint32(c[1])<<8 | uint32(c[2])<<16 }
 
-// paint gives all pixels one color.
+// fillColor sets every pixel in pix to c.
 func paint(pix []byte, c Color) {
 	if len(pix) == 0 {
 		return

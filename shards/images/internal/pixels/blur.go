@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// Blur convolves src with a Gaussian kernel and reflects it at the edges, as torchvision's
-// gaussian_blur does. The kernel's sides are odd, and their halves are smaller than the image's.
+// Blur convolves src with a Gaussian kernel using reflection padding, like torchvision's gaussian_blur. The kernel
+// dimensions must be odd, and the kernel radius must be smaller than the image in each dimension.
 //
-// PyTorch sums floats in an order that depends on the processor. So a value that is very close to
-// a tie may differ from torchvision's by 1. Blur itself gives the same bits on every processor.
+// PyTorch's summation order depends on the CPU, so a value very close to a rounding tie may differ from torchvision's
+// by 1. Blur itself produces identical results on every CPU.
 func Blur(dst, src *Image, kernelWidth, kernelHeight int, sigmaX, sigmaY float64) {
 	dst.Reset(src.Width, src.Height)
 	b := blurrers.Get().(*blurrer)
@@ -25,22 +25,22 @@ const blurBlock = 96
 
 var blurrers = sync.Pool{New: func() any { return new(blurrer) }}
 
-// blurrer holds the memory of a blur.
+// blurrer holds the kernels and reusable buffers for a separable Gaussian blur.
 type blurrer struct {
 	across, down []tap
-	colors       []byte // one line, with 3 bytes for each pixel
+	colors       []byte // one line of 3-byte RGB pixels
 	values       []float32
 }
 
-// A tap adds two values at the same distance from the center, and multiplies them by weight.
-// The first tap of a kernel adds the center to itself.
+// A tap is one term of a symmetric convolution kernel: the sum of the two inputs at equal distances from the center,
+// multiplied by weight. In a kernel's first tap, both inputs are the center value.
 type tap struct {
-	before, after int // offsets of the values
+	before, after int // the offsets of the two inputs in the source buffer
 	weight        float32
 }
 
-// gaussian appends the taps of a kernel, without offsets. It ends at 5 sigmas, since the weights
-// beyond add up to a few millionths at most.
+// appendGaussianTaps appends the normalized weights of a Gaussian kernel to taps, leaving their offsets for the
+// caller to set. The kernel is truncated at 5 sigma, because the remaining weights sum to at most a few millionths.
 func gaussian(taps []tap, radius int, sigma float64) []tap {
 	taps = append(taps, tap{weight: 0.5})
 	sum := 1.0
@@ -55,8 +55,8 @@ func gaussian(taps []tap, radius int, sigma float64) []tap {
 	return taps
 }
 
-// bell returns exp(-x²/2) for x up to 5. Unlike math.Exp, it gives the same bits on every
-// processor. It divides the exponent by 2¹⁶, takes the Padé approximant, and squares it 16 times.
+// unitGaussian returns exp(-x²/2) for x between 0 and 5. Unlike math.Exp, it produces identical results on every CPU.
+// It divides the exponent by 2¹⁶, evaluates a Padé approximant, and squares the result 16 times.
 func bell(x float64) float64 {
 	square := float64(x * x) // the conversions prevent fused multiply-adds
 	y := (1<<18 - square) / (1<<18 + square)
@@ -66,7 +66,8 @@ func bell(x float64) float64 {
 	return y
 }
 
-// run blurs each line across into a ring buffer, and then blurs down the lines of the ring.
+// run blurs src into dst. It blurs each line horizontally into a ring buffer, and then combines the buffered lines in
+// a vertical pass.
 func (b *blurrer) run(dst, src *Image) {
 	radius := len(b.down) - 1
 	lines := 2*radius + 1
@@ -98,7 +99,8 @@ func (b *blurrer) run(dst, src *Image) {
 	}
 }
 
-// pad converts the colors of a line to floats, with a margin of reflected pixels on both sides.
+// loadPaddedLine converts the RGB channels of line to floats in dst, and adds margin values of reflection padding on
+// each side.
 func (b *blurrer) pad(dst []float32, line []byte, margin int) {
 	n := len(line) / 4 * 3
 	b.colors = slices.Grow(b.colors[:0], n)[:n]
@@ -127,7 +129,8 @@ func convolveSlowly(dst, src []float32, taps []tap) {
 	}
 }
 
-// narrowSlowly rounds 3 floats for each pixel of dst.
+// narrowGeneric rounds the RGB float triples in src to bytes, and stores them as 4-byte pixels in dst. It is the
+// portable implementation of narrow.
 func narrowSlowly(dst []byte, src []float32) {
 	for ; len(dst) >= 4; dst, src = dst[4:], src[3:] {
 		for c, v := range src[:3] {

@@ -2,13 +2,13 @@ package pixels
 
 import "math"
 
-// BoxBlur is Pillow's GaussianBlur, which approximates a Gaussian with three box blurs across, and
-// then three down. Each rounds to bytes, and repeats the pixels at the edges.
+// BoxBlur implements Pillow's GaussianBlur, which approximates a Gaussian with three horizontal box blurs followed by
+// three vertical ones. Each pass rounds to 8 bits, and pads the image by repeating its edge pixels.
 func BoxBlur(m *Image, sigmaX, sigmaY float32) {
 	boxBlur(m, boxFor(sigmaX), boxFor(sigmaY))
 }
 
-// boxBlurSlowly is boxBlur without vector instructions. Its time doesn't grow with the radius.
+// boxBlurGeneric is the portable implementation of boxBlur. Its running time is independent of the blur radius.
 func boxBlurSlowly(m *Image, across, down box) {
 	across.blurSlowly(m.Pix, m.Height, 4*m.Width, m.Width, 4)
 	down.blurSlowly(m.Pix, m.Width, 4, m.Height, 4*m.Width)
@@ -16,16 +16,16 @@ func boxBlurSlowly(m *Image, across, down box) {
 
 const boxPasses = 3
 
-// A box gives the weight inner to the pixels within its radius, and outer to the next one on each
-// side. Weights are fractions of 1<<24.
+// A boxFilter is a one-dimensional box blur kernel. Pixels within radius of the center are weighted by inner, and the
+// next pixel on each side by outer. The weights have 24 fractional bits.
 type box struct {
 	radius       int
 	inner, outer uint32
 }
 
-// boxFor returns the box whose passes have a standard deviation of sigma, after Gwosdek and others,
-// "Theoretical Foundations of Gaussian Convolution by Extended Box Filtering". It rounds as Pillow does:
-// the conversions prevent fused multiply-adds.
+// newBoxFilter returns a box filter that, applied three times, approximates a Gaussian with standard deviation sigma.
+// See Gwosdek et al., "Theoretical Foundations of Gaussian Convolution by Extended Box Filtering". The explicit
+// conversions prevent fused multiply-adds, so that the rounding matches Pillow's.
 func boxFor(sigma float32) box {
 	variance := sigma * sigma / boxPasses
 	length := float32(math.Sqrt(float64(12*float64(variance)) + 1))
@@ -38,7 +38,9 @@ func boxFor(sigma float32) box {
 	return b
 }
 
-// blurSlowly makes all passes along some lines of n pixels each. The strides are in bytes.
+// blurGeneric applies all box blur passes along one axis of an image, in place and without SIMD. It processes the
+// given number of lines (rows or columns), which are lineStride bytes apart. Each line has n pixels, which are stride
+// bytes apart.
 func (b box) blurSlowly(pix []byte, lines, lineStride, n, stride int) {
 	values := make([]uint32, n)
 	at := func(i int) uint32 { return values[min(max(i, 0), n-1)] }

@@ -4,7 +4,8 @@ import "golang.org/x/sys/cpu"
 
 func hasVectors() bool { return cpu.X86.HasAVX2 }
 
-// weigh is pass for a positive multiple of 32 bytes, after the margins are filled.
+// convolve applies the box filter to src using AVX2, and writes the result to dst. Neighboring values are step bytes
+// apart. len(dst) must be a positive multiple of 32, and src must already be padded on both sides.
 func (b box) weigh(dst, src []byte, step int) {
 	boxPassAVX2(dst, src, step, 2*b.radius+1, b.inner, b.outer)
 }

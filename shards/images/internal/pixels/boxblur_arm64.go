@@ -4,7 +4,8 @@ import "github.com/shardfeed/shardfeed/shards/images/internal/neon"
 
 func hasVectors() bool { return neon.Enabled() }
 
-// weigh is pass for a positive multiple of 32 bytes, after the margins are filled.
+// convolve applies the box filter to src using NEON, and writes the result to dst. Neighboring values are step bytes
+// apart. len(dst) must be a positive multiple of 32, and src must already be padded on both sides.
 func (b box) weigh(dst, src []byte, step int) {
 	neon.BoxPass(dst, src, step, b.radius, b.inner, b.outer)
 }

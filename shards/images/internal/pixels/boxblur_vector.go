@@ -8,16 +8,18 @@ import (
 )
 
 const (
-	// maxVectorRadius is the largest radius of a box whose sum has 16 bits.
+	// maxVectorRadius is the largest box radius for which the sum of the pixel values fits in 16 bits, as the SIMD
+	// code requires.
 	maxVectorRadius = 128
-	// keptBoxMemory limits the bytes that wait for the next blur.
+	// maxPooledBoxBuffer is the size in bytes of the largest scratch buffer that is kept for reuse.
 	keptBoxMemory = 1 << 26
 )
 
 var boxMemory = sync.Pool{New: func() any { return new([]byte) }}
 
-// boxBlur makes each pass from one buffer into another. The buffers have margins that repeat the edges,
-// so a pass treats all bytes alike: across, its run is a line, and down, it is the whole image.
+// boxBlur blurs m in place, with three horizontal and three vertical passes that alternate between scratch buffers.
+// The buffers are padded with copies of the edge pixels, so the edges need no special case. A horizontal pass
+// processes one line at a time, and a vertical pass processes the whole image at once.
 func boxBlur(m *Image, across, down box) {
 	if !hasVectors() || max(across.radius, down.radius) > maxVectorRadius {
 		boxBlurSlowly(m, across, down)
@@ -45,13 +47,14 @@ func boxBlur(m *Image, across, down box) {
 	}
 }
 
-// pass fills the margins of src, and blurs the bytes between them. Neighbors lie step bytes apart.
-// It may overwrite 31 bytes behind dst.
+// runPass runs one box blur pass from src to dst, in which neighboring values are step bytes apart. It first fills
+// the margins at both ends of src with copies of the edge pixels. It may overwrite up to 31 bytes past the end of
+// dst.
 func (b box) pass(dst, src []byte, step int) {
 	margin := step * (b.radius + 1)
 	first, last := margin, margin+len(dst)-step
 	for i := step; i <= margin; i += step {
-		if step == 4 { // saves two calls
+		if step == 4 { // avoids two calls to copy
 			*(*[4]byte)(src[first-i:]) = [4]byte(src[first:])
 			*(*[4]byte)(src[last+i:]) = [4]byte(src[last:])
 			continue

@@ -2,8 +2,8 @@ package pixels
 
 import "golang.org/x/sys/cpu"
 
-// wholeVectors returns how many of n bytes the AVX2 functions take. They need a positive multiple
-// of 32. The portable functions take the rest.
+// vectorBytes returns how many of n bytes the AVX2 functions can process: n rounded down to a multiple of 32, or 0 if
+// AVX2 is unavailable. Callers process the remainder with portable code.
 func wholeVectors(n int) int {
 	if !cpu.X86.HasAVX2 {
 		return 0
@@ -102,7 +102,8 @@ func widen(dst []float32, src []byte) {
 	widenSlowly(dst[n:], src[n:])
 }
 
-// convolve needs a dst whose length is a multiple of blurBlock.
+// convolve applies the symmetric kernel in taps to src, and writes the result to dst. len(dst) must be a multiple of
+// blurBlock.
 func convolve(dst, src []float32, taps []tap) {
 	if wholeVectors(len(dst)) > 0 {
 		convolveAVX2(dst, src, taps)

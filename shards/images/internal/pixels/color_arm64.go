@@ -2,8 +2,8 @@ package pixels
 
 import "github.com/shardfeed/shardfeed/shards/images/internal/neon"
 
-// wholeBlocks returns how many of n bytes of pixels the NEON kernels take. The portable functions
-// take the rest.
+// vectorBytes returns how many of n bytes the NEON kernels can process: n rounded down to a multiple of 64, or 0 if
+// NEON is disabled. Callers process the remainder with portable code.
 func wholeBlocks(n int) int { return 4 * neon.WholeBlocks(n/4) }
 
 func sumGray(pix []byte) (sum uint64) {
@@ -66,7 +66,8 @@ func widen(dst []float32, src []byte) {
 	widenSlowly(dst[n:], src[n:])
 }
 
-// convolve needs a dst whose length is a multiple of blurBlock.
+// convolve applies the symmetric kernel in taps to src, and writes the result to dst. len(dst) must be a multiple of
+// blurBlock.
 func convolve(dst, src []float32, taps []tap) {
 	if !neon.Enabled() || len(dst) == 0 {
 		convolveSlowly(dst, src, taps)
@@ -86,7 +87,7 @@ func narrow(dst []byte, src []float32) {
 	narrowSlowly(dst[n:], src[n/4*3:])
 }
 
-// These take little of a recipe's time, and have no NEON kernels.
+// The following functions account for little of the augmentation time, so they have no NEON kernels.
 
 func keepBits(pix []byte, mask byte)        { keepBitsSlowly(pix, mask) }
 func invertFrom(pix []byte, threshold byte) { invertFromSlowly(pix, threshold) }

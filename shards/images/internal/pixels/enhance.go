@@ -1,12 +1,12 @@
 package pixels
 
-// The operations of Pillow's ImageEnhance blend the image with a base image. A factor of 0 gives
-// the base, 1 gives the image, and a larger factor extrapolates.
+// Pillow's ImageEnhance operations blend the image with a base image. A factor of 0 yields the base image, 1 yields
+// the original, and larger factors extrapolate.
 
-// Brightness blends the image with black.
+// Brightness adjusts the brightness of m by blending it with black. A factor of 1 leaves m unchanged.
 func Brightness(m *Image, factor float64) { blendLevel(m.Pix, 0, blendFactor(factor)) }
 
-// Contrast blends the image with its mean gray.
+// Contrast adjusts the contrast of m by blending it with its mean gray level. A factor of 1 leaves m unchanged.
 func Contrast(m *Image, factor float64) {
 	if len(m.Pix) == 0 {
 		return
@@ -15,13 +15,15 @@ func Contrast(m *Image, factor float64) {
 	blendLevel(m.Pix, byte(mean+0.5), blendFactor(factor))
 }
 
-// Saturation blends each pixel with its gray.
+// Saturation adjusts the saturation of m by blending each pixel with its gray value. A factor of 1 leaves m
+// unchanged.
 func Saturation(m *Image, factor float64) { blendGray(m.Pix, blendFactor(factor)) }
 
-// Grayscale sets all three channels of each pixel to its gray.
+// Grayscale converts m to grayscale in place, storing the gray value in all three channels.
 func Grayscale(m *Image) { Saturation(m, 0) }
 
-// Sharpness blends src with a smoothed copy. The outermost pixels don't change.
+// Sharpness adjusts the sharpness of src by blending it with a smoothed copy, and writes the result to dst. The
+// border pixels are copied unchanged.
 func Sharpness(dst, src *Image, factor float64) {
 	dst.Reset(src.Width, src.Height)
 	if src.Width < 3 || src.Height < 3 {
@@ -29,7 +31,7 @@ func Sharpness(dst, src *Image, factor float64) {
 		return
 	}
 	stride := 4 * src.Width
-	// The inner lines are one run of pixels. The loop below repairs the first and last column.
+	// Process all interior lines as one contiguous run. The loop below restores the first and last columns.
 	blendSmooth(dst.Pix[stride+4:len(dst.Pix)-stride-4], src.Pix, stride, blendFactor(factor))
 	for end := stride; end < len(dst.Pix); end += stride {
 		copy(dst.Pix[end-4:end+4], src.Pix[end-4:])
@@ -38,17 +40,17 @@ func Sharpness(dst, src *Image, factor float64) {
 	copy(dst.Line(src.Height-1), src.Line(src.Height-1))
 }
 
-// blendFactor rounds a factor as Pillow does. The limit changes no result, since a factor of 256
-// already saturates the smallest difference. It keeps the products within an int32.
+// blendFactor rounds factor to float32, as Pillow does, and clamps it to ±256 so that products fit in an int32.
+// Clamping never changes the blended image, because a factor of 256 already saturates a difference of 1.
 func blendFactor(factor float64) float32 { return float32(min(max(factor, -256), 256)) }
 
-// blend is Pillow's Image.blend for one value.
+// blend returns base + factor*(value-base), truncated and clamped to a byte as in Pillow's Image.blend.
 func blend(base, value byte, factor float32) byte {
 	blended := mulAdd32(factor, float32(int(value)-int(base)), float32(base))
 	return byte(min(max(int32(blended), 0), 255))
 }
 
-// gray is Pillow's conversion of a pixel to mode L.
+// luma returns the gray value of an RGB pixel, as computed by Pillow's convert("L").
 func gray(pixel []byte) byte {
 	return byte((19595*uint32(pixel[0]) + 38470*uint32(pixel[1]) + 7471*uint32(pixel[2]) + 0x8000) >> 16)
 }
@@ -77,11 +79,11 @@ func blendGraySlowly(pix []byte, factor float32) {
 	}
 }
 
-// blendSmoothSlowly blends pixels with Pillow's SMOOTH filter: the mean of 3×3 pixels, in which
-// the center counts 5 times. src starts one line and one pixel before dst.
+// blendSmoothGeneric blends each pixel with the output of Pillow's SMOOTH filter, a 3×3 weighted mean in which the
+// center has weight 5. src must start one line and one pixel before the pixel that corresponds to dst[0].
 //
-// Pillow computes the mean in float32. Integers give the same, since a multiple of 1/13 is never
-// close to a tie.
+// Pillow computes the mean in float32. Integer arithmetic produces the same result, because a multiple of 1/13 is
+// never close to a rounding tie.
 func blendSmoothSlowly(dst, src []byte, stride int, factor float32) {
 	above, line, below := src, src[stride:], src[2*stride:]
 	column := func(i int) int { return int(above[i]) + int(line[i]) + int(below[i]) }

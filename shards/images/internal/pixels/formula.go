@@ -2,12 +2,14 @@
 
 package pixels
 
-// floatFormula makes a byte b the value (b*high + b*low - mean) / std.
+// floatFormula contains the constants with which the SIMD code converts a byte b to a normalized float: (b*high +
+// b*low - mean) / std. high and low sum to 1/255.
 type floatFormula struct{ high, low, mean, std float32 }
 
-// formulaFor returns the formula with which vector instructions compute floatOf, for at most one norm.
+// newFloatFormula returns the constants with which the SIMD code reproduces normalizeByte for the given channel.
+// norms must have at most one element.
 func formulaFor(channel int, multiply bool, norms []Norm) floatFormula {
-	// For every byte, the sum of the products with these two parts of 1/255 rounds like the quotient.
+	// With 1/255 split this way, b*high + b*low rounds to the same float32 as b/255 for every byte b.
 	const high = 0x1.01p-8
 	f := floatFormula{high: high, low: 1.0/255 - high, std: 1}
 	if multiply {

@@ -16,12 +16,13 @@ func reverse(line []byte) {
 	reverseSlowly(line)
 }
 
-// canIndex reports whether vector instructions can read the pixels of m, with indices of 32 bits.
+// canGather reports whether AVX2 is available, and m is non-empty and small enough for 32-bit pixel indices.
 func canIndex(m *Image) bool {
 	return cpu.X86.HasAVX2 && len(m.Pix) > 0 && len(m.Pix)/4 <= math.MaxInt32
 }
 
-// sample sets a line to the pixels along a walk. It may overwrite 7 pixels behind the line.
+// sampleNearest fills line with the pixels of src nearest to the positions described by w, using fill for positions
+// outside src. It may overwrite up to 7 pixels past the end of line.
 func sample(line []byte, src *Image, w walk, fill Color) {
 	if !canIndex(src) {
 		sampleSlowly(line, src, w, fill)
@@ -30,7 +31,8 @@ func sample(line []byte, src *Image, w walk, fill Color) {
 	sampleAVX2(line, src.Pix, int32(src.Width), int32(src.Height), &w, fill.packed())
 }
 
-// interpolate sets a line to the colors along a path. It may overwrite 3 pixels behind the line.
+// interpolate computes one output line of the affine transform p, sampling src with the bilinear or bicubic filter f.
+// It uses fill for positions outside src. It may overwrite up to 3 pixels past the end of line.
 func interpolate(line []byte, src *Image, p *path, f Filter, fill Color) {
 	switch {
 	case !canIndex(src):

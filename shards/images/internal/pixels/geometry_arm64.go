@@ -15,10 +15,12 @@ func reverse(line []byte) {
 	reverseSlowly(line[n : len(line)-n])
 }
 
-// sample has no NEON kernel, since NEON can't gather.
+// sampleNearest fills line with the pixels of src nearest to the positions described by w. It always uses the
+// portable code, because NEON has no gather instruction.
 func sample(line []byte, src *Image, w walk, fill Color) { sampleSlowly(line, src, w, fill) }
 
-// interpolate sets a line to the colors along a path.
+// interpolate computes one output line of the affine transform p, sampling src with the bilinear or bicubic filter f.
+// It uses fill for positions outside src.
 func interpolate(line []byte, src *Image, p *path, f Filter, fill Color) {
 	if f != Bicubic || !neon.Enabled() || len(line) == 0 || max(src.Width, src.Height) >= math.MaxInt32 {
 		interpolateSlowly(line, src, p, f, fill)

@@ -1,5 +1,8 @@
-// Package pixels changes decoded images as Pillow and torchvision do, bit for bit. It draws no
-// random numbers.
+// Package pixels implements operations on decoded images that match Pillow and torchvision bit for bit. It does not
+// generate random numbers; callers choose any random parameters.
+//
+// A line is a row of 4-byte pixels, and a plane is one channel of an image, stored contiguously. Functions whose
+// names end in Generic are the portable versions of functions that use SIMD instructions.
 package pixels
 
 import (
@@ -7,18 +10,19 @@ import (
 	"slices"
 )
 
-// slack is the capacity that Reset leaves behind the last pixel, so that vector instructions
-// need no case for the end.
+// tailPadding is the spare capacity, in bytes, that Image.Reset reserves after the last pixel, so that SIMD code
+// needs no special case for the end of the image.
 const slack = 128
 
-// Image has 4 bytes for each pixel: red, green, blue, and one of any value. Its lines have no gaps.
+// Image is an 8-bit RGB image with 4 bytes per pixel. The value of the fourth byte is unspecified. There is no
+// padding between lines.
 type Image struct {
 	Pix           []byte
 	Width, Height int
 }
 
-// Reset gives the image another size, and pixels of any value. It reuses the memory. All
-// functions of this package need images whose memory comes from Reset.
+// Reset sets the size of the image, reusing its buffer if possible, and leaves the pixel values unspecified. Every
+// image passed to this package must be allocated by Reset.
 func (m *Image) Reset(width, height int) {
 	n := 4 * width * height
 	m.Pix = slices.Grow(m.Pix[:0], n+slack)[:n]
@@ -32,43 +36,43 @@ func (m *Image) Size() image.Point { return image.Pt(m.Width, m.Height) }
 // Line returns the pixels of line y.
 func (m *Image) Line(y int) []byte { return m.Pix[4*y*m.Width:][:4*m.Width] }
 
-// Color is a pixel's red, green and blue.
+// Color is an 8-bit RGB color.
 type Color [3]byte
 
-// Filter says how a value between pixels is computed.
+// Filter is an interpolation method for resizing and transforming images.
 type Filter int
 
-// The filters of Pillow.
+// Pillow's resampling filters.
 const (
 	Nearest Filter = iota
 	Bilinear
 	Bicubic
-	Lanczos // only for resizing, as the next ones
+	Lanczos // Lanczos, Box and Hamming are only supported for resizing
 	Box
 	Hamming
 )
 
-// Area is a rectangle whose edges may lie inside pixels: the box of Pillow's resize.
+// Area is a rectangle with fractional pixel coordinates, like the box argument of Pillow's resize.
 type Area struct{ Left, Top, Right, Bottom float32 }
 
-// WholeArea returns the area of an image of this size.
+// WholeArea returns the Area that covers an entire image of the given size.
 func WholeArea(size image.Point) Area { return Area{Right: float32(size.X), Bottom: float32(size.Y)} }
 
-// Resizing describes a crop, a resize, another crop and a flip, in this order. They take less
-// time together, and with decoding.
+// Resizing describes a crop, a resize, a second crop and a flip, in that order. Combining these steps with each other
+// and with decoding is faster than running them separately.
 type Resizing struct {
-	Part   image.Rectangle // of the source. Pixels around it have no effect.
-	Area   Area            // of Part, or zero for all. Pixels of Part around it do have an effect.
-	Size   image.Point     // to which Area is resized
-	Window image.Rectangle // the part of Size that is the result
+	Part   image.Rectangle // the first crop; source pixels outside it never affect the output
+	Area   Area            // the box within Region to resize, or zero for all of it; the filter may read beyond the box
+	Size   image.Point     // the size that Area is resized to
+	Window image.Rectangle // the second crop, applied to the resized image
 	Filter Filter
-	Mirror bool // left to right
-	// Tensor asks for the rounding of PyTorch's antialiased resize of uint8, instead of Pillow's.
+	Mirror bool // whether to flip the output horizontally
+	// Tensor selects the rounding of PyTorch's antialiased uint8 resize, instead of Pillow's.
 	Tensor bool
-	// WidthFirst asks for the order of Pillow before version 13, which resizes the width first.
-	// Later versions begin with the height if it shrinks by over twice as many pixels.
+	// WidthFirst always resizes the width first, like Pillow before version 13. Later versions resize the height
+	// first if it shrinks by more than twice as many pixels as the width.
 	WidthFirst bool
 }
 
-// Resamples reports whether r does more than to crop and flip.
+// Resamples reports whether r requires interpolation, rather than just cropping and flipping.
 func (r *Resizing) Resamples() bool { return r.Size != r.Part.Size() || r.Area != Area{} }

@@ -1,9 +1,10 @@
 package pixels
 
-// levels holds the new value for each value of a channel.
+// levels is a lookup table that maps each 8-bit value of a color channel to a new value.
 type levels [256]byte
 
-// Posterize keeps the highest bits of each value. bits is between 0 and 8.
+// Posterize keeps the given number of high bits in each channel value, and clears the rest. bits must be between 0
+// and 8.
 func Posterize(m *Image, bits int) { keepBits(m.Pix, byte(0xff)<<(8-bits)) }
 
 // Solarize inverts the values that are at least threshold.
@@ -16,7 +17,8 @@ func Solarize(m *Image, threshold float64) {
 	}
 }
 
-// Point replaces each value by its entry in a table, which has 256 for each channel.
+// Point maps each channel value of m through a lookup table, like Pillow's Image.point. table contains 256 entries
+// per channel.
 func Point(m *Image, table []byte) {
 	mapLevels(m.Pix, &[3]levels{levels(table), levels(table[256:]), levels(table[512:])})
 }
@@ -41,8 +43,8 @@ func Equalize(m *Image) {
 	mapLevels(m.Pix, &t)
 }
 
-// histogram counts the values of each channel. Neighbors are often equal, so it counts even and
-// odd pixels apart: an increment then seldom waits for the previous one.
+// histogram counts how often each value occurs in each color channel. Adjacent pixels are often equal, so even and
+// odd pixels use separate counters, which keeps an increment from stalling on the previous one.
 func histogram(pix []byte) (counts [3][256]int) {
 	var odd [3][256]int
 	for ; len(pix) > 8; pix = pix[8:] {
@@ -70,7 +72,8 @@ func (t *levels) keep() {
 	}
 }
 
-// stretch maps low to 0 and high to 255. It rounds as Pillow does, so high may become 254.
+// stretch fills the table with a linear mapping from [low, high] to [0, 255]. It rounds as Pillow does, so high may
+// map to 254.
 func (t *levels) stretch(low, high int) {
 	if high <= low {
 		t.keep()
@@ -83,7 +86,8 @@ func (t *levels) stretch(low, high int) {
 	}
 }
 
-// equalize maps each value to its rank in the histogram. The largest value isn't counted.
+// equalize fills the table with the histogram equalization for a channel, given its histogram counts and the total
+// number of pixels. Pixels with the largest value that occurs are excluded when computing the scale.
 func (t *levels) equalize(counts *[256]int, total int) {
 	largest := 255
 	for largest > 0 && counts[largest] == 0 {

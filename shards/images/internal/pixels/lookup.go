@@ -7,9 +7,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/deferred"
 )
 
-// LookUp stores the entry of a table for each value of an image, as channels×height×width if planar
-// is set, or else as height×width×channels. The table has 256 entries of 1, 2, 4 or 8 bytes for each
-// channel. It and dst are aligned for those.
+// LookUp maps each channel value of m through a lookup table, and writes the results to dst. The layout is
+// channels×height×width if planar is set, and height×width×channels otherwise. table contains 256 entries per
+// channel, each 1, 2, 4 or 8 bytes wide. Both table and dst must be aligned to the entry size.
 func LookUp(dst []byte, m *Image, table []byte, channels int, planar bool) {
 	switch len(table) / (256 * channels) {
 	case 1:
@@ -23,8 +23,8 @@ func LookUp(dst []byte, m *Image, table []byte, channels int, planar bool) {
 	}
 }
 
-// LookUpStrided is LookUp for the values that some nested loops reach from origin. They must stay
-// within the image and dst.
+// LookUpStrided is like LookUp, but performs a strided copy. It starts at byte offset origin in m, and axes specifies
+// the length and strides of each dimension. All accesses must stay within m and dst.
 func LookUpStrided(dst []byte, m *Image, table []byte, channels, origin int, axes []deferred.Axis) {
 	pix := m.Pix[:cap(m.Pix)]
 	switch len(table) / (256 * channels) {
@@ -39,7 +39,8 @@ func LookUpStrided(dst []byte, m *Image, table []byte, channels, origin int, axe
 	}
 }
 
-// lookUpAxes runs the first loop. at is an index in pix.
+// lookUpAxes performs a strided copy from pix to dst, starting at pix[offset] and mapping each value through table.
+// It loops over axes[0], and recurses for the remaining axes.
 func lookUpAxes[T any](dst []T, pix []byte, table []T, at int, axes []deferred.Axis) {
 	if len(axes) == 0 {
 		dst[0] = table[256*(at&3)+int(pix[at])]
@@ -52,12 +53,12 @@ func lookUpAxes[T any](dst []T, pix []byte, table []T, at int, axes []deferred.A
 			dst[i*a.Target] = table[256*(at&3)+int(pix[at])]
 			at += a.Source
 		}
-	case a.Source == 0 && fills(inner, a.Target): // repeats, such as the frames of a still video
+	case a.Source == 0 && fills(inner, a.Target): // a broadcast axis, such as identical video frames
 		lookUpAxes(dst, pix, table, at, inner)
 		for i := 1; i < a.Length; i++ {
 			copy(dst[i*a.Target:], dst[:a.Target])
 		}
-	case len(axes) == 2 && inner[0].Source == 4 && inner[0].Target == 1: // runs of pixels
+	case len(axes) == 2 && inner[0].Source == 4 && inner[0].Target == 1: // contiguous runs of pixels
 		n := inner[0].Length
 		for i := range a.Length {
 			lookUpPlane(dst[i*a.Target:][:n], pix[at:], (*[256]T)(table[256*(at&3):]))
@@ -70,7 +71,8 @@ func lookUpAxes[T any](dst []T, pix []byte, table []T, at int, axes []deferred.A
 	}
 }
 
-// fills reports whether some loops write the first n values of their target in order, and no others.
+// isContiguous reports whether the output strides of axes describe a contiguous, row-major array of exactly n
+// elements.
 func fills(axes []deferred.Axis, n int) bool {
 	for _, a := range axes {
 		if a.Length*a.Target != n {
@@ -90,7 +92,7 @@ func lookUp[T any](dst []T, m *Image, table []T, channels int, planar bool) {
 	if planar || channels == 1 {
 		for c := range channels {
 			plane := dst[c*n:][:n]
-			pix := m.Pix[c : c+4*n] // Pix has slack
+			pix := m.Pix[c : c+4*n] // Pix has spare capacity
 			entries := (*[256]T)(table[256*c:])
 			if !computePlane(plane, pix, entries) {
 				lookUpPlane(plane, pix, entries)
@@ -104,7 +106,7 @@ func lookUp[T any](dst []T, m *Image, table []T, channels int, planar bool) {
 	}
 }
 
-// lookUpPlane looks up every fourth byte of pix.
+// lookUpPlane maps one channel of 4-byte pixels through a lookup table, setting dst[i] to table[pix[4*i]].
 func lookUpPlane[T any](dst []T, pix []byte, table *[256]T) {
 	if len(dst) < 8 {
 		for i := range dst {
@@ -112,8 +114,8 @@ func lookUpPlane[T any](dst []T, pix []byte, table *[256]T) {
 		}
 		return
 	}
-	for i := 0; i < len(dst); i += 8 { // eight values share the bounds checks
-		i = min(i, len(dst)-8) // the rest, and some values again
+	for i := 0; i < len(dst); i += 8 { // unrolled to reduce bounds checks
+		i = min(i, len(dst)-8) // the last group may overlap the previous one
 		to, from := (*[8]T)(dst[i:i+8:i+8]), (*[32]byte)(pix[4*i:4*i+32:4*i+32])
 		to[0] = table[from[0]]
 		to[1] = table[from[4]]
@@ -126,14 +128,14 @@ func lookUpPlane[T any](dst []T, pix []byte, table *[256]T) {
 	}
 }
 
-// opaqueSlowly is Opaque without vector instructions.
+// opaqueGeneric is the portable (non-SIMD) implementation of StoreOpaque.
 func opaqueSlowly(dst, pix []byte) {
 	for i := 0; i < len(dst); i += 4 {
 		binary.LittleEndian.PutUint32(dst[i:], binary.LittleEndian.Uint32(pix[i:])|255<<24)
 	}
 }
 
-// spreadGraySlowly is SpreadGray without vector instructions.
+// spreadGrayGeneric is the portable (non-SIMD) implementation of SpreadGray.
 func spreadGraySlowly(line, gray []byte) {
 	for x, v := range gray {
 		binary.LittleEndian.PutUint32(line[4*x:], uint32(v)*0x01010101)

@@ -6,12 +6,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/neon"
 )
 
-// minComputed is the size of the smallest plane that repays the search for a formula.
+// minFormulaPixels is the smallest number of pixels for which it pays to replace a lookup table with a formula.
 const minComputed = 1024
 
-// computePlane gives the result of lookUpPlane if it finds a formula for the table, and reports
-// whether it did. Most tables hold the floats of ToTensor and Normalize. NEON computes those
-// instead of looking them up, since one of its lookups reaches only 64 of their 1024 bytes.
+// tryComputePlane is a fast path for lookUpPlane. If the lookup table is equivalent to a normalization formula, it
+// fills dst by evaluating the formula, and returns true.
+//
+// Most tables contain the floats that ToTensor and Normalize produce. Computing them suits NEON better, because its
+// lookup instruction can only address 64 of the table's 1024 bytes.
 func computePlane[T any](dst []T, pix []byte, table *[256]T) bool {
 	floats, ok := any(table).(*[256]int32)
 	if !ok || len(dst) < minComputed || !neon.Enabled() {
@@ -24,26 +26,30 @@ func computePlane[T any](dst []T, pix []byte, table *[256]T) bool {
 	return ok
 }
 
-// tableFormula has the arguments of [neon.ComputePlane]. extra turns b/256 into b/255, and the sum
-// of high and low is 1/std. That avoids a division, which is slow on some processors.
+// tableFormula contains the constants with which [neon.ComputePlane] normalizes a byte b to (b/255 - mean) / std.
+// extra is the correction that turns b/256 into b/255, and high + low equals 1/std. This form avoids division, which
+// is slow on some CPUs.
 type tableFormula struct{ extra, mean, high, low float32 }
 
-// With these values of extra, every byte rounds as in floatOf: divided by 255, or multiplied by 1/255.
+// extraCandidates lists the values to try for tableFormula.extra. The first reproduces the rounding of a division by
+// 255 for every byte, and the second that of a multiplication by 1/255.
 var extras = [...]float32{1.0 / 255, 256*float32(1.0/255) - 1}
 
-// compute stores the values for every fourth byte of pix. There are at least two blocks of them.
+// compute evaluates the formula for the first channel of each pixel in pix, and stores the float32 bit patterns in
+// dst. len(dst) must be at least 2*neon.BlockPixels.
 func (f tableFormula) compute(dst []int32, pix []byte) {
 	const step = 2 * neon.Block
 	n := len(dst) &^ (step - 1)
 	neon.ComputePlane(dst[:n], pix[:4*n], f.extra, f.mean, f.high, f.low)
 	if n < len(dst) {
-		last := len(dst) - step // the rest, and some values again
+		last := len(dst) - step // the last group overlaps the previous one
 		neon.ComputePlane(dst[last:], pix[4*last:4*len(dst)], f.extra, f.mean, f.high, f.low)
 	}
 }
 
-// findFormula returns a formula with which the kernel gives the bits of all 256 entries. The first
-// and the last entry tell mean and std but for their rounding, so it tries their neighbors too.
+// findFormula searches for a normalization formula that reproduces all 256 float32 entries of table bit for bit, and
+// reports whether it found one. It estimates mean and std from the first and last entries, and also tries adjacent
+// floats to allow for rounding errors.
 func findFormula(table *[256]int32) (tableFormula, bool) {
 	first := math.Float32frombits(uint32(table[0]))
 	last := math.Float32frombits(uint32(table[255]))
@@ -70,12 +76,13 @@ func findFormula(table *[256]int32) (tableFormula, bool) {
 	return tableFormula{}, false
 }
 
-// neighbor returns the float32 that lies some steps farther from 0 than v.
+// addULPs returns the float32 that is the given number of representable values farther from zero than v. Negative
+// steps move toward zero.
 func neighbor(v float32, steps int32) float32 {
 	return math.Float32frombits(math.Float32bits(v) + uint32(steps))
 }
 
-// everyByte has 256 pixels, whose first channel counts from 0 to 255.
+// rampPixels contains 256 pixels whose first channel runs from 0 to 255.
 var everyByte = func() (pix [4 * 256]byte) {
 	for b := range 256 {
 		pix[4*b] = byte(b)

@@ -5,15 +5,15 @@ import (
 	"strconv"
 )
 
-// Rotate turns an image counterclockwise around its center, as Pillow's Image.rotate does. The
-// size stays the same.
+// Rotate rotates src counterclockwise around its center, like Pillow's Image.rotate, and writes the result to dst.
+// The image size is unchanged.
 func Rotate(dst, src *Image, degrees float64, f Filter, fill Color) {
 	degrees = math.Mod(degrees, 360)
 	if degrees < 0 {
 		degrees += 360
 	}
 	if degrees == 0 || degrees == 180 || (degrees == 90 || degrees == 270) && src.Width == src.Height {
-		f = Nearest // each pixel lands on another
+		f = Nearest // pixels map exactly onto pixels, so no interpolation is needed
 	}
 	sin, cos := sincos(-degrees * (math.Pi / 180))
 	sin = roundDecimals(sin)
@@ -24,17 +24,17 @@ func Rotate(dst, src *Image, degrees float64, f Filter, fill Color) {
 	Affine(dst, src, [6]float64{cos, sin, left, -sin, cos, top}, f, fill)
 }
 
-// roundDecimals is Python's round(v, 15).
+// roundDecimals rounds v to 15 decimal places, like Python's round(v, 15).
 func roundDecimals(v float64) float64 {
 	var buffer [24]byte
-	v, _ = strconv.ParseFloat(string(strconv.AppendFloat(buffer[:0], v, 'f', 15, 64)), 64) // it is a number
+	v, _ = strconv.ParseFloat(string(strconv.AppendFloat(buffer[:0], v, 'f', 15, 64)), 64) // a formatted float always parses
 	return v
 }
 
-// sincos returns the correctly rounded sine and cosine of an angle from -2π to 2π. Python's are
-// nearly always the same, but those of package math often differ in the last bit.
+// sincos returns the correctly rounded sine and cosine of x, which must be between -2π and 2π. The results almost
+// always match Python's, whereas Go's math package often differs in the last bit.
 func sincos(x float64) (sin, cos float64) {
-	var sums [2]doubleDouble // of the even and the odd terms of the Taylor series
+	var sums [2]doubleDouble // the sums of the even and the odd Taylor series terms
 	term := doubleDouble{1, 0}
 	for n := range 56 {
 		sums[n%2] = sums[n%2].plus(term)
@@ -43,7 +43,7 @@ func sincos(x float64) (sin, cos float64) {
 	return sums[1].high, sums[0].high
 }
 
-// A doubleDouble is the sum of two numbers, which doubles the precision of float64.
+// A doubleDouble represents a number as the unevaluated sum high + low, which has twice the precision of a float64.
 type doubleDouble struct{ high, low float64 }
 
 // exactSum returns a+b without rounding.

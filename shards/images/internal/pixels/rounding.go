@@ -5,12 +5,12 @@ import (
 	"runtime"
 )
 
-// isFused says how Pillow rounds x*y+z on this processor. On arm64, C compilers fuse the product
-// with the sum, so that it is rounded once. On x86-64, the product is rounded first. So some
-// operations give other pixels on the two, and this package follows the one that it runs on.
+// isFused is true if Pillow computes x*y+z with a fused multiply-add on this architecture. C compilers fuse it on
+// arm64, but round the product first on x86-64. Some operations therefore produce different pixels on the two
+// architectures, and this package matches the one it runs on.
 //
-// A build of Pillow may deviate from that. Python compares the results before it uses them: see
-// python/shardfeed/_deferred/rounding.py.
+// A particular Pillow build may behave differently, so the Python package compares the results before relying on
+// them: see python/shardfeed/_deferred/rounding.py.
 const isFused = runtime.GOARCH == "arm64"
 
 // MulAdd returns x*y+z, rounded as Pillow does on this processor.
@@ -21,7 +21,8 @@ func MulAdd(x, y, z float64) float64 {
 	return float64(x*y) + z
 }
 
-// mulAdd32 is MulAdd for float32. Package math has no such function, but Go's compiler fuses too.
+// mulAdd32 is the float32 version of MulAdd. There is no float32 math.FMA, so it relies on the Go compiler to fuse
+// x*y + z on arm64.
 func mulAdd32(x, y, z float32) float32 {
 	if isFused {
 		return x*y + z

@@ -2,7 +2,7 @@ package pixels
 
 import "encoding/binary"
 
-// Interleave stores an image as height×width×channels bytes. It has 1 or 3 channels.
+// Interleave writes m to dst as a height×width×channels array of bytes. channels must be 1 or 3.
 func Interleave(dst []byte, m *Image, channels int) {
 	if channels == 1 {
 		Planes(dst, m, 1)
@@ -11,7 +11,7 @@ func Interleave(dst []byte, m *Image, channels int) {
 	DropAlpha(dst[:3*m.Width*m.Height], m.Pix)
 }
 
-// Planes stores an image as channels×height×width bytes.
+// StorePlanar writes m to dst as a channels×height×width array of bytes.
 func Planes(dst []byte, m *Image, channels int) {
 	n := m.Width * m.Height
 	for c := range channels {
@@ -19,16 +19,16 @@ func Planes(dst []byte, m *Image, channels int) {
 	}
 }
 
-// pickChannelSlowly is PickChannel without vector instructions.
+// pickChannelGeneric is the portable (non-SIMD) implementation of PickChannel.
 func pickChannelSlowly(dst, line []byte, channel int) {
 	for x := range dst {
 		dst[x] = line[4*x+channel]
 	}
 }
 
-// dropAlphaSlowly is DropAlpha without vector instructions.
+// dropAlphaGeneric is the portable (non-SIMD) implementation of DropAlpha.
 func dropAlphaSlowly(dst, line []byte) {
-	for len(dst) >= 8 && len(line) >= 8 { // two pixels; the next ones replace the last two bytes
+	for len(dst) >= 8 && len(line) >= 8 { // two pixels at a time; the two extra bytes are overwritten later
 		v := binary.LittleEndian.Uint64(line)
 		binary.LittleEndian.PutUint64(dst, v&0xffffff|v>>8&0xffffff000000)
 		dst, line = dst[6:], line[8:]

@@ -2,7 +2,7 @@ package pixels
 
 import "golang.org/x/sys/cpu"
 
-// PickChannel copies one channel of a line.
+// PickChannel copies the given channel of each 4-byte pixel in line to dst, one byte per pixel.
 func PickChannel(dst, line []byte, channel int) {
 	n := len(dst) &^ 31
 	if n > 0 && cpu.X86.HasAVX2 {
@@ -12,7 +12,7 @@ func PickChannel(dst, line []byte, channel int) {
 	pickChannelSlowly(dst, line, channel)
 }
 
-// DropAlpha copies the first three channels of a line.
+// DropAlpha converts the RGBA pixels in line to 3-byte RGB pixels in dst.
 func DropAlpha(dst, line []byte) {
 	n := len(line) / 4 &^ 7
 	if n > 0 && cpu.X86.HasAVX2 {
@@ -28,7 +28,8 @@ func pickChannelAVX2(dst, line []byte, shift int)
 //go:noescape
 func dropAlphaAVX2(dst, line []byte)
 
-// storeFloats is ToFloats for one channel.
+// storeFloats converts the given channel of each pixel in pix to a normalized float32 in dst. See ToFloats for the
+// meaning of multiply and norms.
 func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 	if !cpu.X86.HasAVX2 || len(dst) < 32 || len(norms) > 1 {
 		storeFloatsSlowly(dst, pix, channel, multiply, norms)
@@ -37,13 +38,13 @@ func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 	f := formulaFor(channel, multiply, norms)
 	n, last := len(dst)&^31, len(dst)-32
 	storeFloatsAVX2(dst[:n], pix[:n], 8*channel, &f)
-	storeFloatsAVX2(dst[last:], pix[last:len(dst)], 8*channel, &f) // the rest, and some values again
+	storeFloatsAVX2(dst[last:], pix[last:len(dst)], 8*channel, &f) // the last group may overlap the previous one
 }
 
 //go:noescape
 func storeFloatsAVX2(dst, pix []byte, shift int, f *floatFormula)
 
-// Opaque stores an image as Pillow holds RGB: with 255 as the fourth byte of each pixel.
+// StoreOpaque writes m to dst in Pillow's in-memory RGB format, in which the fourth byte of each pixel is 255.
 func Opaque(dst []byte, m *Image) {
 	n := wholeVectors(len(dst))
 	if n > 0 {
@@ -52,7 +53,7 @@ func Opaque(dst []byte, m *Image) {
 	opaqueSlowly(dst[n:], m.Pix[n:])
 }
 
-// SpreadGray makes a pixel with three equal channels of each byte of gray.
+// SpreadGray expands each byte of gray to a pixel in line with that value in every channel.
 func SpreadGray(line, gray []byte) {
 	n := wholeVectors(4 * len(gray))
 	if n > 0 {

@@ -2,7 +2,7 @@ package pixels
 
 import "github.com/shardfeed/shardfeed/shards/images/internal/neon"
 
-// PickChannel copies one channel of a line.
+// PickChannel copies the given channel of each 4-byte pixel in line to dst, one byte per pixel.
 func PickChannel(dst, line []byte, channel int) {
 	n := neon.WholeBlocks(len(dst))
 	if n > 0 {
@@ -11,7 +11,7 @@ func PickChannel(dst, line []byte, channel int) {
 	pickChannelSlowly(dst[n:], line[4*n:], channel)
 }
 
-// DropAlpha copies the first three channels of a line.
+// DropAlpha converts the RGBA pixels in line to 3-byte RGB pixels in dst.
 func DropAlpha(dst, line []byte) {
 	n := neon.WholeBlocks(len(line) / 4)
 	if n > 0 {
@@ -20,7 +20,8 @@ func DropAlpha(dst, line []byte) {
 	dropAlphaSlowly(dst[3*n:], line[4*n:])
 }
 
-// storeFloats is ToFloats for one channel.
+// storeFloats converts the given channel of each pixel in pix to a normalized float32 in dst. See ToFloats for the
+// meaning of multiply and norms.
 func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 	n := wholeBlocks(len(dst))
 	if n == 0 || len(norms) > 1 {
@@ -29,11 +30,11 @@ func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 	}
 	f := formulaFor(channel, multiply, norms)
 	neon.StoreFloats(dst[:n], pix[:n], channel, f.high, f.low, f.mean, f.std)
-	last := len(dst) - 4*neon.Block // the rest, and some values again
+	last := len(dst) - 4*neon.Block // the last group may overlap the previous one
 	neon.StoreFloats(dst[last:], pix[last:len(dst)], channel, f.high, f.low, f.mean, f.std)
 }
 
-// Opaque stores an image as Pillow holds RGB: with 255 as the fourth byte of each pixel.
+// StoreOpaque writes m to dst in Pillow's in-memory RGB format, in which the fourth byte of each pixel is 255.
 func Opaque(dst []byte, m *Image) {
 	n := wholeBlocks(len(dst))
 	if n > 0 {
@@ -42,7 +43,7 @@ func Opaque(dst []byte, m *Image) {
 	opaqueSlowly(dst[n:], m.Pix[n:])
 }
 
-// SpreadGray makes a pixel with three equal channels of each byte of gray.
+// SpreadGray expands each byte of gray to a pixel in line with that value in every channel.
 func SpreadGray(line, gray []byte) {
 	n := neon.WholeBlocks(len(gray))
 	if n > 0 {

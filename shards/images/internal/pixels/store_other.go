@@ -2,18 +2,18 @@
 
 package pixels
 
-// PickChannel copies one channel of a line.
+// PickChannel copies the given channel of each 4-byte pixel in line to dst, one byte per pixel.
 func PickChannel(dst, line []byte, channel int) { pickChannelSlowly(dst, line, channel) }
 
-// DropAlpha copies the first three channels of a line.
+// DropAlpha converts the RGBA pixels in line to 3-byte RGB pixels in dst.
 func DropAlpha(dst, line []byte) { dropAlphaSlowly(dst, line) }
 
 func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 	storeFloatsSlowly(dst, pix, channel, multiply, norms)
 }
 
-// Opaque stores an image as Pillow holds RGB: with 255 as the fourth byte of each pixel.
+// StoreOpaque writes m to dst in Pillow's in-memory RGB format, in which the fourth byte of each pixel is 255.
 func Opaque(dst []byte, m *Image) { opaqueSlowly(dst, m.Pix) }
 
-// SpreadGray makes a pixel with three equal channels of each byte of gray.
+// SpreadGray expands each byte of gray to a pixel in line with that value in every channel.
 func SpreadGray(line, gray []byte) { spreadGraySlowly(line, gray) }
