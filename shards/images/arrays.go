@@ -43,7 +43,8 @@ func (d Decoder) arrayField(f batch.Field) (batch.Field, error) {
 // inspectRow returns the size of the image or mask in the given row of c. If the row contains an array or nested JSON
 // lists, it also returns the values as a single-row column. For an image file, array is the zero Column.
 func (d Decoder) row(c batch.Column, row int) (a batch.Column, size image.Point, err error) {
-	switch a = c.Row(row); {
+	a = c.Row(row)
+	switch {
 	case d.hasArrays(c.Field):
 		a.Shape, a.Rows = append([]int{a.Rows}, a.Shape...), 1
 	case d.Mode == Labels && bytes.HasPrefix(a.Data, []byte("[")):
@@ -93,7 +94,8 @@ func (d Decoder) resizeArray(dst, a batch.Column, size image.Point, epoch, sampl
 			}
 		}
 	}
-	switch a.Data = picked; {
+	a.Data = picked
+	switch {
 	case dst.Type == a.Type:
 	case isFloat(a.Type):
 		err = putLabels(dst.Data, batch.Append[float64](nil, a), dst.Type)

@@ -63,7 +63,7 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 	if s.strict && (reduced > 1 || !s.isPlain()) {
 		return nil, nil, 1, s.doubt(errNotPlain)
 	}
-	if s.format == jpegFormat && c.fast.Decode(s.file, used, reduced) && !(s.strict && c.fast.Extreme()) {
+	if s.format == jpegFormat && c.decodeBaseline(s.file, used, reduced, s.strict) {
 		return nil, c.fastLine, reduced, nil
 	}
 	if s.turbo != nil {
@@ -92,6 +92,15 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 		read, err = webpAlpha(s.file, read)
 	}
 	return m, read, 1, err
+}
+
+// decodeBaseline tries the built-in baseline JPEG decoder on a region of file, and reports whether it succeeded.
+// If strict is true, it also fails if the pixels might differ from libjpeg-turbo's.
+func (c *codec) decodeBaseline(file []byte, region image.Rectangle, downscale int, strict bool) bool {
+	if !c.fast.Decode(file, region, downscale) {
+		return false
+	}
+	return !strict || !c.fast.Extreme()
 }
 
 // readBaselineLine is a lineReader that returns pixels from the built-in baseline JPEG decoder.

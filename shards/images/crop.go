@@ -53,7 +53,9 @@ func RandomWithin(source func(epoch, sample int) *rand.Rand, scale, ratio [2]flo
 			area := float64(from.X*from.Y) * (scale[0] + float64((scale[1]-scale[0])*r.Float64()))
 			shape := center * math.Exp((2*float64(r.Float64())-1)*spread)
 			width, height := int(math.Round(math.Sqrt(area*shape))), int(math.Round(math.Sqrt(area/shape)))
-			if 0 < width && width <= from.X && 0 < height && height <= from.Y {
+			widthFits := 0 < width && width <= from.X
+			heightFits := 0 < height && height <= from.Y
+			if widthFits && heightFits {
 				at := image.Pt(r.IntN(from.X-width+1), r.IntN(from.Y-height+1))
 				return image.Rectangle{at, at.Add(image.Pt(width, height))}
 			}

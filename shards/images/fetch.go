@@ -134,7 +134,8 @@ func (j *job) work(ctx context.Context) {
 	}()
 	files, pixels := j.in.Column(j.decoder.Column), j.out.Column(j.decoder.Column)
 	for ctx.Err() == nil {
-		if row = int(j.next.Add(1)) - 1; row >= len(j.errs) {
+		row = int(j.next.Add(1)) - 1
+		if row >= len(j.errs) {
 			return
 		}
 		j.errs[row] = errExit // overwritten below, unless Decode calls runtime.Goexit

@@ -16,7 +16,8 @@ import (
 // orientation is applied.
 func (t target) nearest(part image.Rectangle) (columns, lines []int) {
 	x, y := t.filters(part, 1)
-	if columns = x.nearest(); t.flip {
+	columns = x.nearest()
+	if t.flip {
 		slices.Reverse(columns)
 	}
 	return columns, y.nearest()
@@ -119,7 +120,8 @@ func putLabels[T int64 | uint64 | float64](dst []byte, values []T, t batch.Type)
 			}
 		default:
 			order.PutUint32(dst[4*i:], math.Float32bits(float32(v)))
-			if stored = T(float32(v)); T(int64(v)) != v {
+			stored = T(float32(v))
+			if T(int64(v)) != v {
 				continue
 			}
 		}

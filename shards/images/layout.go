@@ -37,7 +37,8 @@ func (d Decoder) layout(files batch.Layout, values int) (batch.Layout, error) {
 	var items []int
 	for _, f := range files.Fields() {
 		if f.Name != d.Column {
-			if fields = append(fields, f); f.Ragged() {
+			fields = append(fields, f)
+			if f.Ragged() {
 				_, n := files.Offsets(f.Name)
 				items = append(items, n)
 			}
@@ -47,8 +48,10 @@ func (d Decoder) layout(files batch.Layout, values int) (batch.Layout, error) {
 		if err != nil {
 			return batch.Layout{}, err
 		}
-		if fields = append(fields, f); f.Ragged() {
-			fields, items = append(fields, batch.Field{Name: f.Name + SizeSuffix, Type: batch.Int32, Shape: []int{2}}), append(items, values)
+		fields = append(fields, f)
+		if f.Ragged() {
+			fields = append(fields, batch.Field{Name: f.Name + SizeSuffix, Type: batch.Int32, Shape: []int{2}})
+			items = append(items, values)
 		}
 	}
 	return batch.NewLayout(fields, files.Rows(), items...)

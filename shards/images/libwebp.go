@@ -36,11 +36,15 @@ func (c *codec) fastWebP(s source, used image.Rectangle, alpha bool) image.Image
 	}
 	w, _, err := openWebP(s.file)
 	whole := image.Rectangle{Max: s.size}
-	if err != nil || w.chunk == nil || w.area != whole || used.Empty() || !used.In(whole) {
+	if err != nil || w.chunk == nil || w.area != whole {
+		return nil
+	}
+	if used.Empty() || !used.In(whole) {
 		return nil
 	}
 	chunks := w.chunk
-	if w.alpha != nil && !w.lossless && (alpha || s.strict) {
+	hasSeparateAlpha := w.alpha != nil && !w.lossless
+	if hasSeparateAlpha && (alpha || s.strict) {
 		chunks = w.withAlpha
 	}
 	// Add a margin, because libwebp treats the region's edges as image edges when it interpolates chroma.

@@ -37,10 +37,11 @@ func segments(file []byte) iter.Seq2[byte, []byte] {
 			rest = rest[i+1:]
 			marker := rest[0]
 			var data []byte
+			isRestart := firstRestart <= marker && marker < startOfImage
 			switch {
 			case marker == endOfImage:
 				return
-			case marker == 0 || marker == 0xff || firstRestart <= marker && marker < startOfImage:
+			case marker == 0 || marker == 0xff || isRestart:
 				continue
 			case marker >= baselineFrame && marker != startOfImage: // other markers have no payload
 				end := min(max(1+int(binary.BigEndian.Uint16(rest[1:])), 3), len(rest))
@@ -67,7 +68,11 @@ func scans(file []byte) (n int) {
 func jpegIsRGB(file []byte) bool {
 	const extension, conditioning = 0xc8, 0xcc
 	for marker, data := range segments(file) {
-		if marker&0xf0 == baselineFrame && marker != huffmanTables && marker != extension && marker != conditioning {
+		switch marker {
+		case huffmanTables, extension, conditioning: // numbered like start-of-frame markers, but unrelated
+			continue
+		}
+		if marker&0xf0 == baselineFrame {
 			return len(data) > 5 && data[5] == 3
 		}
 	}

@@ -32,8 +32,10 @@ func open(file []byte) (s source, err error) {
 		return s, fmt.Errorf("unknown image format (the file starts with %q); "+
 			"convert the file to PNG, or decode it in a transform", file[:min(len(file), 12)])
 	}
-	if s.format = formats[i]; s.format == jpegFormat {
-		if s.turbo, _ = findTurbo(); s.turbo != nil {
+	s.format = formats[i]
+	if s.format == jpegFormat {
+		s.turbo, _ = findTurbo()
+		if s.turbo != nil {
 			s.size, s.cmyk, err = s.turbo.header(file)
 			return s, err
 		}

@@ -35,7 +35,8 @@ type storer struct {
 // begin prepares s to write an image with the size, layout, type and normalization in out.
 func (s *storer) begin(to target) {
 	s.typ, s.width, s.height = to.typ, to.width, to.height
-	if s.planes, s.depth = 1, to.mode.channels(); to.planar {
+	s.planes, s.depth = 1, to.mode.channels()
+	if to.planar {
 		s.planes, s.depth = s.depth, 1
 	}
 	if s.typ.Size() < 2 {

@@ -97,7 +97,9 @@ func plainEXIF(exif []byte) bool {
 	order, entries, whole := tiffDirectory(exif)
 	for entry := range slices.Chunk(entries, tiffEntrySize) {
 		tag, typ, count := order.Uint16(entry), order.Uint16(entry[2:]), order.Uint32(entry[4:])
-		if (tag == resolution || tag == unit) && (typ < short || typ > rational || count != 1) {
+		isResolutionTag := tag == resolution || tag == unit
+		isSingleNumber := short <= typ && typ <= rational && count == 1
+		if isResolutionTag && !isSingleNumber {
 			return false
 		}
 	}

@@ -26,14 +26,22 @@ func plainWebP(file []byte) bool {
 		}
 		kind, size := string(chunks[:4]), uint64(binary.LittleEndian.Uint32(chunks[4:]))
 		end := 8 + size + size%2
-		if end > uint64(len(chunks)) || kind == "VP8X" && (size != 10 || chunks[8]&^stillFlags != 0) {
+		if end > uint64(len(chunks)) {
+			return false
+		}
+		if kind == "VP8X" && (size != 10 || chunks[8]&^stillFlags != 0) {
 			return false
 		}
 		kinds.WriteString(kind)
 		chunks = chunks[end:]
 	}
 	w, _, err := openWebP(file)
-	if err != nil || w.area != (image.Rectangle{Max: w.canvas}) || w.opaque && w.alpha != nil {
+	if err != nil {
+		return false
+	}
+	fillsCanvas := w.area == image.Rectangle{Max: w.canvas}
+	hasUndeclaredAlpha := w.opaque && w.alpha != nil
+	if !fillsCanvas || hasUndeclaredAlpha {
 		return false
 	}
 	return stillWebP().MatchString(kinds.String())

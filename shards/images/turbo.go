@@ -36,7 +36,10 @@ func Library() (string, error) {
 // least 10 source pixels per output pixel in each dimension. Values then differ by at most 2 out of 255; with 5
 // source pixels, they would differ by up to 8 in sharp images.
 func (s source) reduction(part image.Rectangle, to target) int {
-	if s.format != jpegFormat || to.scaled.X > 0 || to.interpolation == Bicubic || to.interpolation == Nearest {
+	if s.format != jpegFormat || to.scaled.X > 0 {
+		return 1
+	}
+	if to.interpolation == Bicubic || to.interpolation == Nearest {
 		return 1
 	}
 	factor := 1

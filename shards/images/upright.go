@@ -21,10 +21,12 @@ func (o orientation) size(p image.Point) image.Point {
 // orientation o is applied. size is the size of the stored image.
 func (o orientation) stored(p, size image.Point) image.Point {
 	p = o.size(p)
-	if o == 2 || o == 3 || o == 7 || o == 8 {
+	switch o {
+	case 2, 3, 7, 8:
 		p.X = size.X - 1 - p.X
 	}
-	if o == 3 || o == 4 || o == 6 || o == 7 {
+	switch o {
+	case 3, 4, 6, 7:
 		p.Y = size.Y - 1 - p.Y
 	}
 	return p

@@ -43,7 +43,10 @@ type Range [2]float64
 // check returns an error unless r is nil or low <= r[0] <= r[1] <= high. name is the field name to use in the error
 // message.
 func (r *Range) check(name string, low, high float64) error {
-	if r == nil || low <= r[0] && r[0] <= r[1] && r[1] <= high {
+	if r == nil {
+		return nil
+	}
+	if low <= r[0] && r[0] <= r[1] && r[1] <= high {
 		return nil
 	}
 	return fmt.Errorf("invalid %s range %v: must satisfy %v <= min <= max <= %v", name, *r, low, high)
@@ -80,10 +83,11 @@ const (
 )
 
 func (i Interpolation) check() error {
-	if i != "" && i != Nearest && i != Bilinear && i != Bicubic {
-		return fmt.Errorf("invalid Interpolation %q: must be nearest, bilinear or bicubic", i)
+	switch i {
+	case "", Nearest, Bilinear, Bicubic:
+		return nil
 	}
-	return nil
+	return fmt.Errorf("invalid Interpolation %q: must be nearest, bilinear or bicubic", i)
 }
 
 // filterOr returns the pixels.Filter that corresponds to i, or fallback if i is empty.

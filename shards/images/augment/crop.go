@@ -140,7 +140,8 @@ func pad(c *canvas.Canvas, sides [4]int, mode pixels.Padding, fill Color) error 
 		return err
 	}
 	mirrors := mode == pixels.Reflect || mode == pixels.Symmetric
-	if c.Tensor && mirrors && (max(left, right) >= size.X || max(top, bottom) >= size.Y) {
+	isTooWide := max(left, right) >= size.X || max(top, bottom) >= size.Y
+	if c.Tensor && mirrors && isTooWide {
 		if err := c.Doubt("reflect or symmetric padding of a tensor must be smaller than the image"); err != nil {
 			return err
 		}

@@ -58,7 +58,13 @@ func (d *Decoder) Decode(file []byte, part image.Rectangle, reduced int) bool {
 	rest, ok := h.parse(file)
 	defer func() { d.scan.rest = nil }()
 	whole := covering(image.Rectangle{Max: h.size}, image.Pt(reduced, reduced))
-	if !ok || !Available() || part.Empty() || !part.In(whole) || !d.scan.begin(&h, rest) {
+	if !ok || !Available() {
+		return false
+	}
+	if part.Empty() || !part.In(whole) {
+		return false
+	}
+	if !d.scan.begin(&h, rest) {
 		return false
 	}
 	unit := h.blocks[0].Mul(8 / reduced)
@@ -161,7 +167,8 @@ func (p *plane) repeatEdges(left, right bool, width int) {
 		if left {
 			line[margin-1] = line[margin]
 		}
-		if end := margin + width - p.corner.X; right {
+		if right {
+			end := margin + width - p.corner.X
 			line[end] = line[end-1]
 		}
 	}

@@ -97,7 +97,11 @@ func (h *header) parseSegment(marker byte, b []byte) bool {
 // parseFrame parses a start-of-frame segment, and reports whether the image is supported. It accepts 8-bit grayscale
 // images, and 8-bit color images whose two chroma components have the same sampling factors.
 func (h *header) parseFrame(b []byte) bool {
-	if h.frame != nil || len(b) < 9 || b[0] != 8 || len(b) != 6+3*int(b[5]) {
+	if h.frame != nil || len(b) < 9 {
+		return false
+	}
+	bitDepth, numComponents := b[0], int(b[5])
+	if bitDepth != 8 || len(b) != 6+3*numComponents {
 		return false
 	}
 	f := b[6:]
@@ -121,7 +125,8 @@ func (h *header) parseFrame(b []byte) bool {
 		return true
 	}
 	luma, chroma := h.blocks[0], h.blocks[1]
-	if total > maxBlocks || chroma != h.blocks[2] || chroma.X > luma.X || chroma.Y > luma.Y {
+	chromaExceedsLuma := chroma.X > luma.X || chroma.Y > luma.Y
+	if total > maxBlocks || chroma != h.blocks[2] || chromaExceedsLuma {
 		return false
 	}
 	return f[0] < f[3] && f[3] < f[6]
@@ -139,7 +144,12 @@ func (h *header) parseScan(b []byte) bool {
 	h.scan = b[1:]
 	for i := range n {
 		id, quant := h.frame[3*i], h.frame[3*i+2]
-		if h.scan[2*i] != id || h.scan[2*i+1]&^0x33 != 0 || quant > 3 || h.quant[quant] == nil {
+		if h.scan[2*i] != id {
+			return false
+		}
+		hasValidHuffmanIndices := h.scan[2*i+1]&^0x33 == 0
+		hasQuantTable := quant <= 3 && h.quant[quant] != nil
+		if !hasValidHuffmanIndices || !hasQuantTable {
 			return false
 		}
 	}

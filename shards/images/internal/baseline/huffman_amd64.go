@@ -68,8 +68,11 @@ func (t *table) set(source []byte, ac bool) bool {
 				t.grow(longBits - index)
 			}
 			fill(t.entries[t.entries[p.bits>>more]>>48:], p.bits&(1<<more-1), longBits-p.width, e)
-		} else if fill(t.entries, p.bits, -more, e); ac && p.step != endOfBlock {
-			t.addPairs(p)
+		} else {
+			fill(t.entries, p.bits, -more, e)
+			if ac && p.step != endOfBlock {
+				t.addPairs(p)
+			}
 		}
 	}
 	return true

@@ -58,7 +58,8 @@ func (s *scan) restart(rest []byte) bool {
 		if i < 0 || i+1 == len(rest) {
 			return false
 		}
-		if data = append(data, rest[:i+1]...); rest[i+1] != 0 {
+		data = append(data, rest[:i+1]...)
+		if rest[i+1] != 0 {
 			s.data, s.rest = slices.Grow(data[:len(data)-1], overrun), withoutFill(rest[i:])
 			return true
 		}

@@ -89,10 +89,14 @@ func (d *Decoder) parse(file []byte) bool {
 		case "IHDR":
 			ok = d.parseHeader(data)
 		case "PLTE":
-			ok = !begun && d.colorType == Paletted && len(d.palette) == 0 && len(data) > 0 && len(data) <= 3*256 && len(data)%3 == 0
+			isExpected := !begun && d.colorType == Paletted && len(d.palette) == 0
+			hasValidLength := len(data) > 0 && len(data) <= 3*256 && len(data)%3 == 0
+			ok = isExpected && hasValidLength
 			d.palette = append(d.palette, data...)
 		case "tRNS":
-			ok = !begun && len(d.alpha) == 0 && len(data) > 0 && len(data) <= len(d.palette)/3
+			isExpected := !begun && len(d.alpha) == 0
+			hasValidLength := len(data) > 0 && len(data) <= len(d.palette)/3
+			ok = isExpected && hasValidLength
 			d.alpha = append(d.alpha, data...)
 		case "IDAT":
 			ok = (!begun || previous == "IDAT") && (d.colorType != Paletted || len(d.palette) > 0)

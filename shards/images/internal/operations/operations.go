@@ -46,7 +46,11 @@ func match(values []float64, arguments ...argument) bool {
 		return false
 	}
 	for i, a := range arguments {
-		if v := values[i]; !(a.low <= v && v <= a.high) || a.whole && v != math.Trunc(v) {
+		v := values[i]
+		if inRange := a.low <= v && v <= a.high; !inRange {
+			return false
+		}
+		if a.whole && v != math.Trunc(v) {
 			return false
 		}
 	}
@@ -141,7 +145,9 @@ func crop(c *canvas.Canvas, r image.Rectangle, fill pixels.Color) error {
 
 func resize(c *canvas.Canvas, size image.Point, f pixels.Filter, box pixels.Area, widthFirst bool) error {
 	from := c.Size()
-	if box.Right <= box.Left || box.Bottom <= box.Top || box.Right > float32(from.X) || box.Bottom > float32(from.Y) {
+	isEmpty := box.Right <= box.Left || box.Bottom <= box.Top
+	exceedsImage := box.Right > float32(from.X) || box.Bottom > float32(from.Y)
+	if isEmpty || exceedsImage {
 		return errArguments
 	}
 	if widthFirst && from.Y > 100*from.X {
@@ -153,7 +159,9 @@ func resize(c *canvas.Canvas, size image.Point, f pixels.Filter, box pixels.Area
 	}
 	// Pillow crops instead of resampling if the box is pixel-aligned and already has the requested size.
 	corner := image.Pt(int(box.Left), int(box.Top))
-	if float32(corner.X) == box.Left && float32(corner.Y) == box.Top && box.Right-box.Left == float32(size.X) && box.Bottom-box.Top == float32(size.Y) {
+	isPixelAligned := float32(corner.X) == box.Left && float32(corner.Y) == box.Top
+	hasOutputSize := box.Right-box.Left == float32(size.X) && box.Bottom-box.Top == float32(size.Y)
+	if isPixelAligned && hasOutputSize {
 		return crop(c, image.Rectangle{corner, image.Pt(int(box.Right), int(box.Bottom))}, pixels.Color{})
 	}
 	return c.ResizeArea(box, size, f, widthFirst)

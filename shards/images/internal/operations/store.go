@@ -71,7 +71,10 @@ func checkAxes(r *deferred.Result, size int) error {
 	errOutside := errors.New("internal error: cannot copy the image to the output array: " +
 		"the requested shape and strides do not match the size of the image or the array")
 	values := len(r.Output) / r.ValueSize()
-	if len(r.Axes) > maxAxes || len(r.Output)%r.ValueSize() != 0 || r.Origin < 0 || r.Origin >= size {
+	if len(r.Axes) > maxAxes || len(r.Output)%r.ValueSize() != 0 {
+		return errOutside
+	}
+	if r.Origin < 0 || r.Origin >= size {
 		return errOutside
 	}
 	low, high := r.Origin, r.Origin
@@ -79,7 +82,12 @@ func checkAxes(r *deferred.Result, size int) error {
 	last, written := 0, 1
 	for _, a := range r.Axes {
 		steps := a.Length - 1
-		if steps < 1 || a.Length > values/written || a.Target < 1 || a.Target > values/steps || a.Source > size/steps || a.Source < -size/steps {
+		if steps < 1 || a.Length > values/written {
+			return errOutside
+		}
+		targetStrideFits := 1 <= a.Target && a.Target <= values/steps
+		sourceStrideFits := -size/steps <= a.Source && a.Source <= size/steps
+		if !targetStrideFits || !sourceStrideFits {
 			return errOutside
 		}
 		written *= a.Length
@@ -92,7 +100,9 @@ func checkAxes(r *deferred.Result, size int) error {
 			highChannel += max(distance, 0)
 		}
 	}
-	if low < 0 || high >= size || lowChannel < 0 || highChannel >= r.Channels || last != values-1 {
+	exceedsImage := low < 0 || high >= size
+	exceedsChannels := lowChannel < 0 || highChannel >= r.Channels
+	if exceedsImage || exceedsChannels || last != values-1 {
 		return errOutside
 	}
 	return nil

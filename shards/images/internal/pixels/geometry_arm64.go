@@ -22,7 +22,9 @@ func sample(line []byte, src *Image, w walk, fill Color) { sampleSlowly(line, sr
 // interpolate computes one output line of the affine transform p, sampling src with the bilinear or bicubic filter f.
 // It uses fill for positions outside src.
 func interpolate(line []byte, src *Image, p *path, f Filter, fill Color) {
-	if f != Bicubic || !neon.Enabled() || len(line) == 0 || max(src.Width, src.Height) >= math.MaxInt32 {
+	hasKernel := f == Bicubic && neon.Enabled()
+	isSupportedSize := len(line) > 0 && max(src.Width, src.Height) < math.MaxInt32
+	if !hasKernel || !isSupportedSize {
 		interpolateSlowly(line, src, p, f, fill)
 		return
 	}

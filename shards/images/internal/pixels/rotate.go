@@ -12,7 +12,9 @@ func Rotate(dst, src *Image, degrees float64, f Filter, fill Color) {
 	if degrees < 0 {
 		degrees += 360
 	}
-	if degrees == 0 || degrees == 180 || (degrees == 90 || degrees == 270) && src.Width == src.Height {
+	keepsAxes := degrees == 0 || degrees == 180
+	swapsAxes := degrees == 90 || degrees == 270
+	if keepsAxes || (swapsAxes && src.Width == src.Height) {
 		f = Nearest // pixels map exactly onto pixels, so no interpolation is needed
 	}
 	sin, cos := sincos(-degrees * (math.Pi / 180))
