@@ -11,7 +11,7 @@ import (
 
 // Stored is the serialized form of a Column's type, as saved in the cache and in indexes. Its fields correspond to
 // those of Column: Unit is the time unit in nanoseconds, Path is the field path within a struct, Unsure is
-// Column.Unsure, and Fault explains why the column cannot be read.
+// set for a provisional type, and Fault explains why the column cannot be read.
 type Stored struct {
 	Name    string        `json:"name"`
 	Type    batch.Type    `json:"type"`

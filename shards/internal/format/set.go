@@ -20,7 +20,7 @@ type Set struct {
 	// Shared is set if Files is only one of the dataset's [Groups]. Format.Open uses it instead of inspecting the
 	// other files.
 	Shared *Shared
-	// SharedOut is set while Format.Groups opens all files. Format.Open fills it with the information that each group
+	// Learned is set while Format.Groups opens all files. Format.Open fills it with the information that each group
 	// later receives as Shared.
 	Learned *Shared
 
