@@ -5,15 +5,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// A bucket mount fetches many megabytes for each place that is read. If the cache has room for the whole data set, three
-// things keep each file from being fetched many times. Small row groups or slices of a file are decoded together (joinsParts).
-// On kinds with disk.Mount.Copy, token files are decoded instead of mapped (openInPlace), and Arrow and tar files are
-// mapped from copies (package filecopy). None of them changes the rows or the shards, so positions hold on any mount.
+// A bucket mount (an object store mounted as a file system) fetches many megabytes for every random read. If the
+// whole dataset fits in the cache, three measures keep each file from being fetched repeatedly:
+//
+//   - Small row groups or slices of a file are decoded together (shouldJoinParts).
+//   - On mounts with disk.Mount.Copy set, token files are decoded instead of memory-mapped (openInPlace).
+//   - On the same mounts, Arrow and tar files are mapped from local copies (package filecopy).
+//
+// None of these measures changes the rows or the shards, so saved states are valid on any mount.
 
-// bucketChunk is the most bytes of a file's parts that are decoded together. The mount runs ahead at the end of each chunk.
+// maxBucketChunkBytes limits the total size of the parts of one file that are decoded together on a bucket mount. It
+// is a multiple of the mount's readahead, because the mount reads past the end of every chunk.
 const bucketChunk = 4 * source.BucketAhead
 
-// joinsParts reports whether chunks should have several parts of a file. bytes is the size of all decoded rows.
+// shouldJoinParts reports whether consecutive parts of a file should be decoded as one chunk, which saves downloads
+// on a bucket mount. numParts and decodedBytes are totals for the dataset, which must fit in the cache.
 func (d *dataset) joinsParts(parts int, bytes int64) bool {
 	if d.meta.Groups.All || parts <= d.meta.Groups.Len(d.len()) || d.opts.survey != nil || !source.MountOf(d.ctx, d.nameOf(0)).Bucket {
 		return false
@@ -26,7 +32,8 @@ func (d *dataset) joinsParts(parts int, bytes int64) bool {
 	return account.HasRoomFor(bytes)
 }
 
-// joinedInFile is joinedBefore if joinsParts is true.
+// sameFileJoinCount returns how many consecutive parts of one file, starting at index first, fit in
+// maxBucketChunkBytes. If no second part fits, it falls back to previousJoinCount.
 func (s *scan) joinedInFile(first int) int {
 	end, bytes := first+1, s.parts[first].Bytes
 	for ; end < len(s.parts) && s.parts[end].at.Group == s.parts[first].at.Group && bytes+s.parts[end].Bytes <= bucketChunk; end++ {

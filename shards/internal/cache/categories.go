@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
 )
 
-// visitCategories passes the categories of each part to use, possibly from several goroutines. It reads
-// those that have no note.
+// visitCategories calls visit with the category names found in each part, possibly from several goroutines. It takes
+// the names from the scan log where possible, and otherwise reads the part.
 func (s *scan) visitCategories(ctx context.Context, r retype.Options, use func(partAddress, retype.Seen) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -44,11 +44,12 @@ func (s *scan) visitCategories(ctx context.Context, r retype.Options, use func(p
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// findCategories returns the names of the categories in each column.
+// findCategories returns the category names of each categorical column, in the order of their codes. Names declared
+// by the user or by the file's metadata come first, followed by the remaining names in sorted order.
 func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string][]string, error) {
 	var mu sync.Mutex
 	found, all := map[string]map[string]bool{}, maps.Clone(r.Categories)
-	stored := map[string]partAddress{} // the first part that has the column, which may name its classes
+	stored := map[string]partAddress{} // the first part that contains each column; its metadata may list the class names
 	err := s.visitCategories(ctx, r, func(at partAddress, seen retype.Seen) (err error) {
 		mu.Lock()
 		defer mu.Unlock()

@@ -8,8 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
-// companions describes the sizes and times of the files' local companions: see format.Format.Companion. A listing
-// lacks them, but they decide the rows. It is "" if there are none.
+// companionFingerprint returns the sizes and modification times of the local metadata files that accompany the data
+// files (see format.Format.Companion), or "" if there are none. These files affect the decoded rows, but do not
+// appear in the file listing.
 func (in input) companions(ctx context.Context) (string, error) {
 	if in.format.Companion == nil || in.remote() {
 		return "", nil
@@ -17,7 +18,8 @@ func (in input) companions(ctx context.Context) (string, error) {
 	requests := inflight.Of(ctx)
 	versions := make([]string, len(in.files))
 	err := requests.For(ctx, len(versions), 1, func(ctx context.Context, i int) error {
-		if info, err := requests.Stat(ctx, in.format.Companion(in.files[i].Name)); err == nil { // or else the format decides
+		// errors are left to the format's reader
+		if info, err := requests.Stat(ctx, in.format.Companion(in.files[i].Name)); err == nil {
 			versions[i] = fmt.Sprintln(i, info.Size(), info.ModTime().UnixNano())
 		}
 		return nil

@@ -18,30 +18,33 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
-// chunkCount is a note on a chunk whose rows were read.
+// chunkCount is the result of reading a chunk to count its rows. It is stored in the scan log as JSON.
 type chunkCount struct {
-	Rows    []int   // of each part
-	Bytes   []int64 // of each part, decoded with all columns
-	Shards  []int
-	Columns string
-	Bad     int  `json:",omitempty"` // rows that were left out
-	Nested  bool `json:",omitempty"` // see format.Mode.Nested
-	// PartColumns is like Columns for each part. It is nil if they all have the same.
+	Rows    []int   // row count of each part
+	Bytes   []int64 // decoded size of each part, including all columns
+	Shards  []int   // row count of each shard file
+	Columns string  // scan log key of the chunk's schema
+	Bad     int     `json:",omitempty"` // number of bad rows skipped
+	Nested  bool    `json:",omitempty"` // whether a JSON object or null was seen; see format.Mode.Nested
+	// PartColumns holds the scan log key of each part's schema. It is nil if all parts have the same schema.
 	PartColumns []string `json:",omitempty"`
-	// Mismatches has the warnings that every start repeats, even if it doesn't load this chunk.
+	// Mismatches holds warnings about files that disagree with their headers or indexes. They are shown whenever the
+	// dataset is opened, even if this chunk is never loaded.
 	Mismatches []string `json:",omitempty"`
 
 	types []format.Column
 }
 
-// clean reports whether the chunk is the same with and without Options.SkipBad.
+// isClean reports whether the chunk has no bad rows or unreadable columns, so that Options.SkipBad does not affect
+// it.
 func (c *chunkCount) clean() bool { return c.Bad == 0 && !hasFault(c.types) }
 
+// hasFault reports whether any of columns is marked as unreadable.
 func hasFault(columns []format.Column) bool {
 	return slices.ContainsFunc(columns, func(c format.Column) bool { return c.Fault != "" })
 }
 
-// count makes a chunk of each range. It reads the chunks whose number of rows or columns are unknown.
+// countChunks creates one chunk for each range of parts, and reads the chunks whose row count or schema is unknown.
 func (s *scan) count(ctx context.Context, ranges []partRange) error {
 	s.setChunks(ranges)
 	var unknown []int
@@ -74,7 +77,7 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 	return nil
 }
 
-// checkBad fails if more rows were left out than Options.SkipBad allows.
+// checkBadRowLimit returns an error if more rows were skipped than Options.SkipBad allows.
 func (d *dataset) checkBad() error {
 	if d.meta.Bad > d.opts.SkipBad {
 		return fault.Optionf("%s: too many bad rows: more than %d rows cannot be read; "+
@@ -84,8 +87,9 @@ func (d *dataset) checkBad() error {
 	return nil
 }
 
-// noteKey returns the key of the count of chunk i. given is the key of the columns before it. The
-// count of a chunk that isn't clean holds only with or only without Options.SkipBad.
+// countKey returns the scan log key of the chunkCount for chunk i. schemaKey identifies the column types that
+// decoding starts with. If clean is false, the chunk has errors, so the key also depends on whether bad rows are
+// skipped.
 func (s *scan) noteKey(i int, given string, clean bool) string {
 	if clean {
 		return scanlog.Key(s.meta.Chunks[i].Key, given)
@@ -93,7 +97,8 @@ func (s *scan) noteKey(i int, given string, clean bool) string {
 	return scanlog.Key(s.meta.Chunks[i].Key, given, strconv.FormatBool(s.skips()))
 }
 
-// widen merges the columns of the counted chunks, and reads those again that have narrower ones.
+// widenTypes merges the schemas of all counted chunks into s.types. It then decodes again every chunk whose schema
+// differs from the merged one.
 func (s *scan) widen(ctx context.Context) error {
 	regular := decode.Regularity(s.unplanned())
 	for i, c := range s.counts {
@@ -117,10 +122,11 @@ func (s *scan) widen(ctx context.Context) error {
 		}
 		s.meta.Chunks[i].Dir, again = s.meta.Chunks[i].Dir+"-again", append(again, i)
 	}
-	return s.countAll(ctx, again, make([]*chunkCount, len(s.counts))) // their values may not fit
+	return s.countAll(ctx, again, make([]*chunkCount, len(s.counts))) // their values may not fit the merged types
 }
 
-// countAll sets the counts of some chunks. It reads those that have no note.
+// fillCounts sets counts[i] for each index i in chunks. It takes the count from the scan log if possible, and
+// otherwise reads the chunk.
 func (s *scan) countAll(ctx context.Context, parts []int, counts []*chunkCount) error {
 	if len(parts) == 0 {
 		return nil
@@ -157,7 +163,8 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*chunkCount) 
 	})
 }
 
-// keepDownloads keeps the files of chunk i, unless it seems that whole and flat tables can share it.
+// keepDownloads saves local copies of the remote files of chunk i, because nested JSON is decoded a second time if it
+// is later read as flattened columns. It skips the copies if the chunks counted so far had no nested values.
 func (s *scan) keepDownloads(ctx context.Context, i int) error {
 	if s.opts.downloads == nil || !s.opts.KeepDownloads || !s.opts.Read.Whole || s.meta.Groups.All {
 		return nil
@@ -173,13 +180,13 @@ func (s *scan) keepDownloads(ctx context.Context, i int) error {
 	return nil
 }
 
-// countAndKeep reads a chunk, and keeps its rows if the cache has room.
+// countAndCache counts the rows of chunk i, and also caches the decoded rows if there is enough disk space.
 func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*chunkCount, error) {
 	dir, bytes := s.chunkDir(i), s.meta.Chunks[i].Bytes
 	if s.account == nil || cachedir.Exists(dir) {
 		return s.countInto(ctx, i, "", rows)
 	}
-	if err := cachedir.RemoveChunk(dir); err != nil { // if some of it is left
+	if err := cachedir.RemoveChunk(dir); err != nil { // remove any incomplete leftovers
 		return nil, err
 	}
 	if settle, ok := s.account.Try(dir, bytes*max(1, s.growth.Load())); ok {
@@ -193,7 +200,8 @@ func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*ch
 	return s.countInto(ctx, i, "", rows)
 }
 
-// countInto reads a chunk, and writes it to dir unless that is "".
+// countInto decodes chunk i into dir, and returns its row counts and schema. If dir is empty, nothing is written. The
+// rows counter is incremented for progress reporting.
 func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.Int64) (*chunkCount, error) {
 	defer timing.Start(ctx, timing.Filling).Stop()
 	parts, err := s.partsOf(ctx, i)

@@ -10,12 +10,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 )
 
-// allChunks reports whether test is true of the directories of some chunks of an entry.
+// allChunksSatisfy reports whether test returns true for the directory of every chunk. entryDir is the cache entry
+// that contains the chunks.
 func allChunks(entry string, chunks []chunkInfo, test func(dir string) bool) bool {
 	return !slices.ContainsFunc(chunks, func(c chunkInfo) bool { return !test(filepath.Join(entry, c.Dir)) })
 }
 
-// warnDamaged warns if err says that a file of the entry is damaged. The warning is the same for all files.
+// warnIfCorrupt emits a warning if err indicates a corrupt file in the cache entry. The message does not name the
+// file, so it is shown only once.
 func (d *dataset) warnDamaged(err error) {
 	if errors.Is(err, cachedir.ErrDamaged) {
 		d.warn([]string{fmt.Sprintf("%s: cache entry %s contains corrupt files, which will be rebuilt from the source; "+
@@ -23,7 +25,7 @@ func (d *dataset) warnDamaged(err error) {
 	}
 }
 
-// discard removes what is left of a directory that cachedir.Check has refused with an error.
+// discard removes a chunk directory that failed cachedir.Check with checkErr, and warns if it was corrupt.
 func (d *dataset) discard(ctx context.Context, dir string, checkErr error) error {
 	if ctx.Err() != nil { // the check may have been interrupted
 		return context.Cause(ctx)
@@ -32,7 +34,8 @@ func (d *dataset) discard(ctx context.Context, dir string, checkErr error) error
 	return cachedir.RemoveChunk(dir)
 }
 
-// unrepaired returns the error for a damaged file whose rows could not be decoded again.
+// rebuildError returns the error for a corrupt cache file that could not be rebuilt. corruptionErr describes the
+// corruption, and err is the reason that rebuilding failed.
 func (d *dataset) unrepaired(damage, err error) error {
 	return fmt.Errorf("%s: a cache file is unreadable (%v) and could not be rebuilt: %w; "+
 		"check that the source data is available and the cache directory (SHARDFEED_CACHE) is writable", d.path, damage, err)

@@ -26,53 +26,54 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// dataset is a data set that isn't in Arrow files of this machine. Its chunks are decoded
-// into shards once, in a directory of the cache:
+// dataset is a dataset that must be decoded before use, because it is not stored in local Arrow files. Each chunk is
+// decoded once, into a cache entry with this layout:
 //
-//	about.json        the rows of each chunk
-//	notes.log         what is known of each file
-//	columns/          a table without rows, which has the columns
-//	00000/shards/     the shards of part 0, alone since their writer looks at all names beside them
-//	00001-9/shards/   those of the next 9, which are small
+//	about.json        metadata, including the row count of each chunk
+//	notes.log         the scan log, with the results of scanning each source file
+//	columns/          an empty table that records the schema
+//	00000/shards/     the shard files of part 0
+//	00001-9/shards/   the shard files of the next 9 parts, which are small
 //
-// Several processes may decode a data set at the same time. They share the work. Every
-// directory appears when it is complete, and may vanish at any time. Its seal is checked before
-// it is opened.
+// Each shards directory has a separate parent, because its writer lists all sibling directories.
+//
+// Processes that decode a dataset concurrently share the work. Each directory appears atomically, and may be deleted
+// at any time. Its checksums are verified before it is opened.
 type dataset struct {
 	input
-	ctx    context.Context // for decoding
+	ctx    context.Context // context used for decoding
 	opts   Options
 	dir    string
 	meta   metadata
-	wanted format.Wanted // the columns that its shards have
+	wanted format.Wanted // columns stored in the cached shards; nil means all
 
-	root     string // of the cache
-	identity string // a hash of the options and of the directory of the files: see Identity
-	// optionsKey is like identity, for this version of the cache. It leaves out the options that
-	// often change no rows: whole values, image names, and SkipBad unless that affects the counts.
+	root     string // root directory of the cache
+	identity string // hash of the options and the source directory; see Identity
+	// optionsKey is like identity, but also covers the cache version. It excludes options that often have no effect
+	// on the rows: flattening, image names, and SkipBad unless skipsBeforeCounting is true.
 	optionsKey string
-	variantKey string // a hash of optionsKey and the whole values, followed by the versionSuffix
-	listing    string // a hash of the files
+	variantKey string // hash of optionsKey and the flattening and image name options, plus a version suffix
+	listing    string // hash of the source file listing
 	opened     openedGroups
 	retyper    func() retype.Retyper
-	view       index.View // set only if there is an index
-	salt       string     // goes into the keys of the chunks, if there is an index
+	view       index.View // schema and row counts from the index, if there is one
+	salt       string     // mixed into the chunk keys if there is an index
 
 	report      func(progress.Report)
 	warn        func(messages []string)
-	createEntry func() error   // creates dir, and records the source there
-	folder      *source.Folder // nil unless its files are read in place
-	nested      atomic.Bool    // see format.Mode.Nested
-	damaged     sync.Map       // the error of each chunk that was found damaged, until it is decoded again
+	createEntry func() error   // creates dir and records the source path in it
+	folder      *source.Folder // set if the dataset is a folder whose files are read in place
+	nested      atomic.Bool    // whether a JSON object or null was seen; see format.Mode.Nested
+	damaged     sync.Map       // maps the index of a corrupt chunk to its error, until the chunk is rebuilt
 }
 
-// The files of an entry.
+// Names of the files in a cache entry.
 const (
 	metadataName = "about.json"
 	logName      = "notes.log"
 )
 
-// metadata is the content of about.json.
+// metadata describes a cache entry. It is stored in the entry's about.json.
 type metadata struct {
 	Source     string        `json:"source"`
 	OptionsKey string        `json:"clan"`
@@ -80,48 +81,52 @@ type metadata struct {
 	Listing    string        `json:"listing"`
 	Choice     string        `json:"choice"`
 	Wanted     format.Wanted `json:"wanted,omitempty"`
-	// Warnings are those of format.Format.Open, and the mismatches that counting found. Each chunk stores its own.
+	// Warnings holds the warnings from opening the files, and any header mismatches found while counting rows.
+	// Warnings from decoding are stored with each chunk instead.
 	Warnings []string `json:"warnings,omitempty"`
-	// Categories has the names that Retype has found, by column.
+	// Categories maps each categorical column to its category names.
 	Categories map[string][]string `json:"categories,omitempty"`
-	// Counted says that rows had to be counted. Programs read such data in any order even if it exceeds the
-	// budget, so a small cache gets a warning instead of an error.
+	// Counted is true if the files had to be read to count their rows. Programs read these datasets in random order
+	// even if they exceed the cache size limit, so a small cache causes a warning instead of an error.
 	Counted bool `json:"counted,omitempty"`
-	// Flat says that whole values change nothing, so the entry serves all variants with its OptionsKey.
+	// Flat is true if flattening nested values has no effect on this data, so the entry can be used for every
+	// VariantKey with the same OptionsKey.
 	Flat bool `json:"flat,omitempty"`
-	// Skips says that Bad rows were left out, as far as there are any. Clean says that the entry
-	// is the same with and without that.
+	// Skips is true if skipping bad rows was enabled, and Bad is the number of rows skipped. Clean is true if the
+	// data has no errors, so the entry is valid whether or not skipping is enabled.
 	Skips bool `json:"skips,omitempty"`
 	Bad   int  `json:"bad,omitempty"`
 	Clean bool `json:"clean,omitempty"`
 	division
 }
 
-// division says how the rows are divided into chunks and shards. about.json leaves it out if an index
-// has it.
+// partitioning describes how a dataset's rows are divided into chunks and shards. It is left empty in about.json if
+// it can be derived from an index.
 type division struct {
 	Groups format.Groups `json:"groups"`
 	Chunks []chunkInfo   `json:"parts"`
-	Shards []int         `json:"shards"` // the rows of each; shard and chunk boundaries may differ
-	Units  []int         `json:"units"`  // see shards.Table.Units
-	Bytes  int64         `json:"bytes"`  // of all columns, decoded
+	Shards []int         `json:"shards"` // row count of each shard; shard and chunk boundaries may differ
+	Units  []int         `json:"units"`  // row count of each unit; see shards.Table.Units
+	Bytes  int64         `json:"bytes"`  // decoded size, including all columns
 	Layout *layout       `json:"layout,omitempty"`
 }
 
+// chunkInfo describes a chunk: a range of rows that is decoded, stored and evicted together.
 type chunkInfo struct {
-	Name  string `json:"name"` // for errors
+	Name  string `json:"name"` // name used in error messages
 	Dir   string `json:"dir"`
-	Rows  []int  `json:"rows"`            // of each of its files
-	Bytes int64  `json:"bytes"`           // on disk; an estimate before it is decoded
-	Input int64  `json:"input,omitempty"` // bytes that are read for it, if that is known
-	// File may have the rows of some columns: see format.Ref.
+	Rows  []int  `json:"rows"`            // row count of each shard file in the chunk
+	Bytes int64  `json:"bytes"`           // size on disk; estimated until the chunk is decoded
+	Input int64  `json:"input,omitempty"` // bytes read from the source files, or 0 if unknown
+	// File is the source file in which large values are read in place, or nil. See format.Ref.
 	File  *source.File `json:"file,omitempty"`
-	First partAddress  `json:"first"` // of its parts
+	First partAddress  `json:"first"` // first part in the chunk
 	Last  partAddress  `json:"last"`
-	Key   string       `json:"key"` // is the same in each entry that has these rows
+	Key   string       `json:"key"` // identifies the same rows across cache entries
 }
 
-// newDataset returns the data set of some files. Call load next.
+// newDataset computes the cache keys and the cache entry path for the input files. The caller must call load before
+// using the result.
 func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) (_ *dataset, err error) {
 	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, report: opts.Progress, warn: LimitWarnings(opts.Warn)}
 	d.opts.mode = format.Mode{Whole: opts.Read.WholeColumns(), Nested: &d.nested, Plan: plan, Skip: opts.mode.Skip}
@@ -129,7 +134,7 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		return nil, err
 	}
 	listed, where := in.files, cachedir.Absolute(in.where())
-	if in.index != nil { // an index never gets cached rows of other directories, even if it claims them
+	if in.index != nil { // key by the index's location, so that it cannot claim the cached rows of another directory
 		listed, where = []source.File{in.index.File}, "index "+cachedir.Absolute(dirOf(in.index.File.Name))
 	}
 	var local []string
@@ -141,14 +146,14 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	} else if in.index != nil {
 		d.listing = in.index.Sum
 	} else if d.folder != nil {
-		local = local[:min(len(local), 8)] // more names could take more room than the rows
+		local = local[:min(len(local), 8)] // recording every name could take more disk space than the rows
 	}
 	whole := opts.Read.WholeColumns()
 	if opts.Read.Whole && in.format.IsFlat(in.files) && (in.index == nil || in.index.Whole == nil) {
 		whole = ipcfile.Whole{}
 	}
 	d.identity = identityOf(in.format.Name, d.opts, whole, plan, where)
-	planned, _ := json.Marshal(plan) // with its notes, which the entry stores
+	planned, _ := json.Marshal(plan) // includes the plan's warnings, because the entry stores them
 	variant := fmt.Sprintf("%#v", whole)
 	if in.hasFlatIndex() {
 		variant = fmt.Sprintf("%#v", ipcfile.Whole{})
@@ -176,25 +181,27 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	return d, nil
 }
 
-// hasFlatIndex reports whether an index shows that all parts are format.Part.Flat. Whole values would change
-// the kind of a column of Arrow or Parquet, unless it has images.
+// hasFlatIndex reports whether the dataset's index proves that flattening and image names have no effect (see
+// format.Part.Flat). That is the case for Arrow or Parquet data with no image columns, if the index has no separate
+// schema for unflattened values.
 func (in input) hasFlatIndex() bool {
 	isImage := func(c format.Stored) bool { return c.Kind == ipcfile.Image }
 	return in.index != nil && in.index.Whole == nil && in.format.RichTypes && !slices.ContainsFunc(in.index.Flat.Columns, isImage)
 }
 
-// chooseRefs decides whether large values stay in their files.
+// chooseRefs decides whether the cache stores large values as references into the source files, instead of copying
+// them. It sets d.opts.Format.Refs and d.folder accordingly.
 func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 	refs, files := &d.opts.Format.Refs, d.files
 	switch {
 	case !d.format.Folder:
-		*refs = d.format.Refs && d.len() <= mapped.MaxFiles()/2 // they are mapped beside their shards
-	case d.opts.survey != nil: // so that it reads no image
+		*refs = d.format.Refs && d.len() <= mapped.MaxFiles()/2 // each source file is mapped in addition to its shard
+	case d.opts.survey != nil: // avoid reading the images while building an index
 		*refs = true
 	case d.opts.CopyFiles:
 		*refs = false
 	case d.index != nil:
-		if *refs = !d.remote() && d.where() == d.index.Files.Base; *refs { // copies have other times
+		if *refs = !d.remote() && d.where() == d.index.Files.Base; *refs { // a copied dataset has different modification times
 			files, err = d.index.Located.Files(ctx, d.index.Groups.Of(0, d.len()))
 		}
 	default:
@@ -206,11 +213,11 @@ func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 	return err
 }
 
-// skips reports whether decoding may leave out bad rows.
+// skipsBadRows reports whether decoding may skip bad rows.
 func (d *dataset) skips() bool { return d.opts.SkipBad > 0 && !d.format.Footers }
 
-// skipsBeforeCounting reports whether rows may be left out that no count has: those of an index, of
-// the metadata of a folder, and of the search for categories.
+// skipsBeforeCounting reports whether bad rows may be skipped without being recorded in any chunkCount. That can
+// happen when using an index, reading an image folder's metadata, or searching for category names.
 func (d *dataset) skipsBeforeCounting() bool {
 	if !d.skips() {
 		return false
@@ -221,13 +228,15 @@ func (d *dataset) skipsBeforeCounting() bool {
 	return d.index != nil || len(d.opts.Retype.Categories) > 0 || d.format.Folder && slices.ContainsFunc(d.files, mayDescribe)
 }
 
-// entry returns the directory for some columns of the data set, with or without its bad rows.
+// entryDir returns the path of the cache entry that stores the wanted columns. skipsBadRows selects the entry that is
+// written when bad rows are skipped.
 func (d *dataset) entry(wanted format.Wanted, skips bool) string {
 	own := scanlog.Key(d.variantKey, d.listing, wanted.String(), strconv.FormatBool(skips))
 	return filepath.Join(d.root, d.format.Name+"-"+d.optionsKey[:optionsDigits]+own[:cachedir.OwnDigits])
 }
 
-// choice is what the user has asked for. A newer entry with the same replaces an older one.
+// selectionKey returns a hash of the path, split and configuration that the user requested. A new cache entry can
+// replace an older one with the same key.
 func (d *dataset) choice() string {
 	return scanlog.Key(cachedir.Absolute(d.path), d.opts.Split, d.opts.Config)
 }
@@ -238,8 +247,8 @@ func dirOf(name string) string {
 	return strings.TrimSuffix(dir, "/")
 }
 
-// read reads about.json. It fails if that or the columns are damaged or missing: another process
-// may have removed some.
+// loadMetadata reads the cache entry's about.json into d.meta. It returns an error if that file or the stored schema
+// is corrupt or missing, for example because another process has deleted it.
 func (d *dataset) read(ctx context.Context) error {
 	a, err := readMetadata(d.dir)
 	if err != nil {
@@ -248,7 +257,7 @@ func (d *dataset) read(ctx context.Context) error {
 	if a.VariantKey != d.variantKey || a.Listing != d.listing {
 		return fs.ErrNotExist
 	}
-	if d.index == nil && a.Layout == nil { // an earlier version has written it, and its notes tell the layout
+	if d.index == nil && a.Layout == nil { // written by an earlier release; the layout can be rebuilt from the scan log
 		return fs.ErrNotExist
 	}
 	if err := cachedir.Check(ctx, d.columnsDir()); err != nil {
@@ -261,8 +270,8 @@ func (d *dataset) read(ctx context.Context) error {
 	return nil
 }
 
-// prepare finds the columns and the rows of each chunk, and writes them to the cache. It takes
-// what it can from related entries.
+// buildEntry determines the schema and the row count of each chunk, and writes them to the cache entry. It reuses
+// scan results and decoded chunks from other entries for the same source directory.
 func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error {
 	if err := d.createEntry(); err != nil {
 		return err
@@ -276,7 +285,7 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 	if err != nil {
 		return err
 	}
-	defer notes.Close() // they only save time
+	defer notes.Close() // errors are ignored, because the log is only an optimization
 	s, release := &scan{dataset: d, log: notes, account: account}, func() {}
 	s.reuses = sync.OnceFunc(func() { release = protect(related, d.opts.Size) })
 	d.meta.Source = d.path
@@ -302,7 +311,7 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 	return d.describe(ctx, s.types)
 }
 
-// describe writes the columns and about.json.
+// writeMetadata writes the schema and about.json to the cache entry.
 func (d *dataset) describe(ctx context.Context, types []format.Column) error {
 	if err := d.createEntry(); err != nil {
 		return err
@@ -330,12 +339,12 @@ func (d *dataset) chunkDir(i int) string { return filepath.Join(d.dir, d.meta.Ch
 func (d *dataset) metadataFile() string  { return filepath.Join(d.dir, metadataName) }
 func (d *dataset) columnsDir() string    { return filepath.Join(d.dir, "columns") }
 
-// open opens decoded chunks as one table.
+// open memory-maps the given chunks, which must already be decoded, as a single table.
 func (d *dataset) open(parts []chunkInfo, opts mapped.Options) (*mapped.Table, error) {
 	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Prepare: nameAll, Check: d.check}
 	for _, p := range parts {
 		dir := filepath.Join(d.dir, p.Dir)
-		warnings, _ := decode.ReadWarnings(dir) // its seal was checked
+		warnings, _ := decode.ReadWarnings(dir) // the chunk's checksums were already verified
 		d.warn(warnings)
 		if file, err := d.original(p); err != nil {
 			i := slices.IndexFunc(d.meta.Chunks, func(other chunkInfo) bool { return other.Dir == p.Dir })
@@ -356,13 +365,13 @@ func (d *dataset) open(parts []chunkInfo, opts mapped.Options) (*mapped.Table, e
 	return mapped.Open(d.ctx, files, opts)
 }
 
-// rows returns the number of rows of each shard.
+// shardRows returns the number of rows in each shard.
 func (d *dataset) rows() []int { return slices.Clone(d.meta.Shards) }
 
 // Rows implements mapped.Reader.
 func (c completeTable) Rows() []int { return c.set.rows() }
 
-// bytes returns about how many bytes all decoded chunks have.
+// cacheBytes returns the estimated disk space needed to cache all chunks.
 func (d *dataset) bytes() (n int64) {
 	for _, p := range d.meta.Chunks {
 		n += p.Bytes
@@ -370,7 +379,8 @@ func (d *dataset) bytes() (n int64) {
 	return n
 }
 
-// size returns the bytes of all columns, with those of the files that references refer to.
+// totalBytes returns the decoded size of all columns, plus the size of the source files whose values are read in
+// place.
 func (d *dataset) size() int64 {
 	n := d.meta.Bytes
 	for _, p := range d.meta.Chunks {

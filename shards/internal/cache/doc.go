@@ -1,45 +1,55 @@
-// Package cache decodes a data set into Arrow files on the local disk, once for all processes of a
-// machine, and opens these as a table. It serves all data but local Arrow files that can be mapped as
-// they are.
+// Package cache decodes a dataset into Arrow files on the local disk, once for all processes on a machine, and opens
+// those files as a table. It handles all data except local Arrow files that can be memory-mapped directly.
 //
-// The package knows what an entry of the cache contains. Package decode writes its chunks, package
-// residency decides which of them stay on disk, and package internal/files/cachedir has the directory, the
-// locks and the budget, and does the evicting.
+// This package defines the contents of a cache entry. Package decode writes the chunks, and package residency decides
+// which of them stay on disk. Package internal/files/cachedir manages the cache directory, its locks and its size
+// limit, and performs evictions.
+//
+// # Terms
+//
+//   - A cache entry is the directory for one dataset, read with one set of options.
+//   - A file group is a set of source files that must be opened together. Most groups are a single file.
+//   - A part is a section of a file group that is read sequentially, such as a Parquet row group.
+//   - A chunk is a run of parts that are decoded, stored and evicted together.
+//   - A scan determines a dataset's schema and row counts, and records its results in the scan log.
+//   - A plan (format.Plan) specifies how to turn JSON with inconsistent types into columns.
+//   - Whole values are nested values that are not flattened into separate columns.
+//   - A column's fault is an error that is reported only if the column is read.
 //
 // # Opening
 //
-// [Open] hashes the files and the options into the name of an entry (newDataset in dataset.go, which
-// also shows the entry's files). So changed data gets a new entry, and an entry never has to be
-// invalidated. If the entry has its about.json, that tells all about the table. Otherwise one process
-// scans the data set, while the others wait (load.go, scan.go):
+// [Open] derives the name of the entry from a hash of the file listing and the options (see dataset.go, which also
+// shows the entry's layout). Changed data therefore gets a new entry, and entries never need to be invalidated. If
+// the entry's about.json exists, it fully describes the table. Otherwise one process scans the dataset while the
+// others wait (load.go, scan.go):
 //
-//  1. It asks the format for the parts, such as files or row groups (list.go).
-//  2. It joins small neighboring parts into chunks (join.go).
-//  3. It reads the chunks whose rows or columns only reading tells, as in CSV, and keeps their decoded
-//     rows if there is room (count.go).
-//  4. It merges the types of the columns, fixes the boundaries of the shards, and writes about.json.
+//  1. It asks the format for the parts (list.go).
+//  2. It joins small adjacent parts into chunks (join.go).
+//  3. It reads the chunks whose row count or schema is not stored in the files, as with CSV, and caches their decoded
+//     rows if there is enough disk space (count.go).
+//  4. It merges the column types, sets the shard boundaries, and writes about.json.
 //
-// Shards are what orders see, and saved positions depend on their boundaries. So these follow from the
-// data alone. Chunks may differ from them, to reuse earlier work. An index has the result of a scan,
-// and replaces it (indexed.go). Package indexing writes one, from the scans that [Survey] runs for it.
+// Sampling orders operate on shards, and saved states depend on the shard boundaries, so those boundaries are
+// determined by the data alone. Chunk boundaries may differ from them, in order to reuse earlier work. An index
+// stores the result of a scan, and makes scanning unnecessary (indexed.go). Package indexing builds an index by
+// calling [ScanForIndex].
 //
-// A scan logs what it learns about each file. After a kill it goes on from that log, and a new entry
-// takes the notes and the unchanged chunks of related entries (related.go). For example, if one file is
-// added to 100 CSV files, Open makes a new entry, links the 100 decoded chunks into it, and reads only
-// the new file. Irregular JSON is read once more, to plan its columns (plan.go).
+// An interrupted scan resumes from the scan log. A new entry also reuses the log records and the unchanged chunks of
+// related entries (related.go). For example, if one file is added to 100 CSV files, Open creates a new entry,
+// hard-links the 100 decoded chunks into it, and reads only the new file. Irregular JSON is read one extra time, to
+// build its plan (plan.go).
 //
 // # Reading
 //
-// Flat token files of this machine are mapped in place (inplace.go). bucket.go has the exceptions for bucket mounts.
+// Local flat token files are mapped in place (inplace.go). See bucket.go for the exceptions on bucket mounts.
 //
-// Other local data of up to [Small] bytes is decoded at once. Remote or indexed data is usually decoded on
-// demand however small it is, since a rank may need only its share (dataset.eager). If all chunks are
-// there, and take a small share of the budget, Open returns them as one mapped table that is never
-// evicted. Otherwise it returns a [Lazy] table, which loads chunks as steps need them (reader.go).
+// Other local data of up to [MaxEagerBytes] is decoded when it is opened. Remote or indexed data is usually decoded
+// on demand regardless of its size, because a rank may need only a fraction of it (dataset.shouldDecodeEagerly). If
+// all chunks are cached and use a small fraction of the cache size limit, Open returns them as one mapped table that
+// is never evicted. Otherwise it returns a [Lazy] table, which loads chunks as steps need them (reader.go).
 //
-// Residency loads a chunk through store.Load (store.go). That checks the chunk's seal, or decodes the
-// chunk under a lock if it is missing or damaged, so that ranks share the work. It then maps the chunk,
-// and pins it against eviction by other processes until the mapping is closed. A chunk that is decoded
-// again must have the rows and columns that the scan found. Anything else is an error, since rows would
-// get other numbers.
+// Package residency loads a chunk by calling store.Load (store.go), which verifies the chunk's checksums. A missing
+// or corrupt chunk is decoded under a lock, so that ranks share the work. Load then maps the chunk, and pins it
+// against eviction by other processes until the mapping is closed. A chunk that is decoded again must have the row
+// count and schema that the scan found. A difference is an error, because it would renumber the rows.
 package cache

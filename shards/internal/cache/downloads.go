@@ -5,9 +5,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/filecopy"
 )
 
-// newDownloads returns the entry that keeps remote files as they are, or nil if they need none. JSON with objects or
-// nulls is decoded once for whole values and once for flat columns, and the second decoding reads these copies.
-// Call closeDownloads.
+// newDownloads returns the cache entry for raw copies of the remote files, or nil if no copies are needed. JSON that
+// contains objects or nulls may be decoded twice, with and without flattening, and the copies save a second download.
+// The caller must pass a non-nil result to closeDownloads.
 func newDownloads(in input, opts Options) *filecopy.Entry {
 	mayDecodeTwice := in.format.OnlyJSONNests && in.hasJSON
 	if !in.remote() || !mayDecodeTwice {
@@ -17,14 +17,15 @@ func newDownloads(in input, opts Options) *filecopy.Entry {
 	if downloads == nil {
 		return nil
 	}
-	exists := downloads.Protect() // so that the scan doesn't evict what it is about to read
+	exists := downloads.Protect() // keep the scan from evicting the files it is about to read
 	if !exists && !opts.KeepDownloads {
 		return nil
 	}
 	return downloads
 }
 
-// closeDownloads lets others evict the downloads. It removes them if no later decoding can need them.
+// closeDownloads makes the downloaded files evictable again. It deletes them if the dataset is fully decoded, so that
+// they will not be needed again.
 func closeDownloads(downloads *filecopy.Entry, a planAttempt) {
 	if wasUsed := downloads.Close(); !wasUsed || a.err != nil {
 		return

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
-// advise returns an error with what to do if the disk is full.
+// addDiskFullAdvice wraps an ENOSPC error with advice for the user. It returns other errors unchanged.
 func (d *dataset) advise(err error) error {
 	if !errors.Is(err, syscall.ENOSPC) {
 		return err
@@ -22,7 +22,8 @@ func (d *dataset) advise(err error) error {
 		"free some space, or set SHARDFEED_CACHE to a directory on another disk", filepath.Dir(d.dir), err)
 }
 
-// check returns the first fault of some columns in a decoded shard, and warns of their notes.
+// checkShardColumns returns the first error that was recorded for any of columns when the shard file was decoded. It
+// also emits the warnings recorded for those columns.
 func (d *dataset) check(shard string, columns []ipcfile.Column) error {
 	types, err := decode.ReadColumns(filepath.Dir(shard))
 	if err != nil {
@@ -31,7 +32,8 @@ func (d *dataset) check(shard string, columns []ipcfile.Column) error {
 	return checkFaults(d.path, types, columns, d.warn)
 }
 
-// checkFaults fails if one of the columns that are read has a fault in types, and warns of their notes.
+// checkFaults looks up each of columns in types, and returns an error if one is marked as unreadable (Column.Fault).
+// It passes any conversion warnings (Column.Note) to warn, prefixed with path.
 func checkFaults(path string, types []format.Column, columns []ipcfile.Column, warn func([]string)) error {
 	for _, c := range types {
 		if c.Fault+c.Note == "" || !slices.ContainsFunc(columns, func(read ipcfile.Column) bool { return read.Field.Name == c.Name }) {
@@ -45,7 +47,7 @@ func checkFaults(path string, types []format.Column, columns []ipcfile.Column, w
 	return nil
 }
 
-// file returns the name of the file that has a row, or "".
+// sourceFile returns the name of the source file that contains row, or "" if row is past the end.
 func (d *dataset) file(row int) string {
 	for i, p := range d.meta.Chunks {
 		if rows := sum(p.Rows); row >= rows {
@@ -58,7 +60,7 @@ func (d *dataset) file(row int) string {
 	return ""
 }
 
-// fileIn returns the name of the file that has a row of chunk i, and the number of the row there.
+// locateInChunk maps a row of chunk i to the name of its source file and its row number in that file.
 func (d *dataset) fileIn(i, row int) (string, int) {
 	if parts, err := d.partsOf(d.ctx, i); err == nil {
 		return parts.FileOf(format.WithWarn(d.ctx, func(string) {}), row)
@@ -66,7 +68,7 @@ func (d *dataset) fileIn(i, row int) (string, int) {
 	return d.meta.Chunks[i].Name, row
 }
 
-// explain names the original file in an error about a decoded one.
+// attributeToSource rewrites an error about a cache file so that it refers to the original source file and row.
 func (d *dataset) explain(err error) error {
 	if err == nil {
 		return nil
@@ -98,7 +100,7 @@ func (d *dataset) explain(err error) error {
 	return err
 }
 
-// explainNulls adds the likely cause to an error about nulls, if a warning has one.
+// explainNulls appends the likely cause to an error about null values, if a warning from decoding suggests one.
 func (d *dataset) explainNulls(err error) error {
 	for i := range d.meta.Chunks {
 		warnings, _ := decode.ReadWarnings(d.chunkDir(i)) // the chunk may not be decoded

@@ -14,15 +14,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
-// identityVersion is part of every Identity. Increasing it makes all unfinished writes start again.
+// identityVersion is hashed into every Identity. Incrementing it forces all interrupted write jobs to start over.
 const identityVersion = 13
 
-// firstOptions are the fields of format.Options that count in an Identity even if they aren't set.
+// alwaysHashedOptions lists the fields of format.Options that are hashed into an Identity even if they are unset.
 var firstOptions = strings.Fields("Tokens TokenType Documents EndOfText Marker Types CSV Field Orient Refs Classes EveryIndex Wanted")
 
-// Identity returns a hash of the files and options of a decoded table, or "" for other tables.
-// Unfinished writes store it, so it stays the same if the cache gets another version, or if
-// options are added. It changes with the version of the format, since the rows may have.
+// Identity returns a fingerprint of the source files and options of a cached table, or "" for any other table. Write
+// jobs store it in order to resume, so it is stable across cache versions and the addition of new options. It does
+// change with the format's version, because a new version may decode different rows.
 func Identity(r mapped.Reader) string {
 	d := datasetOf(r)
 	if d == nil {
@@ -31,7 +31,7 @@ func Identity(r mapped.Reader) string {
 	return d.identity + d.listing + versionSuffix(d.format.Version)
 }
 
-// identityOf hashes the options that decide the rows, and the directory of the files.
+// identityOf returns a hash of the format name, the source directory, and the options that affect the decoded rows.
 func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Plan, where string) string {
 	opts.Format.Wanted, opts.Format.Required = nil, nil
 	var values []string
@@ -48,14 +48,14 @@ func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Pla
 		rows.Notes = nil
 		plan = &rows
 	}
-	planned, _ := json.Marshal(plan) // it has only text and booleans
+	planned, _ := json.Marshal(plan) // cannot fail: a plan contains only strings and booleans
 	return scanlog.Key(fmt.Sprintln(identityVersion, name, options, opts.Format.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planned, opts.Retype), where)
 }
 
-// entryVersion returns the version of the cache entries of a format.
+// entryVersion returns the version number of cache entries for format f.
 func entryVersion(f *format.Format) int { return f.Version + f.ChecksVersion }
 
-// versionSuffix returns a version as the end of a hash. It is "" for version 0.
+// versionSuffix formats version as a suffix for a hash, such as "v2". It returns "" for version 0.
 func versionSuffix(version int) string {
 	if version == 0 {
 		return ""
@@ -63,7 +63,8 @@ func versionSuffix(version int) string {
 	return "v" + strconv.Itoa(version)
 }
 
-// supersedes reports whether the variantKey of another entry differs only in an older version of the format.
+// supersedes reports whether variantKey, taken from another cache entry, matches d's key except for having an older
+// format version.
 func (d *dataset) supersedes(variantKey string) bool {
 	hash, suffix, _ := strings.Cut(variantKey, "v")
 	version, _ := strconv.Atoi(suffix)

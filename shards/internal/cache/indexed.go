@@ -20,7 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// OpenIndex is Open for the files of an index. It touches none of them.
+// OpenIndex is like Open, but takes the file list, schema and row counts from index x instead of scanning the files.
 func OpenIndex(ctx context.Context, path string, x *index.Index, opts Options) (mapped.Reader, error) {
 	d, err := newIndexed(ctx, path, x, opts)
 	if err != nil {
@@ -64,7 +64,8 @@ func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) 
 	return d, nil
 }
 
-// ViewOf returns the table of an index in which some columns stay whole.
+// ViewOf returns the schema and row counts from index x for reading the columns selected by whole unflattened, and
+// all other columns flattened.
 func ViewOf(x *index.Index, whole ipcfile.Whole) index.View {
 	if x.Whole == nil || !whole.All && len(whole.Only) == 0 {
 		return x.Flat
@@ -89,10 +90,10 @@ func ViewOf(x *index.Index, whole ipcfile.Whole) index.View {
 	return view
 }
 
-// tinyChunk is the size up to which the parts of one shard are decoded together.
+// tinyChunkBytes is the size limit for combining small parts of one shard into a single chunk.
 const tinyChunk = 256 << 10
 
-// addresses returns the address of each part of an index.
+// partAddresses returns the address of every part listed in the dataset's index.
 func (d *dataset) addresses() []partAddress {
 	all := make([]partAddress, len(d.view.Parts.Groups))
 	for i, group := range d.view.Parts.Groups {
@@ -104,8 +105,8 @@ func (d *dataset) addresses() []partAddress {
 	return all
 }
 
-// divide sets the chunks of an index. Most are single files or row groups, even if a shard has
-// several, so that the first batch needs little.
+// setChunksFromIndex groups the parts listed in the index into chunks. Most chunks are a single file or row group,
+// even if a shard spans several, so that little data must be decoded for the first batch.
 func (d *dataset) divide() {
 	m := d.view.Parts
 	addresses := d.addresses()
@@ -113,7 +114,7 @@ func (d *dataset) divide() {
 	stored := decode.Estimator(format.Restore(d.view.Columns), d.wanted)
 	d.meta.Chunks = make([]chunkInfo, 0, len(m.Rows))
 	joinsParts := d.joinsParts(len(m.Rows), d.meta.Bytes)
-	left := 0 // the rows to the end of the shard
+	left := 0 // rows remaining in the current shard
 	for r := (partRange{}); r.first < len(m.Rows); r.first = r.end {
 		for ; left <= 0 && len(shards) > 0; shards = shards[1:] {
 			left += shards[0]
@@ -140,7 +141,8 @@ func (d *dataset) divide() {
 	}
 }
 
-// fromIndex is run for an index. It reads rows only for categories that the index lacks.
+// runFromIndex fills in the schema and metadata from the index instead of scanning the files. It reads rows only to
+// find category names that the index does not list.
 func (s *scan) fromIndex(ctx context.Context) error {
 	x, r := s.index, s.opts.Retype
 	s.meta.Categories, r.Categories = maps.Clone(r.Categories), maps.Clone(r.Categories)
@@ -167,7 +169,8 @@ func (s *scan) fromIndex(ctx context.Context) error {
 	return nil
 }
 
-// chunkKey returns chunkInfo.Key. Those of an index are computed when they are needed.
+// chunkKey returns the key that identifies the contents of chunk i across cache entries. For an indexed dataset, the
+// key is computed on demand.
 func (d *dataset) chunkKey(i int) string {
 	p := d.meta.Chunks[i]
 	if d.index != nil {
@@ -176,6 +179,7 @@ func (d *dataset) chunkKey(i int) string {
 	return d.meta.Chunks[i].Key
 }
 
+// indexKey returns a fingerprint of the parts from first to last, based on the file metadata in the index.
 func (d *dataset) indexKey(first, last partAddress) string {
 	v, texts := &d.index.Files, []string{d.salt, d.index.Files.Base, strconv.Itoa(first.Nth), strconv.Itoa(last.Nth)}
 	for g := first.Group; g <= last.Group && !d.meta.Groups.All; g++ {
@@ -189,7 +193,8 @@ func (d *dataset) indexKey(first, last partAddress) string {
 	return scanlog.Key(texts...)
 }
 
-// original returns the file that the references of a chunk may refer to, or nil.
+// referencedFile returns the source file in which the chunk's large values may be read in place, or nil if there is
+// none.
 func (d *dataset) original(p chunkInfo) (*source.File, error) {
 	if d.index == nil || !d.format.Refs || d.remote() || sum(p.Rows) == 0 {
 		return p.File, nil
@@ -203,8 +208,8 @@ func (d *dataset) original(p chunkInfo) (*source.File, error) {
 	return &f, err
 }
 
-// IndexedParts returns the parts of an index, and the context to read them in. Their Read fails if
-// they differ from the index.
+// IndexedParts returns the parts listed in index x, and the context to use for reading them. A part's Read function
+// returns an error if the data no longer matches the index.
 func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options) (context.Context, []format.Part, error) {
 	opts.Read, opts.CopyFiles = mapped.Options{}, true
 	d, err := newIndexed(ctx, path, x, opts)

@@ -11,8 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
 )
 
-// DecodeInMemory returns the table that Open would give for a part, and the types of its columns. The part must know its
-// columns, and may reuse only the memory of JSON. The columns in floats become float64.
+// DecodeInMemory decodes part as Open would, but into memory, and returns the table and its column types. The columns
+// named in floats are converted to float64. part.Columns must be set, and part.Read must not reuse buffers between
+// blocks, except for JSON columns.
 func DecodeInMemory(ctx context.Context, part format.Part, floats []string, opts mapped.Options) (*mapped.Table, []format.Column, error) {
 	part = retype.New(retype.Options{Floats: floats}, nil).Part(part)
 	var blocks [][]format.Column

@@ -15,8 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// openInPlace memory-maps flat token files directly, since decoding would only copy them. The entry of the cache then
-// has no rows, and only records the shard boundaries. openInPlace returns nil if the data has to be decoded.
+// openInPlace memory-maps flat token files directly, since decoding would only copy them. The cache entry then stores
+// the shard boundaries but no rows. openInPlace returns nil if the data has to be decoded.
 func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, opts Options, types []format.Column) (*mapped.Table, error) {
 	isTokens := d.format.Takes&format.TakesTokens != 0 && len(types) == 1 && types[0].Name == format.TokenColumn && !types[0].Ragged()
 	if !isTokens || d.remote() || opts.CopyFiles || opts.Retype.Any() || opts.Read.Checksums || !d.isAsIndexed(ctx) {
@@ -26,7 +26,7 @@ func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, op
 		return nil, nil
 	}
 	parts, err := d.partsBetween(ctx, d.meta.Chunks[0].First, d.meta.Chunks[len(d.meta.Chunks)-1].Last)
-	if _, isMissing := source.Missing(err); isMissing { // decoding on demand can go on without a lost file
+	if _, isMissing := source.Missing(err); isMissing { // fall back to decoding on demand, which tolerates a missing file
 		return nil, nil
 	}
 	if err != nil {
@@ -43,7 +43,7 @@ func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, op
 		}
 		files.Names = append(files.Names, p.Raw.File.Name)
 		files.Raw = append(files.Raw, *p.Raw)
-		files.Indexes.ByDir[filepath.Dir(p.Raw.File.Name)] = nil // so that none is looked for
+		files.Indexes.ByDir[filepath.Dir(p.Raw.File.Name)] = nil // prevents a search for a manifest
 		rows += p.Raw.Rows
 	}
 	if rows != sum(d.meta.Shards) {
@@ -57,8 +57,9 @@ func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, op
 	return t, err
 }
 
-// decodesMountedTokens reports whether token files are on a mount where decoding is faster than reading in place.
-// Decoded rows outlast the run, so that needs files whose changes show in their modification times.
+// shouldCacheMountedTokens reports whether token files should be decoded into the cache because their mount is slow
+// to read in place. Cached rows outlive the process, so the mount must report modification times that reveal changes.
+// The cache must also be writable and large enough.
 func (d *dataset) decodesMountedTokens(ctx context.Context, account *cachedir.Account) bool {
 	first := d.nameOf(0)
 	if !source.MountOf(ctx, first).Copy || source.HasUnknownTime(ctx, first) {
@@ -67,8 +68,9 @@ func (d *dataset) decodesMountedTokens(ctx context.Context, account *cachedir.Ac
 	return account.HasRoomFor(d.bytes()) && cachedir.CheckWritable(d.root) == nil
 }
 
-// isAsIndexed reports whether all files have the sizes and times in their index, if there is one. Otherwise only
-// reading all of a file shows that it fits, and decoding does that just for the files that are needed.
+// filesMatchIndex reports whether every file has the size and modification time recorded in the index. It returns
+// true if there is no index. A file that differs can only be verified by reading it in full, which is best left to
+// decoding on demand.
 func (d *dataset) isAsIndexed(ctx context.Context) bool {
 	requests := inflight.Of(ctx)
 	check := func(ctx context.Context, i int) error {

@@ -14,17 +14,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// input is the files of a data set: a listing, or an index.
+// input describes the source files of a dataset, either as a file listing or as an index.
 type input struct {
-	path   string // that the user has named
+	path   string // path or URL as specified by the user
 	format *format.Format
 	files  []source.File
 	index  *index.Index
 
-	hasJSON bool // false if there is an index
+	hasJSON bool // whether the files may contain JSON; always false with an index
 }
 
-// listedInput returns the input of a listing.
+// newListedInput returns an input for a dataset that has a file listing instead of an index.
 func listedInput(path string, f *format.Format, files []source.File) input {
 	return input{path: path, format: f, files: files, hasJSON: f.HasJSON(files)}
 }
@@ -36,7 +36,7 @@ func (in input) len() int {
 	return len(in.files)
 }
 
-// where returns the path or URL of the directory that was listed.
+// sourceDir returns the path or URL of the directory that contains the source files.
 func (in input) where() string {
 	if in.index != nil {
 		return in.index.Located.Dir()
@@ -49,25 +49,26 @@ func (in input) where() string {
 
 func (in input) remote() bool { return source.IsRemote(in.where()) }
 
-// partAddress is the group of a format.Part, and its number there.
+// partAddress identifies a format.Part by the index of its file group (Group) and its index within that group (Nth).
 type partAddress struct{ Group, Nth int }
 
-// group is a group of files that has been opened.
+// fileGroup holds source files that are opened together, and the parts that they contain.
 type group struct {
 	mu    sync.Mutex
-	files []source.File // nil until it is open
+	files []source.File // nil until the group is opened
 	parts []format.Part
 }
 
-// openedGroups has the groups that were opened last.
+// fileGroupCache caches the most recently opened file groups.
 type openedGroups struct {
-	all    [][]format.Part // if Format.Groups has returned them
+	all    [][]format.Part // parts of every group, if Format.Groups already opened them all
 	mu     sync.Mutex
 	groups map[int]*group
 	order  []int
 }
 
-// get returns a group, which may not be open yet. It keeps no more than most groups.
+// get returns file group i, adding an unopened one if it is not cached. If the cache then holds more than maxGroups,
+// the oldest group is dropped.
 func (o *openedGroups) get(i, most int) *group {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -84,7 +85,7 @@ func (o *openedGroups) get(i, most int) *group {
 	return o.groups[i]
 }
 
-// filesOf returns the files of a group.
+// groupFiles returns the source files in file group i.
 func (d *dataset) filesOf(ctx context.Context, i int) (files []source.File, err error) {
 	if d.index == nil && d.meta.Groups.All {
 		return d.files, nil
@@ -92,7 +93,7 @@ func (d *dataset) filesOf(ctx context.Context, i int) (files []source.File, err 
 	return d.filesByNumber(ctx, d.meta.Groups.Of(i, d.len()))
 }
 
-// filesByNumber returns some of the listed files.
+// filesByNumber returns the source files at the given positions in the file listing or index.
 func (d *dataset) filesByNumber(ctx context.Context, numbers []int) (files []source.File, err error) {
 	if d.index != nil && len(numbers) > 0 {
 		return d.index.Located.Files(ctx, numbers)
@@ -103,12 +104,12 @@ func (d *dataset) filesByNumber(ctx context.Context, numbers []int) (files []sou
 	return files, nil
 }
 
-// openGroup returns the parts of a group, before Options.Retype. It touches no other files.
+// openGroup opens only the files in group i, and returns their parts without applying Options.Retype.
 func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	if d.opened.all != nil {
 		return d.opened.all[i], nil
 	}
-	most := 16384 // so that the footers of a scan serve for decoding
+	most := 16384 // large, so that decoding can reuse the footers that the scan has read
 	if d.index != nil || d.opts.survey != nil {
 		most = 512
 	}
@@ -129,12 +130,12 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	g.files = files
 	for _, message := range warnings() {
 		format.Warn(ctx, message)
-		if _, ok := format.Mismatched(message); ok && d.index != nil { // an index of an earlier release lacks it
+		if _, ok := format.Mismatched(message); ok && d.index != nil { // indexes from earlier releases lack this warning
 			d.warn([]string{message})
 			warnInRead(g.parts, message)
 		}
 	}
-	if d.index != nil && !d.format.Folder { // these read whole files, which compares them
+	if d.index != nil && !d.format.Folder { // a folder's files are read in full, which already verifies them
 		for k, p := range g.parts {
 			g.parts[k] = Confirmed(p, files, d.format.Listed)
 		}
@@ -142,7 +143,8 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	return g.parts, nil
 }
 
-// warnInRead makes the parts give a warning when they are read, so that their chunks repeat it at later starts.
+// addReadWarning makes each part emit message as a warning when it is read. The warning is then stored with the
+// decoded chunk, and shown again in later runs.
 func warnInRead(parts []format.Part, message string) {
 	for k, p := range parts {
 		parts[k].Read = func(ctx context.Context, write func([]format.Column) error) error {
@@ -152,8 +154,8 @@ func warnInRead(parts []format.Part, message string) {
 	}
 }
 
-// Confirmed returns a part whose Read ends by comparing files with their index: all, or the one
-// that it is named after.
+// WithIndexCheck returns a copy of p whose Read function verifies files against their index after reading. If
+// onlyPartFile is true, only the file named p.Name is verified.
 func Confirmed(p format.Part, files []source.File, named bool) format.Part {
 	read, typed := p.Read, p.Typed
 	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
@@ -171,10 +173,10 @@ func Confirmed(p format.Part, files []source.File, named bool) format.Part {
 	return p
 }
 
-// partsBetween opens the parts from one address to another, both included.
+// partsBetween opens and returns the parts from first to last, inclusive.
 func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]format.Part, error) {
 	groups := make([][]format.Part, last.Group-first.Group+1)
-	quiet := format.WithWarn(ctx, func(string) {}) // metadata.Warnings has these
+	quiet := format.WithWarn(ctx, func(string) {}) // these warnings are already in metadata.Warnings
 	atOnce := 2
 	if d.remote() {
 		atOnce = parallel.Requests
@@ -197,7 +199,7 @@ func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]
 	return slices.Concat(groups...), nil
 }
 
-// nameOf returns the name of the first file in a group.
+// groupName returns the name of the first file in file group i.
 func (d *dataset) nameOf(i int) string {
 	if lists := d.meta.Groups.Lists; lists != nil {
 		i = lists[i][0]
@@ -208,7 +210,8 @@ func (d *dataset) nameOf(i int) string {
 	return d.files[i].Name
 }
 
-// readerAt returns a Part.Read that opens the files first.
+// lazyReadFunc returns a Part.Read function for the part at addr. The part's files are not opened until the function
+// is called.
 func (d *dataset) readerAt(at partAddress) func(context.Context, func([]format.Column) error) error {
 	return func(ctx context.Context, write func([]format.Column) error) error {
 		parts, err := d.partsBetween(ctx, at, at)
@@ -219,7 +222,7 @@ func (d *dataset) readerAt(at partAddress) func(context.Context, func([]format.C
 	}
 }
 
-// partsOf opens the parts of chunk i.
+// chunkParts opens the parts that make up chunk i, and applies Options.Retype to them.
 func (d *dataset) partsOf(ctx context.Context, i int) (decode.Parts, error) {
 	parts, err := d.partsBetween(ctx, d.meta.Chunks[i].First, d.meta.Chunks[i].Last)
 	if d.opts.Retype.Any() {
@@ -239,7 +242,7 @@ func (d *dataset) partsOf(ctx context.Context, i int) (decode.Parts, error) {
 	return parts, err
 }
 
-// differs returns the error for a file that no longer matches what was recorded about it.
+// fileChangedError returns the error for a file that no longer matches the index or an earlier scan.
 func (d *dataset) differs(name, difference string) error {
 	if d.index != nil {
 		return fmt.Errorf("%s differs from the index %s: %s; "+

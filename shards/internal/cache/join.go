@@ -7,16 +7,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// A data set can have a million small files. They are decoded together, since each part takes
-// a few files in the cache, and time whenever the data set is opened.
-const joinedBytes = 16 << 20 // of a joined part, at most
+// maxJoinedBytes limits the size of a chunk made by joining small parts. A dataset may have a million small files,
+// and every chunk costs several cache files and adds to the time it takes to open the dataset.
+const joinedBytes = 16 << 20
 
-// JoinedParts is how many parts are left, at least. An interleaved order reads 128 at a time, and
-// the cache may have no room for more. Tests change it.
+// MinJoinedChunks limits the joining of small parts: a joined chunk holds at most 1/MinJoinedChunks of the data. An
+// interleaved order reads 128 chunks at a time, and all of them must fit in the cache. Tests override this value.
 var JoinedParts = int64(1000)
 
-// joinSmall joins small parts that follow each other. That also decides the shard boundaries, so the
-// rule must not change. earlier, unless it is nil, returns the length of a range to keep, or 0.
+// joinSmallParts groups consecutive small parts into ranges. The result also determines the shard boundaries, so the
+// rule must not change. If presetLen is not nil, it can force the length of the range that starts at index first, or
+// return 0 to apply the normal rule.
 func joinSmall(parts []listedPart, earlier func(first int) int) (joined []partRange) {
 	if earlier == nil {
 		earlier = func(int) int { return 0 }
@@ -38,7 +39,8 @@ func joinSmall(parts []listedPart, earlier func(first int) int) (joined []partRa
 	return joined
 }
 
-// sameInFile reports whether two columns have the same name, and the same type in their files.
+// sameFileType reports whether columns a and b have the same name and type, ignoring time units that appear only in
+// file metadata.
 func sameInFile(a, b format.Column) bool {
 	a, b = a.WithoutLooseUnit(), b.WithoutLooseUnit()
 	return decode.SameType(&a, &b)

@@ -11,10 +11,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 )
 
-// FindKeys returns the keys of a table with these types: see format.Key. x is its index, or nil.
+// FindKeys returns the JSON keys (see format.Key) of a table with the given column types. x is the table's index, or
+// nil.
 //
-// Indexes of earlier releases list no keys. But their whole columns are the keys of the rows, since even a null makes
-// one. Only the rows tell the order within objects, so the first rows are read if a matrix depends on that.
+// Indexes from earlier releases do not list the keys. Their unflattened columns equal the top-level keys, however,
+// because even a null value creates a column. The order of nested keys is not recorded, so FindKeys reads the first
+// rows if the column order of a matrix depends on it.
 func FindKeys(ctx context.Context, path string, x *index.Index, opts Options, types []format.Column) ([]format.Key, error) {
 	if x == nil {
 		return format.KeysOf(types), nil
@@ -45,7 +47,8 @@ func FindKeys(ctx context.Context, path string, x *index.Index, opts Options, ty
 	return format.MergeKeys(keys, slices.Concat(read, nested)), err
 }
 
-// readKeys reads the rows of an index until they have had some keys, and returns all their keys.
+// readKeys reads rows of an indexed dataset until every JSON key in wanted has appeared, and returns all keys seen up
+// to that point.
 func readKeys(ctx context.Context, path string, x *index.Index, opts Options, wanted []format.Key) (keys []format.Key, err error) {
 	enough := errors.New("internal error: the signal to stop searching for nested fields was not handled")
 	opts.Skipped = nil

@@ -19,14 +19,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// listedPart is a format.Part during a scan. A chunk has one, or several small ones.
+// listedPart is a format.Part found by a scan, together with its address and its scan log key.
 type listedPart struct {
 	format.Part
 	at  partAddress
-	key string // changes with its files and the options, and not with other files
+	key string // fingerprint of the options and of the files that this part depends on
 }
 
-// counted reports whether the scan must read the part to learn its number of rows, or its columns.
+// needsCounting reports whether the part must be read to determine its row count or schema.
 func (m *listedPart) counted() bool { return m.Rows < 0 || m.Columns == nil }
 
 func bytesOf(parts []listedPart) (n int64) {
@@ -36,9 +36,10 @@ func bytesOf(parts []listedPart) (n int64) {
 	return n
 }
 
-// FileIdentities returns a function that describes a file independently of the working directory.
+// FileIdentities returns a function that builds a fingerprint from a file's name, size and version. The fingerprint
+// does not depend on the working directory.
 func FileIdentities() func(source.File) string {
-	dir, _ := os.Getwd() // without one, no relative name could be listed
+	dir, _ := os.Getwd() // if this fails, the listing cannot contain relative names
 	return func(f source.File) string {
 		name := f.Name
 		if !source.IsRemote(name) && !filepath.IsAbs(name) {
@@ -48,7 +49,7 @@ func FileIdentities() func(source.File) string {
 	}
 }
 
-// list finds the parts.
+// listParts divides the source files into groups, and stores their parts in s.parts.
 func (s *scan) list(ctx context.Context) (err error) {
 	if s.meta.Groups, s.opened.all, err = s.format.Groups(ctx, format.Set{Files: s.files, Options: s.opts.Format, Mode: s.opts.mode}); err != nil {
 		return err
@@ -79,8 +80,8 @@ func (s *scan) list(ctx context.Context) (err error) {
 	return err
 }
 
-// listOneGroup is list if all files are one group. In MDS and folders, a part depends on the files
-// that have its rows, and in a folder on those that have none, such as metadata.
+// listOneGroup fills in s.parts for formats that open all files together. For MDS and image folders, each part's key
+// covers the files that contain its rows. For folders, the key also covers files without rows, such as metadata.
 func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	for k, p := range s.opened.all[0] {
 		s.parts = append(s.parts, listedPart{p, partAddress{0, k}, scanlog.Key(salt, s.listing, strconv.Itoa(k))})
@@ -88,7 +89,7 @@ func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	if !s.format.OneGroup && !s.format.Listed { // a part may depend on any file
 		return
 	}
-	if s.format.Folder && s.opts.Format.Refs { // they refer to files by their numbers
+	if s.format.Folder && s.opts.Format.Refs { // cached rows refer to files by their position in the listing
 		return
 	}
 	of, used := map[string]string{}, map[string]bool{}
@@ -112,7 +113,7 @@ func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	}
 	others := ""
 	for _, f := range s.files {
-		if len(used) > 0 && (!used[f.Name] || s.parts[0].counted()) { // metadata may link any file
+		if len(used) > 0 && (!used[f.Name] || s.parts[0].counted()) { // metadata may refer to any file
 			others = scanlog.Key(others, of[f.Name])
 		}
 	}
@@ -121,14 +122,15 @@ func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	}
 }
 
-// footerRecord is a note on the parts of a file.
+// footerRecord is the scan log record that caches the contents of a file's footer.
 type footerRecord struct {
 	Parts    []footerPart
 	Columns  string
-	Wanted   format.Wanted `json:",omitempty"` // when Skipped was found
+	Wanted   format.Wanted `json:",omitempty"` // columns that were selected when footerPart.Skipped was computed
 	Warnings []string      `json:",omitempty"`
 }
 
+// footerPart holds the fields of a format.Part that are stored in a footerRecord.
 type footerPart struct {
 	Name           string // the suffix that follows the file's name
 	Rows           int
@@ -137,10 +139,11 @@ type footerPart struct {
 	Flat           bool `json:",omitempty"`
 }
 
-// manyFooters is the number of remote footers that are worth a warning.
+// footerWarningThreshold is the number of remote file footers to read at which the user is warned about the delay.
 const manyFooters = 2000
 
-// readFooters returns the parts of each file. It opens only those that have no note.
+// readFooters returns the parts of each file. keys holds each file's scan log key, and only files that are missing
+// from the log are opened.
 func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part, error) {
 	groups := make([][]format.Part, len(keys))
 	recall := func(i int) bool {
@@ -180,7 +183,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 			return err
 		}
 		f := footerRecord{Wanted: s.wanted, Warnings: warnings()}
-		var columns []format.Column // which are the same in all
+		var columns []format.Column // all parts of a file have the same columns
 		for _, p := range parts {
 			f.Parts, columns = append(f.Parts, footerPart{strings.TrimPrefix(p.Name, s.files[i].Name), p.Rows, p.Bytes, p.Skipped, p.Input, p.Flat}), p.Columns
 			rows.Add(int64(p.Rows))
@@ -200,8 +203,8 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 	})
 }
 
-// fromCounts returns the parts of files whose rows Options.Counts has. The first file with rows
-// tells the columns of all.
+// partsFromCounts builds the parts of each file from the row counts in Options.Counts. It opens only the first
+// non-empty file, and assumes that all files have the same schema.
 func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 	var first partAddress
 	for first.Group < len(s.files) && (s.opts.Counts[first.Group] == 0 || s.files[first.Group].Absent()) {

@@ -11,8 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
 )
 
-// load finds the columns of the files, and their numbers of rows. If only the rows tell these, it
-// reads all new files. One process of a machine does that, and the others wait.
+// load reads the dataset's schema and row counts from the cache entry. If the entry is missing or corrupt, load scans
+// the source files, which may mean reading every new file in full. Only one process per machine scans, while the
+// others wait.
 func (d *dataset) load(ctx context.Context) error {
 	if x := d.opts.survey; x != nil {
 		x.last = &scan{dataset: d, log: x.Log}
@@ -29,7 +30,7 @@ func (d *dataset) load(ctx context.Context) error {
 	}
 	defer account.Close()
 	lock := d.lock("lock-scan", func(why string) { d.report(progress.Report{Source: d.path, Waiting: why}) })
-	for range 3 { // another process may remove what this one needs
+	for range 3 { // retry, because another process may delete files in the meantime
 		err = cachedir.Ensure(ctx, lock, read, func(readErr error) error {
 			d.warnDamaged(readErr)
 			return d.prepare(ctx, account)
@@ -47,7 +48,8 @@ func (d *dataset) load(ctx context.Context) error {
 	return fmt.Errorf("shards: %w", d.advise(err))
 }
 
-// lock returns a lock in the entry.
+// newLock returns an inter-process lock with the given name inside the cache entry. onWait is called periodically
+// while another process holds the lock.
 func (d *dataset) lock(name string, waiting func(why string)) cachedir.Lock {
 	return cachedir.Lock{
 		Dir:          filepath.Join(d.dir, name),

@@ -13,16 +13,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// layout says how the rows of a data set are spread over its files. Chunks and shards don't tell,
-// since they join small files and split large ones.
+// layout records how a dataset's rows are distributed over its source files. This cannot be derived from the chunks
+// or shards, because they join small files and split large ones.
 type layout struct {
-	Groups []int `json:"groups"` // of each part, ascending
-	Rows   []int `json:"rows"`   // of each part, without bad ones
-	// Damaged has the groups in the chunks that have had bad rows, ascending.
+	Groups []int `json:"groups"` // file group index of each part, in ascending order
+	Rows   []int `json:"rows"`   // row count of each part, excluding bad rows
+	// Damaged lists, in ascending order, the file groups that belong to a chunk with bad rows.
 	Damaged []int `json:"damaged,omitempty"`
 }
 
-// layout returns the layout after all chunks have been counted.
+// layout returns the distribution of rows over source files. All chunks must have been counted.
 func (s *scan) layout() *layout {
 	l := new(layout)
 	l.Rows, _ = s.sizes()
@@ -37,17 +37,17 @@ func (s *scan) layout() *layout {
 	return l
 }
 
-// Locator finds the files that the rows of a data set were decoded from.
+// Locator maps the rows of a cached dataset back to their source files.
 type Locator struct {
 	set    *dataset
 	layout *layout
-	parts  func() *mapped.Subtables // the rows of the parts in layout
+	parts  func() *mapped.Subtables // returns the row range of each part in layout
 
-	opened retried[[]format.Part] // if all files are one group
-	bad    sync.Map               // a *retried[format.BadRows] by group
+	opened retried[[]format.Part] // opened parts; used only if all files form one group
+	bad    sync.Map               // maps a file group index to its *lazyValue[format.BadRows]
 }
 
-// retried is a value that is computed until that has succeeded once.
+// lazyValue caches a value that is computed on first use. A failed computation is retried on the next use.
 type retried[T any] struct {
 	mu    sync.Mutex
 	done  bool
@@ -64,7 +64,7 @@ func (r *retried[T]) get(compute func() (T, error)) (_ T, err error) {
 	return r.value, err
 }
 
-// NewLocator returns the Locator of a table, or nil if that reads its files in place.
+// NewLocator returns a Locator for r, or nil if r reads Arrow files directly, without the cache.
 func NewLocator(r mapped.Reader) *Locator {
 	d := datasetOf(r)
 	if d == nil {
@@ -78,7 +78,7 @@ func NewLocator(r mapped.Reader) *Locator {
 	return l
 }
 
-// Locate implements shards.Table.Locate for a row that exists.
+// Locate implements shards.Table.Locate. row must be in range.
 func (l *Locator) Locate(row int) (file string, rowThere int, err error) {
 	parts := l.parts()
 	part := parts.At(row)
@@ -99,7 +99,8 @@ func (l *Locator) Locate(row int) (file string, rowThere int, err error) {
 	return l.set.nameOf(group), bad.InFile(row), err
 }
 
-// inOneGroup locates a row of a part if all files are one group. Then only the part knows its files.
+// locateInPart returns the source file and the row number in that file for a row of the given part. It is used when
+// all files form one group, so that the group index does not identify the file.
 func (l *Locator) inOneGroup(part, row int) (string, int, error) {
 	d := l.set
 	parts, err := l.opened.get(func() ([]format.Part, error) {
@@ -113,16 +114,17 @@ func (l *Locator) inOneGroup(part, row int) (string, int, error) {
 }
 
 func (l *Locator) mayHaveBadRows(group int) bool {
-	if l.set.index != nil { // it doesn't say which files have them
+	if l.set.index != nil { // an index does not record which files have bad rows
 		return l.set.skips()
 	}
 	_, found := slices.BinarySearch(l.layout.Damaged, group)
 	return found
 }
 
-// findBadRows reads a group again, and returns the rows that are left out. kept is the number of the others.
+// findBadRows rereads a file group, and returns the row numbers of its bad rows. goodRows is the expected number of
+// remaining rows.
 func (d *dataset) findBadRows(group, kept int) (format.BadRows, error) {
-	ctx := format.WithWarn(source.Scanning(d.ctx), func(string) {}) // decoding has warned
+	ctx := format.WithWarn(source.Scanning(d.ctx), func(string) {}) // decoding has already emitted the warnings
 	files, err := d.filesOf(ctx, group)
 	if err != nil {
 		return nil, err
@@ -140,7 +142,8 @@ func (d *dataset) findBadRows(group, kept int) (format.BadRows, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(parts, func(p format.Part) bool { return p.Rows < 0 }) { // a file that tells its rows has them all
+	// rows are never skipped in files that declare their row count
+	if !slices.ContainsFunc(parts, func(p format.Part) bool { return p.Rows < 0 }) {
 		return nil, nil
 	}
 	rows, err := countRows(ctx, parts, func() { bad = nil })
@@ -154,7 +157,8 @@ func (d *dataset) findBadRows(group, kept int) (format.BadRows, error) {
 	return slices.Compact(bad), nil
 }
 
-// countRows reads some parts, and returns their number of rows. It calls begin before each attempt.
+// countRows reads parts, and returns their total row count. The format may ask for reading to be restarted, so reset
+// is called before each attempt.
 func countRows(ctx context.Context, parts decode.Parts, begin func()) (rows int, err error) {
 	all := parts.InOrder(func(int) {})
 	for again := true; again; again = errors.Is(err, format.ErrAgain) {

@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// LostError says which rows can't be read because their file is lost. shards.LostError describes it.
+// LostError reports a range of rows that cannot be read because their source file is missing. See shards.LostError
+// for details.
 type LostError struct {
 	File       string
 	First, End int
@@ -32,13 +33,14 @@ func isLost(err error) bool {
 	return lost
 }
 
-// Loss returns an error of reading a row as a *LostError, if the row's file is lost.
+// WrapIfLost wraps err, an error from reading row, in a *LostError if the row's source file is confirmed to be
+// missing.
 func Loss(ctx context.Context, r mapped.Reader, row int, err error) error {
 	d := datasetOf(r)
 	if d == nil {
 		return err
 	}
-	if d.folder != nil { // each file of a folder is a single bad row, unless its mount has gone
+	if d.folder != nil { // in a folder, a missing file is a single bad row, unless the whole mount is unavailable
 		missing, isMissing := source.Missing(err)
 		if !isMissing {
 			return err
@@ -56,7 +58,8 @@ func Loss(ctx context.Context, r mapped.Reader, row int, err error) error {
 	return err
 }
 
-// loss returns an error of reading chunk i as a *LostError, if one of its files is lost.
+// wrapIfLost wraps err, an error from reading chunk i, in a *LostError if one of the chunk's source files is
+// confirmed to be missing.
 func (d *dataset) loss(ctx context.Context, i int, err error) error {
 	missing, ok := source.Missing(err)
 	if !ok || d.opts.survey != nil || strings.HasPrefix(missing.Name, d.root+string(filepath.Separator)) {
@@ -86,7 +89,8 @@ func (d *dataset) loss(ctx context.Context, i int, err error) error {
 	return lost
 }
 
-// confirmLost is source.ConfirmLost for the file with a number, or -1 if that is unknown.
+// confirmLost returns nil if the missing file is really gone, and an error if its storage may just be unreachable. It
+// decides by probing other files of the dataset. fileIndex is the file's position in the listing, or -1 if unknown.
 func (d *dataset) confirmLost(ctx context.Context, missing source.File, number int) error {
 	witnesses, err := d.filesByNumber(ctx, source.Witnesses(number, d.len()))
 	if err != nil {
@@ -95,8 +99,8 @@ func (d *dataset) confirmLost(ctx context.Context, missing source.File, number i
 	return source.ConfirmLost(ctx, missing, witnesses)
 }
 
-// locate returns the group and the number of a file that a chunk needs. The group is -1 if it is
-// unknown which other chunks need the file. The number then belongs to some other file.
+// findFileGroup returns the file group that needs f, a source file of chunk, and f's position in the listing. group
+// is -1 if it cannot be determined. If f is not found, fileIndex refers to another file of the dataset.
 func (d *dataset) locate(ctx context.Context, chunk chunkInfo, f source.File) (group, number int) {
 	if d.meta.Groups.All {
 		return -1, 0
@@ -104,13 +108,13 @@ func (d *dataset) locate(ctx context.Context, chunk chunkInfo, f source.File) (g
 	name := cachedir.Absolute(f.Name)
 	for g := chunk.First.Group; g <= chunk.Last.Group; g++ {
 		numbers := d.meta.Groups.Of(g, d.len())
-		files, _ := d.filesByNumber(ctx, numbers) // the caller asks again, and reports the error
+		files, _ := d.filesByNumber(ctx, numbers) // the caller looks up files again, and reports any error
 		number = numbers[0]
 		if k := slices.IndexFunc(files, func(other source.File) bool { return cachedir.Absolute(other.Name) == name }); k >= 0 {
 			return g, numbers[k]
 		}
 	}
-	if chunk.First.Group == chunk.Last.Group { // it lies beside the group, as labels do
+	if chunk.First.Group == chunk.Last.Group { // f is an unlisted companion of the group, such as a label file
 		return chunk.First.Group, number
 	}
 	return -1, number

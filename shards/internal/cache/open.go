@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Options say how to decode and read a data set. shards.Options describes them.
+// Options configures how a dataset is decoded and read. See shards.Options for details.
 type Options struct {
 	Dir           string
 	Size          int64
@@ -33,25 +33,25 @@ type Options struct {
 	Warn          func(string)          // must not be nil
 
 	Split, Config string
-	Counts        []int // the rows of each file, or nil; then all files have the same columns
+	Counts        []int // row count of each file, or nil; if set, all files must have the same schema
 
-	downloads *filecopy.Entry // or nil
-	survey    *survey         // nil unless an index is being made
-	mode      format.Mode     // newDataset sets all but Skip
+	downloads *filecopy.Entry // local copies of remote files, or nil
+	survey    *survey         // nil unless an index is being built
+	mode      format.Mode     // set by newDataset, except for mode.Skip
 }
 
-// Reading returns Options.Read, completed for a format.
+// ReadOptions returns o.Read with the settings derived from format f and o.SkipBad filled in. f may be nil.
 func (o Options) Reading(f *format.Format) mapped.Options {
 	o.Read.Archive = f != nil && f.Archive
 	o.Read.SkipBad = o.SkipBad > 0
 	return o.Read
 }
 
-// Small is the size of data that Open decodes at once. Tests change it.
+// MaxEagerBytes is the size of the largest dataset that Open decodes up front. Tests override it.
 var Small = int64(256 << 20)
 
-// Open opens a data set that has to be decoded first. It returns a *Lazy if some
-// chunks aren't decoded yet.
+// Open opens a dataset that has to be decoded into the cache. It returns a *Lazy if chunks are decoded or evicted on
+// demand.
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
 	opts.Format = opts.Chosen(f)
 	in := listedInput(path, f, files)
@@ -66,26 +66,29 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 	if a.err != nil {
 		return nil, a.err
 	}
-	if err := a.checkBad(); err != nil { // the entry may come from a higher limit
+	if err := a.checkBad(); err != nil { // the entry may have been written with a higher limit
 		return nil, fmt.Errorf("shards: %w", err)
 	}
 	return a.table(a.ctx, opts)
 }
 
-// eager reports whether Open decodes all rows. A rank may need only its share of remote or indexed
-// data, so that is decoded on demand, unless its nulls decide a type or must be counted.
+// shouldDecodeEagerly reports whether Open should decode all rows up front, as it does for small local datasets.
+// Remote or indexed data is normally decoded on demand, because a rank may need only a fraction of it. Exceptions
+// include small datasets whose nulls affect a column type or must be counted.
 func (d *dataset) eager(types []format.Column) bool {
 	read := d.opts.Read
 	mayNeedFloat := slices.ContainsFunc(d.wanted.Of(types), func(c format.Column) bool {
 		c = decode.StoredType(c)
-		fill, _ := read.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)}) // opening returns the error
+		// any error is reported when the table is opened
+		fill, _ := read.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)})
 		return fill.Misfit != nil
 	})
-	whole := !d.remote() || !read.Whole && (len(d.meta.Chunks) == 1 || read.Nulls) // whole values may never be read
+	whole := !d.remote() || !read.Whole && (len(d.meta.Chunks) == 1 || read.Nulls) // unflattened values may never be read
 	return d.meta.Bytes <= Small && (mayNeedFloat || d.index == nil && whole)
 }
 
-// table returns the reader of a data set that is loaded.
+// openTable completes the read options from the stored schema, and returns a reader for the dataset. load must have
+// succeeded.
 func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error) {
 	d.warn(d.meta.Warnings)
 	types, err := decode.ReadColumns(d.columnsDir())
@@ -107,7 +110,8 @@ func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error
 	return r, d.offerFileNames(err)
 }
 
-// skipping returns a function that accepts up to Options.SkipBad bad rows.
+// newSkipFunc returns a callback for format.Mode.Skip that reports each bad row once, and returns an error if there
+// are more than opts.SkipBad.
 func skipping(opts Options) func(*format.RowError) error {
 	var mu sync.Mutex
 	seen := map[string]bool{}

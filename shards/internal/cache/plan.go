@@ -17,29 +17,31 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
-// planner opens a data set, with a format.Plan if its JSON needs one. The rows of each plan have
-// their own entry in the cache. The plans are stored in the entry that has none.
+// planner opens a dataset, first building a format.Plan if the data contains JSON with inconsistent types. Each
+// plan's rows go into a separate cache entry. The plans themselves are stored in the entry for reading without a
+// plan.
 type planner struct {
 	input
 	opts Options
 }
 
-// planAttempt is a data set that was opened with a plan, or without one.
+// planAttempt is the result of one attempt to open a dataset, with or without a JSON decoding plan.
 type planAttempt struct {
 	*dataset
 	plan *format.Plan
 	err  error
-	keep func() // starts to report skipped rows
+	keep func() // reports the skipped rows; called only if this attempt is chosen
 }
 
-// open tries no plan, then a plan for all columns, then one for the columns that are read.
+// open opens the dataset. It first tries without a JSON decoding plan, then if necessary with a plan for all columns,
+// and finally with a plan for only the requested columns.
 func (p planner) open(ctx context.Context) planAttempt {
 	plain := p.attempt(ctx, nil)
 	if plain.err != nil {
 		return plain
 	}
 	a := plain
-	hasPlan := func() bool { return p.hasJSON && plain.storedPlan(nil) != nil } // another process may write it at any time
+	hasPlan := func() bool { return p.hasJSON && plain.storedPlan(nil) != nil } // another process may store a plan at any time
 	if !hasPlan() {
 		a.err = a.load(a.ctx)
 	}
@@ -47,7 +49,7 @@ func (p planner) open(ctx context.Context) planAttempt {
 		return a
 	}
 	if x := p.opts.survey; x != nil && x.Parts > 1 && errors.Is(a.err, format.ErrIrregular) {
-		a.err = errShareDone // a plan needs all files
+		a.err = errShareDone // building a plan requires all files
 		return a
 	}
 	if hasPlan() || errors.Is(a.err, format.ErrIrregular) {
@@ -61,8 +63,8 @@ func (p planner) open(ctx context.Context) planAttempt {
 	} else if a.err != nil {
 		return a
 	}
-	// A missing name may be in a map, or have only nulls. More often it is a typo, which isn't
-	// worth reading much data again.
+	// A missing column may be inside a JSON object that is used as a map, or may contain only nulls. More often its
+	// name is a typo, which does not justify rereading a large dataset.
 	if absent := a.absent(names); len(absent) > 0 && (a.size() <= Small || a.plan != nil && slices.ContainsFunc(absent, a.plan.Hides)) {
 		if only := p.planned(ctx, plain.dataset, names); only.err == nil && len(only.absent(names)) == 0 {
 			return only
@@ -85,13 +87,14 @@ func (p planner) attempt(ctx context.Context, plan *format.Plan) planAttempt {
 	return a
 }
 
-// planned opens the data set with the plan for some columns, or for all.
+// openWithPlan opens the dataset with a JSON decoding plan for the named columns, or for all columns if names is nil.
+// base is the same dataset without a plan; the plan is cached in its entry.
 func (p planner) planned(ctx context.Context, plain *dataset, names []string) planAttempt {
 	plan := plain.storedPlan(names)
 	if plan == nil {
 		var err error
 		set := format.Set{Files: p.files, Options: p.opts.Format, Mode: format.Mode{Whole: p.opts.Read.WholeColumns()}}
-		set.Mode.Skip = func(*format.RowError) error { return nil } // decoding reports them
+		set.Mode.Skip = func(*format.RowError) error { return nil } // bad rows are reported later, during decoding
 		if plan, err = json.NewPlan(ctx, p.format, set, names); err != nil {
 			return planAttempt{err: fmt.Errorf("shards: %w", err), keep: func() {}}
 		}
@@ -99,7 +102,7 @@ func (p planner) planned(ctx context.Context, plain *dataset, names []string) pl
 	}
 	if names == nil && p.opts.survey == nil {
 		for i := range plain.meta.Chunks {
-			_ = cachedir.RemoveChunk(plain.chunkDir(i)) // or else eviction does
+			_ = cachedir.RemoveChunk(plain.chunkDir(i)) // on failure, the chunk is evicted eventually
 		}
 	}
 	a := p.attempt(ctx, plan)
@@ -107,22 +110,23 @@ func (p planner) planned(ctx context.Context, plain *dataset, names []string) pl
 		a.err = a.load(a.ctx)
 	}
 	if errors.Is(a.err, format.ErrIrregular) {
-		plain.storePlan(names, nil) // a failed download may have left it incomplete
+		plain.storePlan(names, nil) // a failed download may have produced an incomplete plan
 	}
 	return a
 }
 
-// planNote is the content of the file of a plan.
+// planRecord is the JSON file format for a cached format.Plan.
 type planNote struct {
 	Plan *format.Plan `json:"plan"`
 }
 
-// planFile returns the name of a plan's file. Bad rows that are skipped give other plans.
+// planFile returns the name of the file that caches the JSON decoding plan for the named columns. The name also
+// depends on whether bad rows are skipped, because that can change the plan.
 func (d *dataset) planFile(names []string) string {
 	return "plan-" + scanlog.Key(d.variantKey, d.listing, fmt.Sprintf("%q %t", names, d.skips()))[:16] + ".json"
 }
 
-// storedPlan returns the plan for some columns of the files, or nil.
+// loadPlan returns the cached JSON decoding plan for the named columns, or nil if there is none.
 func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
 	if x := d.opts.survey; x != nil {
 		x.Log.Get(d.planFile(names), &plan)
@@ -140,7 +144,8 @@ func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
 	return nil
 }
 
-// storePlan stores a plan, or that there is none. That only saves time.
+// storePlan caches the JSON decoding plan for the named columns. A nil plan clears the cached one. Errors are
+// ignored, because the plan can be rebuilt.
 func (d *dataset) storePlan(names []string, plan *format.Plan) {
 	if x := d.opts.survey; x != nil {
 		x.Log.Put(d.planFile(names), plan)
@@ -149,7 +154,8 @@ func (d *dataset) storePlan(names []string, plan *format.Plan) {
 	}
 }
 
-// names returns the columns of the files that are read, or nil for all.
+// requestedColumns returns the sorted names of the source columns that the user requested, or nil if all columns are
+// read.
 func (p planner) names() []string {
 	read := p.opts.Read
 	matrices := slices.Collect(maps.Values(read.Matrices))
@@ -162,9 +168,9 @@ func (p planner) names() []string {
 	return names
 }
 
-// absent returns the names that are neither columns nor objects with columns.
+// missingColumns returns the elements of names that match neither a column nor the parent object of a nested column.
 func (d *dataset) absent(names []string) []string {
-	columns, _ := decode.ReadColumns(d.columnsDir()) // load has checked them
+	columns, _ := decode.ReadColumns(d.columnsDir()) // load has already verified this file
 	has := map[string]bool{}
 	for _, c := range columns {
 		for name := c.Name; name != ""; name = name[:max(0, strings.LastIndexByte(name, '.'))] {
@@ -174,7 +180,8 @@ func (d *dataset) absent(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return has[name] })
 }
 
-// heldBack returns a function that passes its errors to report once release was called.
+// bufferErrors delays calls to report. Errors passed to add are buffered until flush is called, and are reported
+// immediately from then on.
 func heldBack(report func(error)) (add func(error), release func()) {
 	var mu sync.Mutex
 	var held []error
@@ -194,7 +201,7 @@ func heldBack(report func(error)) (add func(error), release func()) {
 	}
 }
 
-// unplanned reports whether the data set may need a plan, and has none.
+// isUnplannedJSON reports whether the dataset may contain JSON and is being read without a format.Plan.
 func (d *dataset) unplanned() bool {
 	return d.hasJSON && d.opts.mode.Plan == nil
 }

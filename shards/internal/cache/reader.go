@@ -13,9 +13,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/residency"
 )
 
-// reader returns the table of a loaded data set. If the data set is eager, it first decodes all
-// chunks, provided that they have room. Otherwise each chunk is decoded when it is first needed, or
-// checked if the machine was rebooted.
+// newReader returns a reader for a dataset whose metadata is loaded. If shouldDecodeEagerly is true and the data fits
+// in the cache, it decodes all chunks first. Otherwise each chunk is decoded on first use, or verified if it was
+// cached before the last reboot.
 func (d *dataset) reader(ctx context.Context, opts Options, types []format.Column) (_ mapped.Reader, err error) {
 	account, err := cachedir.OpenAccount(d.dir, opts.Size)
 	if err != nil {
@@ -47,7 +47,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 		return nil, err
 	}
 	if whole != nil {
-		// A complete table never gives room to others, so together they get only an eighth of the budget.
+		// A completeTable is never evicted, so all of them together may use only an eighth of the cache size limit.
 		if all := account.KeepWhole(whole.ShardBytes()); all <= account.Budget(8*all).Bytes/8 {
 			return completeTable{whole, d, account}, nil
 		}
@@ -59,7 +59,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 		}
 		return nil, d.explain(err)
 	}
-	if cached || whole != nil { // like a complete table, it outlasts the context
+	if cached || whole != nil { // like a completeTable, a fully cached table stays usable after ctx is canceled
 		ctx = context.WithoutCancel(ctx)
 	}
 	cfg := (&store{set: d, ctx: ctx, account: account, types: types, opts: opts.Read}).residencyConfig()
@@ -71,10 +71,12 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 	return &Lazy{residency.Open(ctx, cfg, head), d}, nil
 }
 
-// fewChunks is the number of chunks up to which a table is opened whole in any process.
+// maxAlwaysMappedChunks is the largest number of chunks that openAllChunks maps without checking the process's limit
+// on memory mappings.
 const fewChunks = 256
 
-// fitsMappings reports whether the process can map all chunks, and the files that they refer to.
+// canMapAllChunks reports whether mapping all chunks, and the source files that they refer to, would stay within the
+// process's limit on memory mappings.
 func (d *dataset) fitsMappings() bool {
 	files := 0
 	for _, c := range d.meta.Chunks {
@@ -86,26 +88,27 @@ func (d *dataset) fitsMappings() bool {
 	return mapped.Fits(files)
 }
 
-// openChunk opens a chunk of a Lazy table.
+// openChunk memory-maps a single decoded chunk for use in a Lazy table.
 func (d *dataset) openChunk(chunk chunkInfo, opts mapped.Options) (*mapped.Table, error) {
 	opts.InSparse = true
 	return d.open([]chunkInfo{chunk}, opts)
 }
 
-// openWhole opens all chunks as one table. It returns nil unless intact is true of each, or if the
-// process is short of mappings.
+// openAllChunks opens all chunks as one table. It returns nil if isIntact returns false for any chunk directory, or
+// if the process has too few memory mappings left.
 func (d *dataset) openWhole(opts mapped.Options, intact func(dir string) bool) (*mapped.Table, error) {
 	if len(d.meta.Chunks) > fewChunks && !d.fitsMappings() || !allChunks(d.dir, d.meta.Chunks, intact) {
 		return nil, nil
 	}
 	t, err := d.open(d.meta.Chunks, opts)
-	if errors.Is(err, fs.ErrNotExist) { // another process has removed one
+	if errors.Is(err, fs.ErrNotExist) { // another process has removed a chunk
 		return nil, nil
 	}
 	return t, d.explain(err)
 }
 
-// fill checks the chunks, and decodes the missing and damaged ones, if all have room.
+// decodeMissingChunks verifies all chunks, and decodes those that are missing or corrupt. It decodes nothing unless
+// they all fit in the cache.
 func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []format.Column) error {
 	var missing []int
 	all := cachedir.Claim{Dir: d.dir}
@@ -121,7 +124,7 @@ func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []f
 	err := d.decodeAll(ctx, missing, types)
 	account.Recount()
 	account.Settle(all.Dir, 0, false)
-	if err != nil && !errors.Is(err, syscall.ENOSPC) { // the data is larger than it seemed
+	if err != nil && !errors.Is(err, syscall.ENOSPC) { // ENOSPC means that the size was underestimated
 		return fmt.Errorf("shards: %w", err)
 	}
 	return nil

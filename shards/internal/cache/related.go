@@ -12,17 +12,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Entries are related if they come from the same directory with the same options. They may differ in
-// their files, their chosen columns, their whole values or their bad rows. The name of an entry begins
-// with digits of its optionsKey, so related entries are found without reading the others.
+// Cache entries are related if they have the same source directory and the same optionsKey. They may differ in their
+// files, their selected columns, flattening, and whether bad rows are skipped. An entry's name includes the first
+// digits of its optionsKey, so related entries can be found without opening unrelated ones.
 
 const (
 	optionsDigits = 4
-	// quickBytes is the size of files that are decoded so quickly that missing a related entry costs little.
+	// quickDecodeBytes is the dataset size up to which decoding is so fast that overlooking a related entry costs
+	// little.
 	quickBytes = 16 << 20
 )
 
-// relatedEntries returns the directories of entries that may be related, the newest first.
+// relatedEntries returns the directories of the cache entries that may have the same source directory and options as
+// d, newest first.
 func (d *dataset) relatedEntries() []string {
 	var bytes int64
 	for _, f := range d.files {
@@ -31,13 +33,14 @@ func (d *dataset) relatedEntries() []string {
 	return cachedir.Related(d.dir, d.index != nil || bytes > quickBytes)
 }
 
-// readMetadata reads the about.json of an entry.
+// readMetadata reads the about.json file of the cache entry in dir.
 func readMetadata(dir string) (a metadata, err error) {
 	err = cachedir.ReadJSON(filepath.Join(dir, metadataName), &a)
 	return a, err
 }
 
-// useOtherEntry switches to a related entry that has the same rows, if that saves work.
+// reuseExistingEntry points d at another cache entry that already contains the required rows, if that avoids decoding
+// them again.
 func (d *dataset) useOtherEntry() {
 	if _, err := os.Stat(d.metadataFile()); err != nil && d.index == nil && d.opts.survey == nil {
 		d.useEquivalentEntry()
@@ -45,7 +48,8 @@ func (d *dataset) useOtherEntry() {
 	d.useWiderEntry()
 }
 
-// useEquivalentEntry switches to the entry of the same files that differs only in options without an effect.
+// useEquivalentEntry points d at a cache entry for the same files whose options differ only in ways that do not
+// affect this data, if there is one.
 func (d *dataset) useEquivalentEntry() {
 	suffix := versionSuffix(entryVersion(d.format))
 	for _, dir := range d.relatedEntries() {
@@ -53,7 +57,7 @@ func (d *dataset) useEquivalentEntry() {
 		if err != nil || a.OptionsKey != d.optionsKey || a.Listing != d.listing || !strings.HasSuffix(a.VariantKey, suffix) || len(a.VariantKey) != len(d.variantKey) {
 			continue
 		}
-		// What the other entry has found of nesting and bad rows holds only for its columns.
+		// The other entry's Flat and Clean flags apply only to the columns that it stores.
 		covers := a.Wanted == nil || d.wanted != nil && !slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) })
 		if covers && (a.Flat || a.VariantKey == d.variantKey) && (a.Clean || a.Skips == d.skips()) {
 			d.variantKey = a.VariantKey
@@ -65,8 +69,8 @@ func (d *dataset) useEquivalentEntry() {
 	}
 }
 
-// useWiderEntry switches to a complete entry of the same files that has more columns, if there is one and
-// this entry isn't complete.
+// useWiderEntry points d at a fully decoded cache entry that has the same source files and a superset of the wanted
+// columns, if there is one. It does nothing if d's current entry is fully decoded.
 func (d *dataset) useWiderEntry() {
 	if d.wanted == nil {
 		return
@@ -91,14 +95,14 @@ func (d *dataset) useWiderEntry() {
 	}
 }
 
-// linkUnchangedChunks links the chunks that related entries have decoded from the same files. It
-// returns the entries that this one replaces, which include those of older versions of the format.
+// linkUnchangedChunks hard-links chunks whose source files are unchanged from the related cache entries into this
+// one. It returns the entries that are now obsolete, including those written for older versions of the format.
 func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
 	d := s.dataset
 	var wanted map[string]int
 	for _, dir := range related {
 		a, err := readMetadata(dir)
-		if err != nil && dir == d.entry(d.wanted, !d.skips()) { // its scan has ended at a bad row
+		if err != nil && dir == d.entry(d.wanted, !d.skips()) { // that entry's scan stopped at a bad row
 			a, err = metadata{VariantKey: d.variantKey, Wanted: d.wanted, Skips: !d.skips(), Choice: d.choice()}, nil
 		}
 		if err == nil && d.supersedes(a.VariantKey) {
@@ -113,7 +117,7 @@ func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
 				wanted[d.chunkKey(i)] = i
 			}
 		}
-		entries, _ := os.ReadDir(dir) // what is missing is decoded
+		entries, _ := os.ReadDir(dir) // on failure, the chunks are decoded again
 		before := len(wanted)
 		for _, e := range entries {
 			for _, name := range []string{"shards", "shards-again"} {
@@ -133,19 +137,20 @@ func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
 }
 
 func hasTypes(dir string, types []format.Column) bool {
-	has, _ := decode.ReadColumns(dir) // then it has none
+	has, _ := decode.ReadColumns(dir) // an error leaves the schema empty
 	return slices.EqualFunc(has, types, func(a, b format.Column) bool {
 		return decode.SameType(&a, &b) && slices.Equal(a.Classes, b.Classes) && slices.Equal(a.Path, b.Path) && a.Index == b.Index
 	})
 }
 
-// link gives the files of a decoded chunk a second name, with their seal. If there are no hard links, it moves them.
+// linkChunk hard-links all files of a decoded chunk, including its checksums, from srcDir into dstDir. If linking
+// fails, it moves the directory instead.
 func link(from, to string) error {
 	temp, err := atomicdir.New(to)
 	if err != nil {
 		return err
 	}
-	defer temp.Remove() // it is gone after Rename
+	defer temp.Remove() // no-op after Rename
 	temp.Volatile = true
 	for _, file := range cachedir.ChunkFiles(from) {
 		if name := filepath.Base(file); name != ".lock" && os.Link(file, filepath.Join(temp.Name, name)) != nil {
@@ -155,7 +160,8 @@ func link(from, to string) error {
 	return temp.Rename(to)
 }
 
-// protect keeps the newest of some entries from being evicted as a whole, until release is called.
+// protectNewestEntry keeps the cache entry related[0], if any, from being evicted as a whole until release is called.
+// limit is the cache size limit.
 func protect(related []string, limit int64) (release func()) {
 	if len(related) > 0 {
 		if account, err := cachedir.OpenAccount(related[0], limit); err == nil {

@@ -15,11 +15,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
 )
 
-// MaxSettled is the size of the largest data set that resolveTypes reads. Tests change it.
+// MaxResolveBytes is the size of the largest dataset that is read in full to resolve ambiguous column types. Tests
+// override it.
 var MaxSettled = int64(256 << 20)
 
-// resolveTypes reads all rows if only they tell which type holds a column exactly, and changes types.
-// Larger data keeps its types, and gets a note or a fault when a row doesn't fit.
+// resolveTypes reads all rows to choose exact types for the columns marked Unsure, and updates s.types. A dataset
+// larger than MaxResolveBytes keeps its declared types, and a value that does not fit later causes a warning or an
+// error.
 func (s *scan) resolveTypes(ctx context.Context) error {
 	types, unsure := s.types, map[string]*typeNeeds{}
 	for _, c := range types {
@@ -48,17 +50,18 @@ func (s *scan) resolveTypes(ctx context.Context) error {
 	return err
 }
 
-// typeNeeds describes the rows of a column.
+// typeConstraints accumulates the requirements that a column's values place on its type.
 type typeNeeds struct {
-	types []batch.Type  // that hold all numbers, the best first
-	unit  time.Duration // the finest that holds all times
-	json  bool          // whether inner lists differ in length, or are null
+	types []batch.Type  // numeric types that can represent every value so far, in order of preference
+	unit  time.Duration // finest time unit that can represent every value so far
+	json  bool          // whether JSON is required, because nested lists are null or vary in length
 }
 
 func newTypeNeeds() *typeNeeds {
 	return &typeNeeds{types: []batch.Type{batch.Float64, batch.Int64, batch.Uint64}}
 }
 
+// add tightens the constraints so that they cover the values in c.
 func (n *typeNeeds) add(c format.Column) {
 	switch {
 	case c.Kind == ipcfile.JSON, c.HasNullLists():
@@ -70,6 +73,7 @@ func (n *typeNeeds) add(c format.Column) {
 	}
 }
 
+// apply changes the type of c, if necessary, to satisfy the constraints.
 func (n *typeNeeds) apply(c *format.Column) {
 	switch {
 	case c.Kind != ipcfile.Number && c.Kind != ipcfile.Bool:
@@ -86,8 +90,8 @@ func (n *typeNeeds) apply(c *format.Column) {
 	}
 }
 
-// surveyAll calls Survey for several parts at a time, and ended after each. Their warnings are
-// left to decode.
+// visitBlocks reads parts in parallel. It calls visit for each block of rows in parts[i], and onPartDone after the
+// last block. Warnings are suppressed, because decoding reports them later.
 func (s *scan) surveyAll(ctx context.Context, parts []listedPart, ended func(i int), look func(i int, columns []format.Column)) error {
 	var done, rows atomic.Int64
 	size := func(i int) int64 { return inputOf(parts[i].Part) }

@@ -16,35 +16,37 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
-// scan finds the columns of a data set, its chunks and its shards.
+// scan holds the state for determining a dataset's schema and dividing its rows into chunks and shards.
 type scan struct {
 	*dataset
 	log     *scanlog.Log
-	account *cachedir.Account // nil if no rows are kept
-	// reuses is called if notes make some counting needless. It may be nil.
+	account *cachedir.Account // reserves cache space; nil if decoded rows are not stored
+	// onReuse, if not nil, is called when row counts from the scan log are reused.
 	reuses func()
 
 	parts     []listedPart
-	ranges    []partRange   // the parts of each chunk
-	counts    []*chunkCount // of each chunk; nil if it needs none
+	ranges    []partRange   // range of parts in each chunk
+	counts    []*chunkCount // counting result for each chunk; nil if the chunk needs no counting
 	types     []format.Column
-	growth    atomic.Int64 // how many times larger than its file the last chunk was
-	counted   atomic.Bool  // whether a chunk has been read
+	growth    atomic.Int64 // ratio of decoded size to source size for the most recent chunk
+	counted   atomic.Bool  // whether any chunk has been read yet
 	announced sync.Once
 }
 
-// partRange is the parts from first to end-1.
+// partRange is the half-open range [first, end) of part indexes.
 type partRange struct{ first, end int }
 
-// errShareDone ends a scan that does only a share of the work.
+// errShareDone stops a scan that is split across processes once this process has read its assigned files.
 var errShareDone = errors.New("internal error: the dataset scan is incomplete because this process read only its own share of the files")
 
-// isMine reports whether this process reads file or chunk i.
+// isAssigned reports whether this process is responsible for reading file or chunk i.
 func (s *scan) isMine(i int) bool { return s.opts.survey == nil || s.opts.survey.Has(i) }
 
+// isPartial reports whether the scan is split across several processes.
 func (s *scan) partial() bool { return s.opts.survey != nil && s.opts.survey.Parts > 1 }
 
-// announce warns of long work on remote files that an index avoids.
+// warnSlowScan warns, once per scan, that opening a remote dataset requires slow work that an index would avoid. work
+// describes that work.
 func (s *scan) announce(work string) {
 	if s.remote() && s.opts.survey == nil {
 		s.announced.Do(func() {
@@ -54,14 +56,15 @@ func (s *scan) announce(work string) {
 	}
 }
 
-// announceReading calls announce for a download, unless it is small.
+// warnIfLargeDownload warns if the scan has to download more than MaxEagerBytes. purpose completes the message, as in
+// "count the rows".
 func (s *scan) announceReading(bytes int64, why string) {
 	if bytes > Small {
 		s.announce(fmt.Sprintf("downloading %s to %s", disk.FormatSize(bytes), why))
 	}
 }
 
-// run sets meta and types.
+// run scans the source files, and stores the results in s.meta and s.types.
 func (s *scan) run(ctx context.Context) (err error) {
 	opening, warnings := format.Collect(ctx)
 	if err := s.list(opening); err != nil {
@@ -126,7 +129,8 @@ func (s *scan) run(ctx context.Context) (err error) {
 	return nil
 }
 
-// isClean reports whether chunk i is the same with and without Options.SkipBad.
+// isClean reports whether chunk i has no known bad rows or unreadable columns, so that Options.SkipBad does not
+// affect it.
 func (s *scan) isClean(i int) bool {
 	if s.index != nil || s.counts[i] == nil {
 		return !hasFault(s.types) && s.meta.Bad == 0
@@ -134,14 +138,14 @@ func (s *scan) isClean(i int) bool {
 	return s.counts[i].clean()
 }
 
-// joinRecord is a note on a chunk that has several parts.
+// joinRecord is a scan log record that stores how many parts were joined into a chunk, and a hash of their keys.
 type joinRecord struct {
 	Parts int `json:"Members"`
 	Key   string
 }
 
-// joinedBefore returns how many parts an earlier scan has joined from this one on, or 0. Joining them
-// again keeps a new file from shifting all chunks behind it.
+// previousJoinCount returns how many parts an earlier scan joined into the chunk starting at index first, or 0 if
+// there was no such chunk. Reusing that grouping keeps a new file from shifting the boundaries of all later chunks.
 func (s *scan) joinedBefore(first int) int {
 	var j joinRecord
 	if s.opts.survey != nil || !s.log.Get("joined-"+s.parts[first].key, &j) || first+j.Parts > len(s.parts) || j.Key != s.keyOf(partRange{first, first + j.Parts}) {
@@ -158,7 +162,7 @@ func (s *scan) keyOf(r partRange) string {
 	return scanlog.Key(keys...)
 }
 
-// setChunks makes a chunk of each range.
+// setChunks replaces s.meta.Chunks with one chunk for each range of parts.
 func (s *scan) setChunks(ranges []partRange) {
 	s.ranges = ranges
 	s.counts = make([]*chunkCount, len(ranges))
@@ -185,8 +189,8 @@ func (s *scan) setChunks(ranges []partRange) {
 	}
 }
 
-// newChunk returns a chunk without rows. Its directory has the same name in every process, however
-// the other parts are joined.
+// newChunk returns an empty chunkInfo for the parts in r, the first of which is named firstName. The directory name
+// depends only on r, so all processes agree on it regardless of how they group the other parts.
 func newChunk(firstName string, r partRange) chunkInfo {
 	if n := r.end - r.first; n > 1 {
 		return chunkInfo{Name: fmt.Sprintf("%s and %d more", firstName, n-1), Dir: fmt.Sprintf("%05d-%d/shards", r.first, n), Rows: []int{0}}
@@ -194,7 +198,7 @@ func newChunk(firstName string, r partRange) chunkInfo {
 	return chunkInfo{Name: firstName, Dir: fmt.Sprintf("%05d/shards", r.first), Rows: []int{0}}
 }
 
-// sizes returns the rows and the decoded bytes of each part.
+// partSizes returns the row count and the decoded size of each part.
 func (s *scan) sizes() (rows []int, bytes []int64) {
 	for i, r := range s.ranges {
 		if c := s.counts[i]; c != nil {
@@ -208,12 +212,13 @@ func (s *scan) sizes() (rows []int, bytes []int64) {
 	return rows, bytes
 }
 
-// surelyOneShard is half the size at which counted rows are split into several shards.
+// singleShardBytes is a size below which a chunk is certain to be written as one shard. It is half the size at which
+// the decoder starts a new shard.
 const surelyOneShard = 64 << 20
 
-// setShards sets the boundaries of the shards. Saved positions depend on them, so they are those that
-// decoding each of ranges as one chunk gives, even if the actual chunks differ. It returns false if
-// that can't be told from the counts so far. The caller then counts exactly these ranges.
+// setShards sets the shard boundaries as if each element of ranges had been decoded as one chunk. Saved states depend
+// on these boundaries, so they must not vary with the actual chunks. It returns false if the existing counts are
+// insufficient, in which case the caller must count exactly these ranges and try again.
 func (s *scan) setShards(ranges []partRange) bool {
 	rows, bytes := s.sizes()
 	s.meta.Shards, s.meta.Bytes = nil, sum(bytes)
@@ -232,7 +237,8 @@ func (s *scan) setShards(ranges []partRange) bool {
 	return true
 }
 
-// joinSlices leaves one shard for the slices of an array. rows has the rows of each part.
+// mergeContinuedShards merges shards so that an array that was split into several parts (see format.Part.Continues)
+// stays in one shard. rows holds the row count of each part.
 func (s *scan) joinSlices(rows []int) {
 	var wholes []int
 	for i, n := range rows {

@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// schemas returns the columns of each part, after the chunks have been counted.
+// schemas collects the schemas of all parts for comparison. The chunks must have been counted.
 func (s *scan) schemas() *decode.Schemas {
 	var schemas decode.Schemas
 	for i, r := range s.ranges {
@@ -17,7 +17,7 @@ func (s *scan) schemas() *decode.Schemas {
 			case c == nil:
 				schemas.Add(p.Name, p.Columns)
 			case c.PartColumns != nil:
-				columns, _ := s.log.GetColumns(c.PartColumns[k]) // a lost note only costs a warning
+				columns, _ := s.log.GetColumns(c.PartColumns[k]) // a missing record affects only a warning
 				schemas.Add(p.Name, columns)
 			case c.Rows[k] > 0:
 				schemas.Add(p.Name, c.types)
@@ -27,7 +27,8 @@ func (s *scan) schemas() *decode.Schemas {
 	return &schemas
 }
 
-// putPartColumns stores the columns of the parts of a chunk, and returns count.PartColumns.
+// putPartColumns stores the schema of each part of a chunk in the scan log, and returns their keys. It returns nil if
+// all parts have the same schema.
 func (s *scan) putPartColumns(ofParts [][]format.Column) ([]string, error) {
 	if !slices.ContainsFunc(ofParts, func(columns []format.Column) bool { return !decode.SameTypes(columns, ofParts[0]) }) {
 		return nil, nil

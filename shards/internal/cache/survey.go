@@ -11,36 +11,38 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Share says which files a process of package indexing reads, and how it records their contents.
+// Share describes one process's portion of the work of building an index. The process is number Part out of Parts,
+// and records its results in Log.
 type Share struct {
 	Part, Parts int
 	Log         *scanlog.Log
-	// Wrap returns the part that is read in place of another.
+	// Wrap is applied to each part before the part is read.
 	Wrap func(format.Part) format.Part
 }
 
-// Has reports whether the process reads file or chunk i.
+// Has reports whether file or chunk i is assigned to this process.
 func (s Share) Has(i int) bool { return i%s.Parts == s.Part }
 
-// survey is the state of a call of Survey.
+// indexScan holds the state of one ScanForIndex call.
 type survey struct {
 	Share
-	last *scan // a plan for JSON may need a second
+	last *scan // most recent scan; irregular JSON is scanned more than once
 }
 
-// Surveyed is what a scan has found. After one of several shares, it may be incomplete.
+// ScanResult is the result of ScanForIndex. It may be incomplete if the work is split across several processes.
 type Surveyed struct {
 	View       index.View
-	Units      []int // see shards.Table.Units
+	Units      []int // row count of each unit; see shards.Table.Units
 	Groups     format.Groups
 	Categories map[string][]string
 	Warnings   []string
-	Nested     bool // see format.Mode.Nested
+	Nested     bool // whether a JSON object or null was seen; see format.Mode.Nested
 
 	scan *scan
 }
 
-// Survey scans some files as Open does, but makes no entry and stores no rows. It leaves View.Units nil.
+// ScanForIndex scans files as Open does, but neither creates a cache entry nor stores any rows. View.Units is nil in
+// the result.
 func Survey(ctx context.Context, path string, f *format.Format, files []source.File, opts Options, share Share) (*Surveyed, error) {
 	opts.survey = &survey{Share: share}
 	a := planner{listedInput(path, f, files), opts}.open(ctx)
@@ -57,22 +59,23 @@ func Survey(ctx context.Context, path string, f *format.Format, files []source.F
 	v.Parts.Rows, v.Parts.Bytes = s.sizes()
 	for i := range s.parts {
 		v.Parts.Groups = append(v.Parts.Groups, s.parts[i].at.Group)
-		v.Parts.Bytes[i] = max(v.Parts.Bytes[i], s.parts[i].File.Size) // elsewhere, the rows may be copied
+		// on another machine, referenced values may be copied into the cache
+		v.Parts.Bytes[i] = max(v.Parts.Bytes[i], s.parts[i].File.Size)
 	}
 	found.View = v
 	found.Units = s.meta.Units
 	return found, nil
 }
 
-// SurveyedPart is a part that can be read again.
+// ScannedPart describes a part found by ScanForIndex, and allows it to be reopened.
 type SurveyedPart struct {
-	Key  string // changes with its files and the options
-	Rows []int  // that it has in one shard after another
+	Key  string // fingerprint of the part's files and the options
+	Rows []int  // number of rows that the part contributes to each shard that it spans
 	Open func(context.Context) (format.Part, error)
 }
 
-// Parts returns the parts of the share that have rows, with only some columns. workers says how many
-// to read at a time.
+// Parts returns the non-empty parts assigned to this process, set up to read only the given columns. workers is the
+// number of parts to read concurrently.
 func (found *Surveyed) Parts(columns []string) (parts []SurveyedPart, workers int, err error) {
 	s := found.scan
 	opts := s.opts
@@ -99,11 +102,11 @@ func (found *Surveyed) Parts(columns []string) (parts []SurveyedPart, workers in
 	return parts, Workers(s.ctx, s.where(), len(s.parts), bytesOf(s.parts)), nil
 }
 
-// rowsByShard returns the rows that each part has in one shard after another. Parts of other
-// shares have none.
+// rowsByShard returns, for each part, the number of rows that it contributes to each shard that it spans. The element
+// is nil for a part that is assigned to another process.
 func (s *scan) rowsByShard() [][]int {
 	byShard := make([][]int, len(s.parts))
-	ownFooters := s.opts.Counts == nil && s.opened.all == nil // so there are only this share's parts
+	ownFooters := s.opts.Counts == nil && s.opened.all == nil // only this process's footers were read
 	for k := range s.parts {
 		if m := &s.parts[k]; !m.counted() && m.Rows > 0 && (ownFooters || s.isMine(k)) {
 			byShard[k] = []int{m.Rows}

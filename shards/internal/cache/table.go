@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/residency"
 )
 
-// completeTable is a mapped.Reader whose chunks are all decoded and never evicted, or are read in place.
+// completeTable is a mapped.Reader for a dataset that is fully available: either all chunks are decoded and protected
+// from eviction, or the source files are read in place.
 type completeTable struct {
 	*mapped.Table
 	set     *dataset
@@ -22,7 +23,7 @@ func (c completeTable) Close() error {
 	return c.Table.Close()
 }
 
-// Lazy is a mapped.Reader that decodes and evicts the chunks of a data set while it is read.
+// Lazy is a mapped.Reader that decodes and evicts a dataset's chunks on demand.
 type Lazy struct {
 	*residency.Table
 	set *dataset
@@ -37,7 +38,7 @@ func (t *Lazy) Rows() []int { return t.set.rows() }
 // File implements mapped.Reader.
 func (t *Lazy) File(row int) string { return t.set.file(row) }
 
-// Categories returns the names that Options.Retype has found, by column, or nil if there are none.
+// Categories returns the category names of each categorical column in r, or nil if there are no such columns.
 func Categories(r mapped.Reader) map[string][]string {
 	if d := datasetOf(r); d != nil && len(d.meta.Categories) > 0 {
 		return d.meta.Categories
@@ -45,8 +46,8 @@ func Categories(r mapped.Reader) map[string][]string {
 	return nil
 }
 
-// MayLackKeys reports whether the rows may have JSON keys that have no column in r. A key that is
-// always null has none, since it could have any type.
+// MayLackKeys reports whether the source rows may contain JSON keys that have no column in r. A key whose value is
+// always null gets no column, because its type is unknown.
 func MayLackKeys(r mapped.Reader) bool {
 	d := datasetOf(r)
 	return d != nil && !d.opts.Read.Whole && !d.meta.Flat && d.format.HasJSON(d.files)
@@ -60,7 +61,7 @@ func Units(r mapped.Reader) []int {
 	return r.Rows()
 }
 
-// datasetOf returns the data set behind a reader, or nil if it reads Arrow files in place.
+// datasetOf returns the dataset underlying r, or nil if r reads Arrow files directly, without the cache.
 func datasetOf(r mapped.Reader) *dataset {
 	switch r := r.(type) {
 	case completeTable:

@@ -7,7 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// TypesOf returns the types of a table's decoded columns, and the traits of those that it reads in place.
+// TypesOf returns the types of the columns that r decodes into the cache, and the traits of the columns that r reads
+// directly from their source files.
 func TypesOf(r mapped.Reader) (decoded []format.Column, others traits.Traits, err error) {
 	if inPlace, ok := r.(*mapped.Table); ok {
 		return nil, inPlace.Traits(), nil

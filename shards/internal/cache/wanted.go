@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Chosen returns the options of a format with the columns that are read.
+// FormatOptions returns o.Format with the column selection for format f filled in.
 func (o Options) Chosen(f *format.Format) format.Options {
 	opts := o.Format
 	opts.Wanted = o.wanted()
@@ -19,7 +19,7 @@ func (o Options) Chosen(f *format.Format) format.Options {
 	return opts
 }
 
-// wanted returns the columns that the cache must have.
+// wantedColumns returns the columns that must be stored in the cache, or nil for all columns.
 func (o Options) wanted() format.Wanted {
 	names := planner{opts: o}.names()
 	if names == nil {
@@ -30,12 +30,13 @@ func (o Options) wanted() format.Wanted {
 	return slices.Compact(names)
 }
 
-// wantsFileNames reports whether the user asks for the column that folders have only on request.
+// wantsFileNames reports whether format f provides the optional file name column and the user has requested it.
 func (o Options) wantsFileNames(f *format.Format) bool {
 	return f.FileNames && slices.Contains(planner{opts: o}.names(), format.FileName)
 }
 
-// offerFileNames adds the column that folders have only on request to an error about an unknown one.
+// suggestFileNameColumn extends an error about an unknown column with a hint that the optional file name column is
+// available too. It returns other errors unchanged.
 func (d *dataset) offerFileNames(err error) error {
 	if err == nil || !d.format.FileNames || d.opts.Format.FileNames || len(d.absent(planner{opts: d.opts}.names())) == 0 {
 		return err
@@ -43,10 +44,11 @@ func (d *dataset) offerFileNames(err error) error {
 	return fault.Optionf("%w; column %q is also available if you add it to Options.Columns", err, format.FileName)
 }
 
-// nameAll lets the errors about a decoded shard name the columns that it omits.
+// attachColumnNames sets shard.AllNames, so that error messages can list all of the dataset's columns, including
+// those that are not cached.
 func nameAll(shard *ipcfile.File) error {
 	shard.AllNames = func() (names []string) {
-		types, _ := decode.ReadColumns(filepath.Dir(shard.Name)) // intact has checked them
+		types, _ := decode.ReadColumns(filepath.Dir(shard.Name)) // the chunk was already verified
 		for _, c := range types {
 			names = append(names, c.Name)
 		}

@@ -6,10 +6,11 @@ import (
 	"unicode"
 )
 
-// maxSimilar is how many warnings may differ only in their file and their numbers.
+// maxSimilar is the maximum number of warnings to show that differ only in file names and numbers.
 const maxSimilar = 5
 
-// LimitWarnings returns a function that passes each message to warn once, and only a few similar ones.
+// LimitWarnings returns a function that forwards messages to warn. It drops duplicates, and forwards at most
+// maxSimilar messages of the same kind.
 func LimitWarnings(warn func(string)) func(messages []string) {
 	var mu sync.Mutex
 	seen, similar := map[string]bool{}, map[string]int{}

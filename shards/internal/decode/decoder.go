@@ -17,36 +17,36 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// errWider means that a row needs a wider type than the rows that were written.
+// errNeedsWiderType indicates that a value does not fit the column type used for the rows already written.
 var errWider = errors.New("internal error: a column needs a wider type than the one inferred from earlier rows")
 
-// Decoder writes one chunk.
+// Decoder decodes the rows of one cache chunk, and writes them to Arrow files.
 type Decoder struct {
-	Dir    string               // of the chunk, or "" to only count the rows
-	Key    string               // identifies the rows; it is stored in KeyFile
-	Types  []format.Column      // that the columns have at least; Run widens them if a row needs that
-	Wanted format.Wanted        // the columns that are stored
-	Accept func(*Decoder) error // may refuse the rows before other processes see them; or nil
+	Dir    string               // output directory, or "" to only count the rows
+	Key    string               // identifies the chunk's contents; stored in KeyFile
+	Types  []format.Column      // initial column types; Run widens them as needed
+	Wanted format.Wanted        // columns to store
+	Accept func(*Decoder) error // if not nil, checks the result before it becomes visible to other processes
 
-	// Run sets these.
-	Name     string          // of the part
-	Found    []format.Column // the types of all rows
-	Shards   []int           // the rows of each file
-	Warnings []string        // about the rows
-	NewRows  int             // since the caller has last cleared it, like NewBytes
+	// The following fields are set by Run.
+	Name     string          // name of the part being decoded
+	Found    []format.Column // final column types
+	Shards   []int           // row count of each output file
+	Warnings []string        // warnings emitted while reading
+	NewRows  int             // rows decoded since the caller last reset this field
 	NewBytes int64
 
-	fixed         bool // whether other chunks rely on Types
+	fixed         bool // whether Types must not change, because other chunks rely on it
 	rowsPerShard  int
 	w             *mapped.Writer
-	data          []batch.Column // for w, like null
+	data          []batch.Column // data and null are scratch buffers for writing to w
 	null          []ipcfile.Null
-	faults, notes map[string]string // of the rows so far, by column
-	keys          []format.Key      // of those rows
+	faults, notes map[string]string // conversion errors and warnings so far, by column name
+	keys          []format.Key      // JSON keys seen so far
 }
 
-// Run writes the rows of a part to Dir, in files of about 128 MiB. If another process has written Dir
-// meanwhile, that stays. Run adds to rows as it reads.
+// Run writes the rows of part to d.Dir, in files of about 128 MiB. If another process writes d.Dir first, its output
+// is kept. Run increments rows as it reads, for progress reporting.
 func (d *Decoder) Run(ctx context.Context, part format.Part, rows *atomic.Int64) error {
 	types := d.Types
 	if part.Typed != nil && len(types) > 0 {
@@ -54,7 +54,7 @@ func (d *Decoder) Run(ctx context.Context, part format.Part, rows *atomic.Int64)
 	}
 	d.Name, d.fixed = part.Name, part.Columns != nil && len(types) > 0
 	if part.Rows > 0 {
-		d.rowsPerShard = part.Rows // its shards must be known before it is decoded
+		d.rowsPerShard = part.Rows // the shard boundaries must be known without decoding
 	}
 	for widened := 0; ; {
 		before := rows.Load()
@@ -63,7 +63,7 @@ func (d *Decoder) Run(ctx context.Context, part format.Part, rows *atomic.Int64)
 		case errors.Is(err, errWider):
 			rows.Add(before - rows.Load())
 			widened++
-			if widened == 2 { // don't start again for each further column
+			if widened == 2 { // infer all types now, instead of restarting for each remaining column
 				quiet, _ := format.Collect(ctx)
 				all, _, err := Survey(quiet, part, nil)
 				if err != nil {
@@ -84,7 +84,7 @@ func (d *Decoder) Run(ctx context.Context, part format.Part, rows *atomic.Int64)
 	}
 }
 
-// decode is one attempt of Run.
+// decodeOnce makes a single attempt to decode and write part. Run calls it again if the column types have to change.
 func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int64) (err error) {
 	d.w = nil
 	d.faults = map[string]string{}
@@ -116,8 +116,8 @@ func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 	}
 	if d.w == nil { // no rows
 		types, columns := d.Types, slices.Clone(d.Types)
-		if len(types) == 0 { // until those of other parts are known
-			columns = []format.Column{format.Nulls("none", 0)} // a shard needs one
+		if len(types) == 0 { // the schema will come from other parts
+			columns = []format.Column{format.Nulls("none", 0)} // a shard needs at least one column
 		}
 		if err := d.write(columns); err != nil {
 			return err
@@ -142,7 +142,8 @@ func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 	return d.w.Close()
 }
 
-// typesWithFaults returns the types with the faults and notes of the blocks so far.
+// typesWithFaults returns a copy of d.Types in which each column's Fault and Note hold the conversion error and
+// warning recorded so far.
 func (d *Decoder) typesWithFaults() []format.Column {
 	types := slices.Clone(d.Types)
 	for i, c := range types {
@@ -151,7 +152,8 @@ func (d *Decoder) typesWithFaults() []format.Column {
 	return types
 }
 
-// write writes a block. If that needs wider types than earlier blocks, the error is errWider.
+// write converts and writes a block of rows. It returns errNeedsWiderType if the block does not fit the types used
+// for earlier blocks.
 func (d *Decoder) write(columns []format.Column) (err error) {
 	d.keys = format.MergeKeys(d.keys, format.KeysOf(columns))
 	types := d.Types
@@ -219,14 +221,14 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 	return d.w.WriteJoined(data, null, columns[0].PassageEnds)
 }
 
-// ready reports whether single numbers need no conversion. A wide table comes a few rows at a
-// time, so the work for each column must be small.
+// isMatchingScalar reports whether c is a scalar numeric column that already has the target type, and so needs no
+// conversion. This fast path matters for wide tables, whose blocks have many columns but few rows.
 func ready(c, to *format.Column) bool {
 	return c.Kind == ipcfile.Number && len(c.Shape) == 0 && c.Fault == "" && c.Note == "" && SameType(c, to)
 }
 
-// convert converts a column of a block to its type. If that fails, the rows become nulls, and the
-// column gets a fault.
+// convert converts column c to the target type. On failure, it records the error in d.faults and returns a column of
+// nulls.
 func (d *Decoder) convert(c, to format.Column) format.Column {
 	fault := cmp.Or(to.Fault, c.Fault)
 	if fault == "" {

@@ -1,19 +1,20 @@
-// Package decode writes the rows of parts into a chunk: a directory of Arrow files in the cache. It
-// also finds the types that hold the rows of all parts. Package cache calls it, and has the locks and
-// the budget.
+// Package decode converts source data into chunks, and infers column types that can represent all of the data. A
+// chunk is a directory of Arrow files in the cache. It is decoded from one or more parts, which are sequentially read
+// sections of the source, such as Parquet row groups. A part delivers its rows in blocks. Locking and the cache size
+// limit are left to the caller, package cache.
 //
-// [Parts] presents the parts of a chunk as one. [Decoder.Run] reads its blocks, converts each to the
-// chunk's types, and passes it to a mapped.Writer. Beside the rows it stores the types, the warnings of
-// the format, a key and a seal (files.go). All goes into a temporary directory, which gets its name by
-// one rename. So a chunk is complete or absent, and if two processes write it, the first one's stays.
-// Without a directory, Run only counts.
+// [Parts] combines the parts of a chunk into a single part. [Decoder.Run] reads that part's blocks, converts each to
+// the chunk's types, and passes it to a mapped.Writer. Along with the rows, it stores the types, the format's
+// warnings, a key and checksums (files.go). Everything is written to a temporary directory, which is then renamed
+// atomically. A chunk is therefore either complete or absent, and if two processes write it, the first one wins.
+// Without an output directory, Run only counts the rows.
 //
-// Formats such as CSV and JSON learn their types from the rows, so a later block may not fit what is
-// already written. If column x has integers in the first 50,000 rows and then 0.5, Run widens x to
-// float64 with [Merge], drops its files, and reads the part again. The second time that this happens,
-// it first reads all rows for their types ([Survey]), so that it doesn't start again for each column.
-// Package cache merges the types of all chunks in the same way.
+// Formats such as CSV and JSON infer their types from the rows, so a later block may not fit the types already
+// written. If column x has integers in the first 50,000 rows and then 0.5, Run widens x to float64 with [Merge],
+// discards its output, and reads the part again. The second time this happens, it first infers the types from all
+// rows ([InferSchema]), to avoid restarting once per column. Package cache merges the types of all chunks in the same
+// way.
 //
-// Types that nothing can hold together don't fail the chunk. The column gets a fault and its rows
-// become nulls, and only a table that reads this column reports the error.
+// Incompatible types in one column do not fail the chunk. Instead, the column's values become nulls and the column
+// gets a fault: an error that is reported only by a table that reads the column.
 package decode

@@ -5,8 +5,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Estimator returns a function that guesses how many of the bytes of some rows are in the wanted
-// columns.
+// Estimator returns a function that estimates the size of the wanted columns, given a row count and the total size of
+// all columns.
 func Estimator(all []format.Column, wanted format.Wanted) func(rows int, bytes int64) int64 {
 	some := wanted.Of(all)
 	if len(some) == len(all) {
@@ -18,7 +18,7 @@ func Estimator(all []format.Column, wanted format.Wanted) func(rows int, bytes i
 	switch {
 	case largest(some) == 0:
 		share = 0
-	case largest(some) < largest(all): // such as captions beside photos
+	case largest(some) < largest(all): // for example, captions without their images
 		share = 0.1
 	}
 	return func(rows int, bytes int64) int64 {
@@ -26,7 +26,7 @@ func Estimator(all []format.Column, wanted format.Wanted) func(rows int, bytes i
 	}
 }
 
-// FixedBytes returns the size of a row without its ragged columns.
+// FixedBytes returns the size of one row, excluding variable-length columns.
 func FixedBytes(columns []format.Column) (n int64) {
 	for _, c := range columns {
 		n += int64(max(c.RowBytes(), 0))
@@ -34,7 +34,8 @@ func FixedBytes(columns []format.Column) (n int64) {
 	return n
 }
 
-// largest returns 2 if a column has files, 1 if one has text or lists, and else 0.
+// maxSizeClass ranks columns by the likely size of their largest values. It returns 2 if any column holds images or
+// binary data, 1 if any holds text or variable-length lists, and 0 otherwise.
 func largest(columns []format.Column) (class int) {
 	for _, c := range columns {
 		if c.Kind == ipcfile.Image || c.Kind == ipcfile.Bytes {

@@ -13,14 +13,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
-// The files that a chunk has beside its rows.
+// Names of the metadata files in a chunk directory.
 const (
-	columnsFile  = "columns.json"  // the types of the columns
-	warningsFile = "warnings.json" // missing if there are none
-	KeyFile      = "key"           // Decoder.Key
+	columnsFile  = "columns.json"  // column types
+	warningsFile = "warnings.json" // decoding warnings; absent if there are none
+	KeyFile      = "key"           // contains Decoder.Key
 )
 
-// ReadColumns returns the types of the columns of the chunk in dir.
+// ReadColumns returns the column types of the chunk in dir.
 func ReadColumns(dir string) (types []format.Column, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, columnsFile))
 	if err != nil {
@@ -33,7 +33,7 @@ func ReadColumns(dir string) (types []format.Column, err error) {
 	return format.Restore(columns), nil
 }
 
-// writeColumns writes the types of the columns, for ReadColumns.
+// writeColumns stores the column types in dir, in the format that ReadColumns reads.
 func writeColumns(dir string, types []format.Column) error {
 	text, err := json.Marshal(format.Store(types))
 	if err != nil {
@@ -53,7 +53,7 @@ func writeWarnings(dir string, messages []string) error {
 	return os.WriteFile(filepath.Join(dir, warningsFile), text, 0o666)
 }
 
-// ReadWarnings returns the warnings that decoding the chunk in dir gave.
+// ReadWarnings returns the warnings that were emitted when the chunk in dir was decoded.
 func ReadWarnings(dir string) (messages []string, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, warningsFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -64,7 +64,8 @@ func ReadWarnings(dir string) (messages []string, err error) {
 	return messages, err
 }
 
-// seal records the checksums of a chunk that is about to be published. Those of its shards are known.
+// writeChecksums records the checksums of the files in a finished chunk directory. It reuses the checksums already
+// computed for the shard files.
 func seal(dir string, shards []manifest.Shard) error {
 	known := map[string]string{}
 	for _, s := range shards {

@@ -11,10 +11,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Parts are the parts of a chunk.
+// Parts is the sequence of parts that make up one cache chunk.
 type Parts []format.Part
 
-// InOrder returns one part with all their rows. Its Read calls ended after each.
+// Concat returns a single part that reads all parts of s in order. Its Read function calls onPartDone(k) after
+// reading s[k].
 func (s Parts) InOrder(ended func(k int)) format.Part {
 	all := format.Part{Name: s[0].Name, Columns: s[0].Columns, Unplanned: s[0].Unplanned}
 	if len(s) > 1 {
@@ -39,8 +40,8 @@ func (s Parts) InOrder(ended func(k int)) format.Part {
 	return all
 }
 
-// Join is InOrder for parts whose columns may be unknown. If it reads the parts to find these, it passes
-// the columns of each to surveyed.
+// Join is like Concat, but also handles parts whose schemas are unknown. If it has to read the parts in advance to
+// infer their schemas, it passes those schemas to onSchemas.
 func (s Parts) Join(ended func(k int), surveyed func(columns [][]format.Column)) format.Part {
 	all := s.InOrder(ended)
 	if s[0].Typed != nil {
@@ -54,7 +55,7 @@ func (s Parts) Join(ended func(k int), surveyed func(columns [][]format.Column))
 		if err != nil || len(types) == 0 { // no rows
 			return err
 		}
-		if err := write(types); err != nil { // so that those of later files don't change what is written
+		if err := write(types); err != nil { // write the merged schema first, so that later files cannot change the types
 			return err
 		}
 		return s.Typed(types).InOrder(ended).Read(ctx, write)
@@ -62,7 +63,8 @@ func (s Parts) Join(ended func(k int), surveyed func(columns [][]format.Column))
 	return all
 }
 
-// columns reads all rows to find their columns.
+// inferMergedSchema reads every part in full, and returns their merged column types. It passes the schemas of the
+// individual parts to onSchemas.
 func (s Parts) columns(ctx context.Context, surveyed func([][]format.Column)) (types []format.Column, err error) {
 	found, errs := make([][]format.Column, len(s)), make([]error, len(s))
 	err = parallel.For(ctx, len(s), parallel.Requests, func(ctx context.Context, i int) error {
@@ -75,7 +77,7 @@ func (s Parts) columns(ctx context.Context, surveyed func([][]format.Column)) (t
 	regular := Regularity(s[0].Unplanned)
 	for i, p := range s {
 		if errs[i] != nil {
-			return nil, errs[i] // the first one in the data
+			return nil, errs[i] // report the earliest error in data order
 		}
 		if err := regular(found[i]); err != nil {
 			return nil, err
@@ -86,7 +88,7 @@ func (s Parts) columns(ctx context.Context, surveyed func([][]format.Column)) (t
 	return types, nil
 }
 
-// Typed returns the parts with these columns, if they guess their types.
+// WithTypes returns a copy of s in which the parts that would infer their column types use the given columns instead.
 func (s Parts) Typed(columns []format.Column) Parts {
 	s = slices.Clone(s)
 	for i, p := range s {
@@ -98,11 +100,11 @@ func (s Parts) Typed(columns []format.Column) Parts {
 	return s
 }
 
-// FileOf returns the file that has a row, and the number of the row there.
+// FileOf returns the source file that contains row, and the row number within that file.
 func (s Parts) FileOf(ctx context.Context, row int) (string, int) {
 	for _, p := range s[:len(s)-1] {
 		rows := p.Rows
-		if rows < 0 { // read it again, since errors are rare
+		if rows < 0 { // rereading is acceptable, because this is needed only for rare errors
 			_, rows, _ = Survey(ctx, p, nil)
 		}
 		if row < rows {
@@ -113,7 +115,7 @@ func (s Parts) FileOf(ctx context.Context, row int) (string, int) {
 	return fileOf(s[len(s)-1], row)
 }
 
-// fileOf returns the file that has a row of a part, and the number of the row there.
+// fileOf returns the source file that contains the given row of p, and the row number within that file.
 func fileOf(p format.Part, row int) (string, int) {
 	if p.FileOf != nil {
 		return p.FileOf(row)
@@ -121,8 +123,9 @@ func fileOf(p format.Part, row int) (string, int) {
 	return p.Name, row
 }
 
-// Survey reads a part, and returns its columns and its number of rows. Unless look is nil, it gets
-// each block and the number of its first row. If the part is read again, the numbers start at 0 again.
+// InferSchema reads p in full, and returns its column types and row count. If visit is not nil, it is called with
+// each block and the number of the block's first row. The numbers restart at 0 if the format has to read the part
+// again.
 func Survey(ctx context.Context, p format.Part, look func(columns []format.Column, first int)) (types []format.Column, rows int, err error) {
 	for again := true; again; again = errors.Is(err, format.ErrAgain) {
 		types, rows = nil, 0

@@ -11,10 +11,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Merger merges the types of a column, like format.Merge.
+// Merger returns a column type that can represent the values of both a and b. format.Merge is an example.
 type Merger func(a, b format.Column) (format.Column, error)
 
-// MergerOf returns how the columns of a part are merged with those of other parts.
+// MergerOf returns the Merger to use for combining p's column types with those of other parts.
 func MergerOf(p format.Part) Merger {
 	if p.Typed != nil {
 		return format.MergeGuessed
@@ -22,8 +22,8 @@ func MergerOf(p format.Part) Merger {
 	return format.Merge
 }
 
-// Merge returns types that hold the rows of both tables. New columns of b follow those
-// of a. A column whose types clash gets a Fault, which begins with where.
+// Merge returns a schema that can represent the rows of both a and b. Columns that appear only in b are appended. If
+// a column's types are incompatible, its Fault is set to an error message prefixed with location.
 func Merge(a, b []format.Column, one Merger, where string) []format.Column {
 	types, find := slices.Clone(a), finder(a)
 	for i, c := range b {
@@ -54,9 +54,10 @@ func (one Merger) column(a, b format.Column, where string) format.Column {
 	return to
 }
 
-// finder returns a function that returns the index of a column, or -1. It tries a guess first.
+// newColumnFinder returns a function that finds a column by name, and returns its index or -1. The function checks
+// the index guess first, and builds a lookup map only if that fails.
 func finder(columns []format.Column) func(name string, guess int) int {
-	var after map[string]int // the index plus 1
+	var after map[string]int // maps a name to its index plus 1
 	return func(name string, guess int) int {
 		if guess < len(columns) && columns[guess].Name == name {
 			return guess
@@ -71,7 +72,7 @@ func finder(columns []format.Column) func(name string, guess int) int {
 	}
 }
 
-// SameTypes reports whether two tables have the same columns in the same order.
+// SameTypes reports whether a and b have the same column names and types, in the same order.
 func SameTypes(a, b []format.Column) bool {
 	same := len(a) == len(b)
 	for i := 0; same && i < len(a); i++ {
@@ -85,8 +86,7 @@ func SameType(a, b *format.Column) bool {
 	return a.Name == b.Name && a.Kind == b.Kind && a.Unit == b.Unit && (a.Fault == "") == (b.Fault == "") && (a.Kind == "" || a.Field.Equal(b.Field))
 }
 
-// StoredType returns the type in which a column is written. If all rows are null, it has
-// none of its own.
+// StoredType returns the type used to store column c. An all-null column has no type, and is stored as float64.
 func StoredType(c format.Column) format.Column {
 	if c.Kind == "" {
 		c.Kind, c.Field.Type = ipcfile.Number, batch.Float64
@@ -97,7 +97,8 @@ func StoredType(c format.Column) format.Column {
 	return c
 }
 
-// misfit returns an error if some rows need another kind or shape than the column has.
+// checkFitsType returns an error if the values in rows require a different kind, shape or numeric type than target
+// provides.
 func misfit(rows, have format.Column) error {
 	need, err := format.Merge(have, rows)
 	if err == nil && (need.Kind != have.Kind || !slices.Equal(need.Shape, have.Shape) || need.Type != have.Type && have.Kind != "" && have.Type.Size() < 8) {
@@ -108,8 +109,8 @@ func misfit(rows, have format.Column) error {
 	return err
 }
 
-// MergeChecked returns types that also hold the columns that Survey has found in a part. It fails if
-// a column can't be read.
+// MergeChecked merges columns, the schema inferred for p, into types. Unlike Merge, it returns an error if any column
+// is unreadable or has incompatible types.
 func MergeChecked(types, columns []format.Column, p format.Part) ([]format.Column, error) {
 	types = Merge(types, columns, MergerOf(p), p.Name)
 	for _, c := range types {
@@ -120,8 +121,8 @@ func MergeChecked(types, columns []format.Column, p format.Part) ([]format.Colum
 	return types, nil
 }
 
-// Regularity returns json.Regularity for parts that are Unplanned, and else a function that accepts
-// all columns.
+// NewRegularityCheck returns a function that rejects JSON columns that are too inconsistent to read without a
+// format.Plan. If unplanned is false (see format.Part.Unplanned), the function accepts all columns.
 func Regularity(unplanned bool) func([]format.Column) error {
 	if unplanned {
 		return json.Regularity()

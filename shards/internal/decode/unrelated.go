@@ -10,27 +10,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Schemas compares the columns of files, to warn if the files belong to different tables. An example is
-// a folder with documents in some files and their attributes in others. Read as one table, it gives rows
-// in which most values are null. The zero value is ready to use.
+// Schemas compares the schemas of files, in order to warn if the files belong to different tables. An example is a
+// folder with documents in some files and their attributes in others. Reading it as one table produces rows in which
+// most values are null. The zero value is ready to use.
 //
-// The files of one table may differ too, because columns are added and removed over time. So a file
-// belongs to the table of a wider file, one with at least as many columns, in each of these cases:
+// The files of one table may differ too, because columns are added and removed over time. A file is therefore
+// considered part of the same table as a wider file (one with at least as many columns) in any of these cases:
 //
 //   - It adds no column.
-//   - Both files have images. The names may differ, as jpg and png do in WebDataset.
+//   - Both files contain images. The column names may differ, as jpg and png do in WebDataset.
 //   - They share a content column, such as text.
-//   - They share a number, such as label, and the file adds no more columns than it shares.
+//   - They share a numeric column, such as label, and the file adds no more columns than it shares.
 //
-// Sharing only keys, such as id and source, isn't enough.
+// Sharing only key columns, such as id and source, is not enough.
 type Schemas struct {
 	files   []string          // the first file with each set of top-level column names
 	columns [][]format.Column // columns[i] belongs to files[i]
-	seen    map[string]bool   // those sets of names, each sorted and joined
+	seen    map[string]bool   // sets of column names already added, each sorted and joined into a string
 	last    []format.Column   // the previous file's columns, which the next file usually repeats
 }
 
-// maxSchemas is the most schemas to compare. It limits the work if every file has different columns.
+// maxSchemas is the maximum number of schemas to compare. It limits the work if every file has different columns.
 const maxSchemas = 1000
 
 // fileSchema holds the top-level columns of a file.
@@ -40,13 +40,14 @@ type fileSchema struct {
 	roles map[string]role
 }
 
-// role classifies a column. Sharing a column with a higher role is stronger evidence of one table.
+// role classifies a column by its purpose. The higher the role of a column that two files share, the more likely they
+// belong to the same table.
 type role int
 
 const (
-	roleKey     role = iota + 1 // the name matches keyName
-	roleNumber                  // one number in each row
-	roleContent                 // anything else but an image, such as text, a list or a struct
+	roleKey     role = iota + 1 // an identifier, whose name matches keyName
+	roleNumber                  // a scalar number
+	roleContent                 // any other non-image data, such as text, a list or a struct
 	roleImage
 )
 
@@ -78,7 +79,7 @@ func (s *Schemas) Add(file string, columns []format.Column) {
 	s.columns = append(s.columns, columns)
 }
 
-// schemaOf gives each top-level column of a file its role. A struct's first field decides for the struct.
+// schemaOf classifies each top-level column of a file. A struct column is classified by its first field.
 func schemaOf(file string, columns []format.Column) fileSchema {
 	s := fileSchema{file: file, roles: map[string]role{}}
 	for _, c := range columns {
@@ -101,9 +102,9 @@ func schemaOf(file string, columns []format.Column) fileSchema {
 	return s
 }
 
-// Warning returns a message that names two files of different tables, or "" if all files seem to belong
-// to one. Each file but the widest must be related to some wider file. So two files that share nothing
-// cause no warning if a third has the columns of both.
+// Warning returns a message that names two files from different tables, or "" if all files seem to belong to the same
+// table. Every file except the widest must be related to a wider file. Two files with no common columns therefore
+// cause no warning if a third file has the columns of both.
 func (s *Schemas) Warning() string {
 	if len(s.files) < 2 {
 		return ""
@@ -126,7 +127,8 @@ func (s *Schemas) Warning() string {
 	return ""
 }
 
-// isRelated reports whether s belongs to the table of a wider file, by the rules of [Schemas].
+// isRelated reports whether s seems to belong to the same table as wide, which has at least as many columns. See
+// [Schemas] for the rules.
 func (s fileSchema) isRelated(wide fileSchema) bool {
 	added, keys, numbers := 0, 0, 0
 	for name, r := range s.roles {
@@ -150,7 +152,7 @@ func (s fileSchema) hasImage() bool {
 	return slices.ContainsFunc(s.names, func(name string) bool { return s.roles[name] == roleImage })
 }
 
-// without returns the names of up to limit columns that s has and other lacks.
+// columnsNotIn returns the names of up to limit columns that are in s but not in other.
 func (s fileSchema) without(other fileSchema, limit int) []string {
 	names := slices.DeleteFunc(slices.Clone(s.names), func(name string) bool { return other.roles[name] != 0 })
 	return names[:min(len(names), limit)]

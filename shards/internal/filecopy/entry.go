@@ -1,9 +1,11 @@
-// Package filecopy keeps unchanged copies of source files in the cache, where all processes of a machine share them.
+// Package filecopy keeps verbatim copies of source files in the cache, where all processes on a machine share them.
 //
-// Copies have two uses. A bucket mount fetches megabytes for each random read, so files that a table maps are copied
-// when their first row is needed (mount.go). And package cache keeps remote JSON files that it must decode twice.
+// Copies have two uses. First, a bucket mount (an object store mounted as a file system) fetches megabytes for each
+// random read, so memory-mapped files are copied when their first row is needed (mount.go). Second, package cache
+// keeps remote JSON files that it has to decode twice.
 //
-// A copy only saves time. So it may be evicted, and most errors are ignored: the caller then reads the original.
+// Copies are only an optimization. They may be evicted, and most errors are ignored, because the caller can read the
+// original instead.
 package filecopy
 
 import (
@@ -24,24 +26,24 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Entry has the copies of one data set's files.
+// Entry is a cache entry that holds copies of one dataset's source files.
 type Entry struct {
 	dir   string
-	limit int64 // of the cache's size
+	limit int64 // cache size limit
 	claim func() error
 
 	account func() (*cachedir.Account, error)
-	opened  bool // whether account was called
+	opened  bool // whether the account function has been called
 }
 
 const downloadName = "download"
 
-// New returns the entry for a listing, or nil if there is no cache. path is the one that the user has given.
-// cache and limit are shards.Options.Cache and CacheSize. The caller closes the entry.
+// New returns the entry for copies of files, or nil if the cache is unavailable. path is the dataset path specified
+// by the user. cache and limit correspond to shards.Options.Cache and CacheSize. The caller must close the entry.
 func New(path string, files []source.File, cache string, limit int64) *Entry {
 	root, rootErr := cachedir.Root(cache)
 	listing, local, err := source.Digest(files)
-	if rootErr != nil || err != nil { // decoding reports it
+	if rootErr != nil || err != nil { // the error is reported later, by decoding
 		return nil
 	}
 	e := &Entry{dir: filepath.Join(root, "downloads-"+listing[:16]), limit: limit}
@@ -53,7 +55,8 @@ func New(path string, files []source.File, cache string, limit int64) *Entry {
 	return e
 }
 
-// Protect keeps the entry from being evicted as a whole until Close. It reports false if the entry doesn't exist.
+// Protect keeps the entry from being evicted as a whole until Close is called. It returns false if the entry does not
+// exist.
 func (e *Entry) Protect() bool {
 	if _, err := os.Stat(e.dir); err != nil {
 		return false
@@ -62,7 +65,7 @@ func (e *Entry) Protect() bool {
 	return true
 }
 
-// numberOf returns the number of a file's chunk, which is a hash of its name and version.
+// fileID returns the name of the subdirectory for the copy of f: a decimal hash of the file's name, size and version.
 func numberOf(f source.File) string {
 	sum := sha256.Sum256(fmt.Append(nil, cachedir.Absolute(f.Name), " ", f.Size, " ", f.Version()))
 	return fmt.Sprintf("%020d", binary.BigEndian.Uint64(sum[:]))
@@ -79,7 +82,8 @@ func (e *Entry) Open(ctx context.Context, f source.File) *os.File {
 	return file
 }
 
-// Fetch copies a file, once for all processes, if the cache has room. It returns only the errors of the server.
+// Fetch copies f into the cache if there is enough disk space. Only one process makes the copy. Fetch returns errors
+// from the remote server, but ignores local ones.
 func (e *Entry) Fetch(ctx context.Context, f source.File) error {
 	dir := e.fileDir(f)
 	account, err := e.account()
@@ -98,12 +102,12 @@ func (e *Entry) Fetch(ctx context.Context, f source.File) error {
 		return nil
 	})
 	if _, local := errors.AsType[*fs.PathError](err); local || errors.Is(err, source.ErrDecoded) || errors.Is(err, context.Canceled) {
-		return nil // decoding asks the server itself
+		return nil // decoding falls back to reading the original
 	}
 	return err
 }
 
-// download stores a file in a new, sealed directory.
+// download copies f into the new directory dir, along with its checksum.
 func download(ctx context.Context, f source.File, dir string) error {
 	if os.MkdirAll(filepath.Dir(dir), 0o777) != nil {
 		return nil
@@ -112,7 +116,7 @@ func download(ctx context.Context, f source.File, dir string) error {
 	if err != nil {
 		return nil
 	}
-	defer temp.Remove() // it is gone after Rename
+	defer temp.Remove() // no-op after Rename
 	temp.Volatile = true
 	from, err := source.OpenSequential(ctx, f)
 	if err != nil {
@@ -145,7 +149,7 @@ func (e *Entry) Close() (wasUsed bool) {
 
 // RemoveIfUnused removes the copies, unless some process has the entry open.
 func (e *Entry) RemoveIfUnused() {
-	// An account for the entry itself would count as a use.
+	// Use a different name, because opening an account for the entry itself would mark it as in use.
 	if account, err := cachedir.OpenAccount(e.dir+"-removal", e.limit); err == nil {
 		account.Retire(e.dir)
 		account.Close()

@@ -11,9 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// OnDemand returns a function that opens the copy of a mounted file, and makes that copy first if it is missing.
-// It returns nil unless the cache has room for all files, whose total size is bytes. The copies aren't evicted
-// until Close. They are made with ctx, which must not have copies itself.
+// CopyOnDemand returns a function that opens the cached copy of a mounted file, creating the copy if necessary. It
+// returns nil if totalBytes, the size of all files, does not fit in the cache. The copies are protected from eviction
+// until Close. The originals are read with ctx, which must not itself redirect reads to copies.
 func (e *Entry) OnDemand(ctx context.Context, bytes int64) source.Stored {
 	account, err := e.account()
 	if err != nil {
@@ -29,7 +29,7 @@ func (e *Entry) OnDemand(ctx context.Context, bytes int64) source.Stored {
 		if file := e.Open(reader, f); file != nil {
 			return file
 		}
-		copying, cancel := context.WithCancel(ctx) // the reader's context would lead back to this function
+		copying, cancel := context.WithCancel(ctx) // using the reader's context would call this function recursively
 		defer cancel()
 		defer context.AfterFunc(reader, cancel)()
 		if turns.Acquire(copying, 1) != nil {

@@ -8,7 +8,8 @@ import (
 	"path/filepath"
 )
 
-// Read parses the file in dir. It returns nil if there is none.
+// Read parses the histogram file in dir. It returns nil if the file does not exist, or does not describe exactly
+// count shards.
 func Read(dir string, count int) ([]Shard, error) {
 	name := filepath.Join(dir, FileName)
 	data, err := os.ReadFile(name)
@@ -24,7 +25,7 @@ func Read(dir string, count int) ([]Shard, error) {
 	return shards, nil
 }
 
-// Write writes the file into dir and syncs it, unless no shard has a histogram.
+// Write creates and syncs the histogram file in dir. It writes nothing if no shard has a histogram.
 func Write(dir string, shards []Shard) error {
 	data := Format(shards)
 	if data == nil {

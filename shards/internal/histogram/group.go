@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Columns returns the columns that have a histogram in all pieces with rows.
+// Columns returns the sorted names of the columns that have a histogram in every non-empty element of pieces.
 func Columns(pieces []Shard) (names []string) {
 	if i := slices.IndexFunc(pieces, func(p Shard) bool { return p.Rows > 0 }); i >= 0 {
 		names = slices.Sorted(maps.Keys(pieces[i].Columns))
@@ -15,8 +15,9 @@ func Columns(pieces []Shard) (names []string) {
 	})
 }
 
-// Group returns the pieces that make up each shard of a table, whose shards have these rows. It
-// leaves out pieces without rows, and returns nil if a shard ends within a piece.
+// Group assigns pieces, the histograms of consecutive row ranges, to the shards of a table. shardRows holds the row
+// count of each shard. Empty pieces are omitted. Group returns nil if the pieces do not line up with the shard
+// boundaries.
 func Group(pieces []Shard, rows []int) [][]Shard {
 	groups, i, have := make([][]Shard, len(rows)), 0, 0
 	skipFull := func() {
@@ -38,7 +39,8 @@ func Group(pieces []Shard, rows []int) [][]Shard {
 	return groups
 }
 
-// Sum returns the histogram of a column in some pieces. Lengths above most count as most.
+// Sum adds up the histograms of column across pieces, and returns a map from length to row count. Lengths are clamped
+// to maxLength.
 func Sum(pieces []Shard, column string, most int) (map[int]int, error) {
 	rows := map[int]int{}
 	for _, p := range pieces {

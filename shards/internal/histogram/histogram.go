@@ -1,11 +1,13 @@
-// Package histogram stores how many rows of each shard have each length. Its bytes are a stored format.
+// Package histogram reads and writes per-shard histograms of sequence lengths. The encoding is stored with datasets,
+// so it must remain compatible.
 //
-// They are the line "shardfeed lengths 1", a record for each shard, and the little-endian CRC-32C of all
-// that. Numbers are unsigned LEB128 varints, and a string is its size and its bytes.
+// The encoding consists of the line "shardfeed lengths 1", one record per shard, and the little-endian CRC-32C of all
+// preceding bytes. Numbers are unsigned LEB128 varints, and strings are prefixed with their size.
 //
-// A record has the shard's rows, its crc32c as a string, and the number of columns. Each column then has
-// two strings: its name, and pairs of numbers. A pair is a length minus the one before, and the rows of
-// that length. An empty string repeats the pairs of the column before.
+// A record contains the shard's row count, its CRC-32C as a string, and the number of columns. Two strings follow for
+// each column: its name and its histogram. A histogram is a sequence of number pairs: the difference between a length
+// and the previous length, and the number of rows with that length. An empty string stands for the histogram of the
+// previous column.
 package histogram
 
 import (
@@ -18,22 +20,22 @@ import (
 	"slices"
 )
 
-// FileName is the name of the file beside shards. Listings leave out names with a dot in front.
+// FileName is the name of the histogram file in a shard directory. The leading dot excludes it from dataset listings.
 const FileName = ".lengths"
 
 const family, magic = "shardfeed lengths ", family + "1\n"
 
-// Errors of Parse.
+// Errors returned by Parse.
 var (
 	ErrDamaged = errors.New("the stored sequence lengths are corrupt")
 	ErrNewer   = errors.New("the sequence lengths were stored by a newer version of shardfeed")
 )
 
-// Counts is an encoded histogram: pairs of varints, which are the increase of the length and
-// its number of rows.
+// Counts is an encoded histogram of sequence lengths. It consists of pairs of varints: the difference from the
+// previous length, and the number of rows with this length.
 type Counts []byte
 
-// Encode encodes the number of rows by length.
+// Encode encodes a histogram, given as a map from sequence length to row count.
 func Encode(rows map[int]int) (c Counts) {
 	last := 0
 	for _, length := range slices.Sorted(maps.Keys(rows)) {
@@ -43,7 +45,8 @@ func Encode(rows map[int]int) (c Counts) {
 	return c
 }
 
-// AddTo adds the rows to a histogram, and returns their number. Lengths above most count as most.
+// AddTo adds the counts in c to rows, a map from length to row count, and returns the number of rows added. Lengths
+// are clamped to maxLength.
 func (c Counts) AddTo(rows map[int]int, most int) (total int, err error) {
 	for in, length := (reader{data: c}), 0; len(in.data) > 0; {
 		length += in.number(math.MaxInt32 - length)
@@ -57,14 +60,14 @@ func (c Counts) AddTo(rows map[int]int, most int) (total int, err error) {
 	return total, nil
 }
 
-// Shard has the histograms of one shard.
+// Shard holds the sequence length histograms of one shard, by column name.
 type Shard struct {
 	Rows    int
-	Sum     string // as in index.json, or ""
+	Sum     string // the shard's checksum as recorded in index.json, or ""
 	Columns map[string]Counts
 }
 
-// Format returns the bytes that Parse reads, or nil if no shard has a histogram.
+// Format encodes shards in the format that Parse reads. It returns nil if no shard has a histogram.
 func Format(shards []Shard) []byte {
 	if !slices.ContainsFunc(shards, func(s Shard) bool { return len(s.Columns) > 0 }) {
 		return nil
@@ -78,7 +81,8 @@ func Format(shards []Shard) []byte {
 		number(len(s.Columns))
 		var last Counts
 		for _, name := range slices.Sorted(maps.Keys(s.Columns)) {
-			if text([]byte(name)); bytes.Equal(s.Columns[name], last) { // such as labels after input_ids
+			// For example, labels usually has the same lengths as input_ids.
+			if text([]byte(name)); bytes.Equal(s.Columns[name], last) {
 				text(nil)
 			} else {
 				last = s.Columns[name]
@@ -91,8 +95,8 @@ func Format(shards []Shard) []byte {
 
 func checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) }
 
-// Parse returns the histograms of a number of shards, which refer to data. If it has another number,
-// they are nil.
+// Parse decodes the histograms in data. It returns nil if data does not describe exactly count shards. The result
+// shares memory with data.
 func Parse(data []byte, count int) (shards []Shard, err error) {
 	end := len(data) - 4
 	if end < len(magic) || !bytes.HasPrefix(data, []byte(family)) || checksum(data[:end]) != binary.LittleEndian.Uint32(data[end:]) {
@@ -121,7 +125,8 @@ func Parse(data []byte, count int) (shards []Shard, err error) {
 	return shards, nil
 }
 
-// reader reads varints. After a bad one, it has no more data.
+// reader decodes varints and length-prefixed strings. On invalid input, it sets failed and discards the remaining
+// data.
 type reader struct {
 	data []byte
 	bad  bool

@@ -1,4 +1,5 @@
-// Package progress counts the bytes that work on a data set reads, and reports them during long waits.
+// Package progress counts the bytes read while a dataset is opened or decoded, and reports progress during long
+// waits. A task is one piece of that work, such as decoding a chunk.
 package progress
 
 import (
@@ -12,10 +13,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// A wait is reported from this length on, and then at this interval.
+// Progress is first reported once a wait has lasted for longWait, and then every reportInterval.
 const longWait, reportInterval = time.Second, 250 * time.Millisecond
 
-// Report is shards.Progress.
+// Report is a snapshot of progress. See shards.Progress for the meaning of its fields.
 type Report struct {
 	Source      string
 	Done, Parts int
@@ -26,26 +27,26 @@ type Report struct {
 	Elapsed           time.Duration
 }
 
-// Monitor reports the progress while a caller waits: first for the table, and later for its rows.
+// Monitor reports progress while a caller is blocked, either on opening a table or on reading its rows.
 type Monitor struct {
 	opening func(Report)
 	reading func(p Report, over bool)
-	read    atomic.Int64 // all bytes since began
+	read    atomic.Int64 // total bytes read since startTime
 
 	mu       sync.Mutex
 	last     Report
 	open     bool
 	waiters  int
-	why      string // of the latest source.ReportWait
-	reported bool   // whether reading knows of this wait
+	why      string // reason passed to the latest source.ReportWait call
+	reported bool   // whether onReadProgress has been called during the current wait
 	timer    *time.Timer
 	began    time.Time
-	planned  int64 // the bytes of the current pass, or 0
-	ended    int64 // the bytes of tasks that have ended since began
+	planned  int64 // expected total size of the current ForEach call, or 0
+	ended    int64 // total size of the tasks finished since startTime
 	tasks    map[*task]bool
 }
 
-// task is the reading of a part.
+// task tracks the progress of one read operation, such as decoding a chunk.
 type task struct {
 	size int64
 	read atomic.Int64
@@ -56,8 +57,8 @@ type (
 	taskKey    struct{}
 )
 
-// NewMonitor returns a monitor for the work that gets the context. Call Opened
-// when the table is open.
+// NewMonitor returns a Monitor, and a context whose reads it tracks. Progress is passed to onOpenProgress until
+// MarkOpened is called, and to onReadProgress afterwards. The latter's second argument is true when a wait ends.
 func NewMonitor(ctx context.Context, path string, opening func(Report), reading func(Report, bool)) (context.Context, *Monitor) {
 	m := &Monitor{opening: opening, reading: reading, last: Report{Source: path}, tasks: map[*task]bool{}}
 	m.addWaiter(1)
@@ -65,13 +66,13 @@ func NewMonitor(ctx context.Context, path string, opening func(Report), reading 
 	return context.WithValue(source.Counting(ctx, &m.read), monitorKey{}, m), m
 }
 
-// Opened ends the calls of the hook opening.
+// MarkOpened records that the table is open. From then on, only waits for rows are reported.
 func (m *Monitor) Opened() {
 	m.addWaiter(-1)
 	m.locked(func() { m.open = true })
 }
 
-// Update passes on the parts and rows, with the bytes.
+// Update reports p, with the byte counts filled in. It does nothing once the table is open.
 func (m *Monitor) Update(p Report) {
 	m.locked(func() {
 		if !m.open {
@@ -81,7 +82,7 @@ func (m *Monitor) Update(p Report) {
 	})
 }
 
-// locked does nothing if m is nil.
+// withLock calls f while holding m.mu. It does nothing if m is nil.
 func (m *Monitor) locked(f func()) {
 	if m != nil {
 		m.mu.Lock()
@@ -90,6 +91,7 @@ func (m *Monitor) locked(f func()) {
 	}
 }
 
+// addWaiter adds n to the number of blocked callers. The report timer runs while that number is positive.
 func (m *Monitor) addWaiter(n int) {
 	m.locked(func() {
 		m.waiters += n
@@ -115,7 +117,8 @@ func (m *Monitor) tick() {
 	})
 }
 
-// restart counts from now on.
+// restart resets the start time and the byte counters. plannedBytes is the expected size of the upcoming work, or 0
+// if unknown.
 func (m *Monitor) restart(planned int64) {
 	m.began = time.Now()
 	m.planned = planned
@@ -158,15 +161,15 @@ func monitorOf(ctx context.Context) *Monitor {
 	return m
 }
 
-// StartWait records that a reader waits for rows.
+// StartWait records that a reader is waiting for rows. The caller must call end when the wait is over.
 func StartWait(ctx context.Context) (end func()) {
 	m := monitorOf(ctx)
 	m.addWaiter(1)
 	return func() { m.addWaiter(-1) }
 }
 
-// StartTask counts what is read with the context as a task of about size bytes, unless it belongs
-// to a task already.
+// StartTask registers a task that is expected to read about size bytes. Reads that use the returned context count
+// toward the task until end is called. StartTask has no effect if ctx already belongs to a task.
 func StartTask(ctx context.Context, size int64) (_ context.Context, end func()) {
 	m, t := monitorOf(ctx), &task{size: size}
 	if ctx.Value(taskKey{}) != nil {
@@ -181,7 +184,8 @@ func StartTask(ctx context.Context, size int64) (_ context.Context, end func()) 
 	}
 }
 
-// ForEach is parallel.Grow for tasks that read about size(i) bytes each.
+// ForEach calls f(ctx, i) in parallel for each i in [0, n), like parallel.Grow, and tracks the progress. size(i)
+// estimates the number of bytes that call i reads.
 func ForEach(ctx context.Context, n, workers int, spare parallel.Spare, size func(i int) int64, f func(ctx context.Context, i int) error) error {
 	m, total := monitorOf(ctx), int64(0)
 	for i := range n {

@@ -12,37 +12,37 @@ import (
 	"github.com/shardfeed/shardfeed/internal/footprint"
 )
 
-// eviction is what the manager knows about room in the cache.
+// evictionState is the manager's state for evicting chunks and waiting for cache space.
 type eviction struct {
-	victims    []need               // the next chunks to evict, from the last sort
-	closed     int                  // how often a chunk was closed in this epoch
-	overBudget bool                 // whether the cache may exceed the budget
-	onShortage func(problem string) // see footprint.Table; it may be nil
+	victims    []need               // next chunks to evict, saved from the last sort
+	closed     int                  // number of times a chunk was closed in this epoch
+	overBudget bool                 // whether the cache might currently be over its size limit
+	onShortage func(problem string) // if not nil, receives warnings that the cache is too small
 
-	lastShortage time.Time // when this table or another last lacked room
-	lastStarved  time.Time // when a reserve with the urgency Starved last failed
-	waitingSince time.Time // when a reader began to wait for room; zero if none waits
-	stalledSince time.Time // when another table was last loading during that wait
-	timedOut     bool      // whether the last wait for room has timed out
+	lastShortage time.Time // when this or another table last ran out of space
+	lastStarved  time.Time // when a reservation with urgency Starved last failed
+	waitingSince time.Time // when a reader started waiting for space; zero if none is waiting
+	stalledSince time.Time // last time during that wait at which another table was seen loading
+	timedOut     bool      // whether the last wait for space timed out
 }
 
-// A reader waits this long for room, and then exceeds the budget, since the process that holds
-// the room may be stopped. It waits longer if that process seems to be downloading.
+// A reader waits up to stallTimeout for cache space and then exceeds the size limit, because the process that holds
+// the space may be suspended. It waits up to maxSpaceWait if that process seems to be downloading.
 const (
 	patience     = 10 * time.Second
 	longPatience = 5 * time.Minute
 )
 
-// An argument named keep is the number of a step. Chunks that are needed up to that step aren't
-// evicted. Neither is a chunk that is being read.
+// Special values for keepUntil parameters. keepUntil is a step number: chunks that are needed at or before that step
+// are not evicted. Chunks that are being read are never evicted.
 const (
 	keepNone = -1
 	keepAll  = never
 )
 
-// reserveForReader tries to reserve room for the absent chunks of a request. needed also counts the
-// request's other chunks. The manager calls it again until it returns true. The urgency rises from Waiting
-// to Starved. If waiting can't help, it becomes Forced, which exceeds the budget.
+// reserveForReader tries to reserve cache space for the absent chunks of a request that needs totalChunks chunks in
+// all. The manager retries it until it returns true. The urgency rises from Waiting to Starved over time. If waiting
+// cannot help, the reservation is forced, which exceeds the cache size limit.
 func (m *manager) reserveForReader(absent []int, needed int) bool {
 	now := time.Now()
 	if m.waitingSince.IsZero() {
@@ -55,7 +55,7 @@ func (m *manager) reserveForReader(absent []int, needed int) bool {
 		m.stalledSince = now
 	}
 
-	grace := 3 * slowTick // for the others to notice
+	grace := 3 * slowTick // time for other tables to notice the demand
 	if now.Sub(m.lastStarved) < time.Second {
 		grace = 2 * quickTick
 	}
@@ -78,7 +78,7 @@ func (m *manager) reserveForReader(absent []int, needed int) bool {
 	if m.jobs > 0 || len(m.queue) > 0 || !nothingToEvict && !m.timedOut {
 		return false
 	}
-	m.Account.Recount() // a table that was just closed may have left chunks
+	m.Account.Recount() // a table that was just closed may have left evictable chunks
 	if !m.reserve(absent, urgency, keep) {
 		if !m.timedOut && m.Account.Demand().Active > 0 {
 			return false
@@ -98,14 +98,15 @@ func (m *manager) warnSmallCache(problem string) {
 	m.Store.Warn(fmt.Sprintf("%s: %s; %s", m.Name, problem, m.advice()))
 }
 
-// advice says what to do about a small cache, for a caller that has only given its steps.
+// smallCacheAdvice returns the default advice for messages about a cache that is too small.
 func (r *readers) advice() string {
 	return fmt.Sprintf("use a larger cache (increase SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk), "+
 		"or use the sampling order streaming:auto, "+
 		"which reads only a few of the %d shards at a time (streaming:N reads N shards across all ranks)", r.Shards)
 }
 
-// reserve reserves room for all of some chunks or for none, and evicts others if necessary.
+// reserve reserves cache space for either all of the given chunks or none, and reports whether it succeeded. If
+// necessary, it evicts chunks that are not needed until after step keepUntil.
 func (m *manager) reserve(chunks []int, urgency cachedir.Urgency, keep int) bool {
 	claims := make([]cachedir.Claim, len(chunks))
 	for n, i := range chunks {
@@ -123,7 +124,8 @@ func (m *manager) reserve(chunks []int, urgency cachedir.Urgency, keep int) bool
 	}
 }
 
-// evictForOthers evicts chunks while another table lacks room. It reports whether it evicted any.
+// evictForOtherTables evicts chunks for as long as another table needs cache space. It reports whether it evicted
+// any.
 func (m *manager) evictForOthers() (evicted bool) {
 	for {
 		demand := m.Account.Demand()
@@ -140,7 +142,7 @@ func (m *manager) evictForOthers() (evicted bool) {
 		}
 		m.lastShortage = time.Now()
 		if demand.Urgency == cachedir.Ahead && m.whole.Load() != nil {
-			return evicted // its readers don't report their progress, so any chunk may be needed next
+			return evicted // readers of the combined mapping do not report their position, so any chunk may be needed next
 		}
 		m.closeWhole()
 		if !m.evict(demand.Bytes, keep) {
@@ -150,8 +152,8 @@ func (m *manager) evictForOthers() (evicted bool) {
 	}
 }
 
-// released is called after a reader has released some chunks, if reportRelease is set. If the order
-// has one epoch, it removes those that no later step needs.
+// handleRelease runs after a reader has released chunks, if reportRelease is set. If there is only one epoch, it
+// deletes the chunks that this table decoded and that no later step needs.
 func (m *manager) released(chunks []int) {
 	m.advance()
 	for _, i := range chunks {
@@ -159,22 +161,22 @@ func (m *manager) released(chunks []int) {
 			m.closeChunk(i, true)
 		}
 	}
-	if m.waitingSince.IsZero() { // trim would cost a waiting reader its turn
+	if m.waitingSince.IsZero() { // enforceLimits would cost a waiting reader its place in line
 		m.trim()
 	}
 }
 
-// trim evicts chunks if some were larger than their estimates, and closes chunks if too many are
-// mapped.
+// enforceLimits evicts chunks if the cache is over its size limit because their sizes were underestimated. It also
+// unmaps chunks if the process has too many memory mappings.
 func (m *manager) trim() {
 	if m.overBudget {
 		fits := m.reserve(nil, cachedir.Ahead, m.schedule.lastInFlight())
-		m.overBudget = !fits && m.anyInUse() // try again when they are released
+		m.overBudget = !fits && m.anyInUse() // try again when readers release their chunks
 	}
 	m.limitMappings(m.MaxMappings(), keepNone)
 }
 
-// anyInUse reports whether a chunk is being read.
+// anyInUse reports whether any chunk is being read.
 func (m *manager) anyInUse() bool {
 	for i := range m.open {
 		if m.refs[i].Load() != isOpen {
@@ -184,14 +186,15 @@ func (m *manager) anyInUse() bool {
 	return false
 }
 
-// sharedMappings returns how many mappings the tables keep for later steps. The last eighth is for
-// the steps that are being read.
+// softMappingLimit returns how many memory mappings all tables together may keep for future steps. It leaves an
+// eighth of the hard limit for the steps currently being read.
 func (m *manager) sharedMappings() int64 {
 	most := m.MaxMappings()
 	return most - most/8
 }
 
-// limitMappings closes chunks until the process has no more than most mappings. They stay on disk.
+// limitMappings unmaps chunks until the process has at most limit memory mappings, sparing chunks that are needed by
+// step keepUntil. The chunks stay on disk.
 func (m *manager) limitMappings(most int64, keep int) {
 	if m.Process.mappings.Load() <= most {
 		return
@@ -204,8 +207,8 @@ func (m *manager) limitMappings(most int64, keep int) {
 	}
 }
 
-// evict evicts chunks until their sizes add up to bytes, or none is left. It reports whether it evicted
-// any.
+// evict tries to evict chunks with a total size of at least bytes, sparing chunks that are needed by step keepUntil.
+// It reports whether it evicted any.
 func (m *manager) evict(bytes int64, keep int) (evicted bool) {
 	for i := range m.candidates(keep) {
 		size := m.open[i].size
@@ -221,10 +224,10 @@ func (m *manager) evict(bytes int64, keep int) (evicted bool) {
 	return evicted
 }
 
-// candidates yields the open chunks in the order of eviction: the one that is needed last comes
-// first. Without an order, the oldest comes first.
+// evictionCandidates yields the open chunks that are not needed by step keepUntil, starting with the one whose next
+// use is furthest away. If the sampling order is unknown, it starts with the oldest.
 //
-// Sorting is costly, so it saves the first eighth of the result in m.victims for later calls.
+// Sorting is expensive, so the first eighth of the result is saved in m.victims for later calls.
 func (m *manager) candidates(keep int) iter.Seq[int] {
 	s := &m.schedule
 	return func(yield func(int) bool) {
@@ -254,15 +257,15 @@ func (m *manager) candidates(keep int) iter.Seq[int] {
 	}
 }
 
-// closeChunk closes a chunk. It returns false if the chunk is being read. If remove is set, it
-// also removes the chunk from the disk, unless another table has it open.
+// closeChunk unmaps chunk i, or returns false if the chunk is being read. If remove is true, it also deletes the
+// chunk from disk, unless another table has it open.
 func (m *manager) closeChunk(i int, remove bool) bool {
 	if !m.refs[i].CompareAndSwap(isOpen, 0) {
 		return false
 	}
 	m.closeWhole()
 	size := m.open[i].size
-	_ = m.unmap(i) // nothing was written
+	_ = m.unmap(i) // safe to ignore: nothing was written
 	m.rows.All[i].Table = nil
 	m.Account.Release(m.Chunks[i].Dir, size, remove)
 

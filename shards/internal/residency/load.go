@@ -5,17 +5,17 @@ import (
 	"syscall"
 )
 
-// estimate returns about how many bytes a chunk takes on disk. The size of a compressed file says
-// little about that, so it learns from the chunks that were loaded.
+// estimateSize estimates the size of chunk i on disk. Compressed source files are a poor guide, so it scales the
+// initial estimate by the ratio of actual to estimated size for the chunks loaded so far.
 func (r *readers) estimate(i int) int64 {
 	return int64(float64(r.Chunks[i].Bytes+1) * float64(max(1, r.measured.Load())) / float64(max(1, r.estimated.Load())))
 }
 
-// loadQueued starts to load queued chunks while there are free workers.
+// loadQueued starts loading queued chunks until the concurrency limit is reached.
 func (m *manager) loadQueued() {
 	for ; len(m.queue) > 0; m.queue = m.queue[1:] {
 		i := m.queue[0]
-		if len(m.loading[i]) == 0 { // its readers have left
+		if len(m.loading[i]) == 0 { // no reader is waiting for the chunk any more
 			delete(m.loading, i)
 			m.Account.Settle(m.Chunks[i].Dir, 0, false)
 			continue
@@ -27,8 +27,8 @@ func (m *manager) loadQueued() {
 	}
 }
 
-// load starts to load a chunk. The caller has reserved its room, and has called Pipeline.takeTurn. When
-// the load ends, the manager answers the readers that wait for the chunk.
+// load starts loading chunk i in the background. The caller must have reserved its disk space and acquired a slot
+// with Pipeline.tryAcquireSlot. When the load finishes, the manager replies to the readers waiting for the chunk.
 func (m *manager) load(i int, why purpose) {
 	var (
 		estimate = m.estimate(i)
@@ -53,7 +53,7 @@ func (m *manager) load(i int, why purpose) {
 		}
 		m.overBudget = m.overBudget || over
 		if m.overBudget {
-			m.reportRelease.Store(true) // before any reader has the chunk
+			m.reportRelease.Store(true) // must be set before any reader acquires the chunk
 		}
 		if err == nil {
 			m.publish(i, &chunk)
@@ -72,7 +72,7 @@ func (m *manager) load(i int, why purpose) {
 	})
 }
 
-// publish lets readers take a chunk.
+// publish makes the newly loaded chunk i available to readers.
 func (m *manager) publish(i int, chunk *openChunk) {
 	chunk.serial = m.estimated.Add(m.Chunks[i].Bytes + 1)
 	m.measured.Add(chunk.size)
@@ -88,7 +88,7 @@ func (m *manager) publish(i int, chunk *openChunk) {
 	m.mapWhole()
 }
 
-// unmap closes a chunk that readers can no longer take.
+// unmap closes the memory mapping of chunk i. The chunk must already be unavailable to readers.
 func (m *manager) unmap(i int) error {
 	chunk := m.open[i]
 	delete(m.open, i)
@@ -97,7 +97,8 @@ func (m *manager) unmap(i int) error {
 	return chunk.Close()
 }
 
-// mapWhole starts to map all chunks as one table, if all are open and are likely to stay.
+// maybeMapCombined starts mapping all chunks as a single table in the background, if they are all open and unlikely
+// to be evicted.
 func (m *manager) mapWhole() {
 	staying := !m.singleEpoch && m.lastShortage.IsZero()
 	if !m.allOpen() || !staying || 2*m.Process.mappings.Load() > m.MaxMappings() || m.whole.Load() != nil {
@@ -107,15 +108,16 @@ func (m *manager) mapWhole() {
 	var err error
 	m.start(func() { whole, err = m.Store.MapAll() }, func() {
 		if err != nil {
-			return // the entry was just removed, or mappings are short; single chunks still work
+			return // the entry was just deleted, or too few mappings are left; the individual chunks still work
 		}
 		if !m.allOpen() || !m.whole.CompareAndSwap(nil, whole) {
-			_ = whole.Close() // nothing was written
+			_ = whole.Close() // safe to ignore: nothing was written
 		}
 	})
 }
 
-// closeWhole makes readers use single chunks.
+// closeCombined closes the combined mapping of all chunks, if any, so that readers fall back to the individual
+// chunks.
 func (m *manager) closeWhole() {
 	if whole := m.whole.Swap(nil); whole != nil {
 		m.start(func() { _ = whole.Close() }, func() {}) // Close waits for readers

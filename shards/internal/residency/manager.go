@@ -10,47 +10,48 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// manager opens and closes the chunks of a table. One goroutine owns its fields, so readers of
-// open chunks never wait for it. Its work grows with the chunks that are used, not with those
-// that exist.
+// manager loads and evicts the chunks of a table. Its fields are owned by a single goroutine, which readers of open
+// chunks never have to wait for. Its overhead is proportional to the number of chunks in use, not to the size of the
+// dataset.
 type manager struct {
 	*readers
-	// prepare is called for each chunk before it is read: see mapped.Sparse.Opened.
+	// prepare is called for each loaded chunk before it is read. See mapped.Sparse.Opened.
 	prepare       func(chunk *mapped.Table, decoded bool, mappedBytes int64)
 	stopped       chan struct{} // closed when run returns
-	mappingsShort chan struct{} // another table asks this one to unmap chunks
+	mappingsShort chan struct{} // signaled when the process is low on memory mappings
 
 	open        map[int]*openChunk
-	mappedBytes int64 // of the open chunks
+	mappedBytes int64 // total mapped size of the open chunks
 
-	requests []*request         // that have no answer yet, sorted by step
-	loading  map[int][]*request // chunks that have room but aren't open yet, and who waits for them
-	queue    []int              // chunks in loading that wait for a worker
+	requests []*request         // pending requests, sorted by step
+	loading  map[int][]*request // waiting requests for each chunk that has reserved space but is not open yet
+	queue    []int              // chunks in the loading map whose load has not started
 	failed   map[int]bool       // chunks whose last load failed; they aren't prefetched
-	jobs     int                // goroutines that will send to finished
+	jobs     int                // number of background goroutines that have yet to send on finished
 	finished chan func()
 
 	prefetching
 	eviction
 }
 
-// openChunk is a chunk that readers can take.
+// openChunk is a chunk that is memory-mapped and available to readers.
 type openChunk struct {
 	*Mapping
-	size    int64 // on disk
-	decoded bool  // whether it was decoded for this table, and not found in the cache
-	serial  int64 // is larger for chunks that were opened later
+	size    int64 // size on disk, in bytes
+	decoded bool  // whether this table decoded the chunk, rather than finding it in the cache
+	serial  int64 // increases in the order in which chunks are opened
 }
 
-// A manager that was refused room asks again, at first after quickTick. It does so at least each
-// slowTick for a reader, and for quickPeriod for a prefetch.
+// A failed reservation of cache space is retried with a delay that starts at minRetryDelay. For a blocked reader, the
+// delay grows to at most maxRetryDelay. For a prefetch, retries stop after prefetchRetryPeriod.
 const (
 	slowTick    = 50 * time.Millisecond
 	quickTick   = 4 * time.Millisecond
 	quickPeriod = 2 * time.Second
 )
 
-// newManager returns a manager without open chunks. The caller sets prepare, and starts run.
+// newManager returns a manager with no open chunks. The caller must set its prepare field, and then call run in a new
+// goroutine.
 func newManager(ctx context.Context, cfg Config) *manager {
 	rows := make([]int, len(cfg.Chunks))
 	for i, chunk := range cfg.Chunks {
@@ -65,7 +66,7 @@ func newManager(ctx context.Context, cfg Config) *manager {
 		calls:  make(chan func(*manager)),
 	}
 	r.whole.Store(cfg.Whole)
-	r.Whole = nil // so that it can be freed after eviction
+	r.Whole = nil // drop this reference, so that the mapping can be garbage collected after eviction
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	m := &manager{
 		mappingsShort: make(chan struct{}, 1),
@@ -82,8 +83,8 @@ func newManager(ctx context.Context, cfg Config) *manager {
 	return m
 }
 
-// run handles events until the table's context ends. It then fails all requests, and waits for
-// its jobs.
+// run is the manager's event loop. When the table's context is canceled, it fails all pending requests, and waits for
+// the background jobs to finish.
 func (m *manager) run() {
 	defer close(m.stopped)
 	retry := time.NewTimer(0) // the cache may be over its budget already
@@ -103,7 +104,7 @@ func (m *manager) run() {
 		case <-m.Account.Demanded():
 			m.advance()
 			if !m.evictForOthers() {
-				continue // work could ask for room in turn, and the tables would never rest
+				continue // dispatch could demand space in turn, and the tables would keep waking each other
 			}
 		case <-m.ctx.Done():
 			continue
@@ -124,7 +125,8 @@ func (m *manager) run() {
 	}
 }
 
-// retryDelay returns when to work again if no event comes. ok is false if there is no need to.
+// retryDelay returns how long the event loop should wait before retrying blocked work. ok is false if there is
+// nothing to retry.
 func (m *manager) retryDelay() (delay time.Duration, ok bool) {
 	switch {
 	case !m.waitingSince.IsZero():
@@ -137,7 +139,8 @@ func (m *manager) retryDelay() (delay time.Duration, ok bool) {
 	return m.Pipeline.pauseOf(m)
 }
 
-// work starts the loads that readers wait for, and then those that they will need.
+// dispatch starts loading the chunks that readers are waiting for, and then prefetches the chunks that they will need
+// next.
 func (m *manager) work() {
 	m.advance()
 	admitted := m.admit()
@@ -153,7 +156,7 @@ func (m *manager) work() {
 	m.reportRelease.Store(m.singleEpoch || m.overBudget || !admitted)
 }
 
-// start runs job in a new goroutine, and then finish in the manager's goroutine.
+// startJob runs job in a new goroutine. When job returns, finish is called on the manager's goroutine.
 func (m *manager) start(job, finish func()) {
 	m.jobs++
 	go func() {
@@ -164,8 +167,8 @@ func (m *manager) start(job, finish func()) {
 
 func (m *manager) allOpen() bool { return len(m.open) == len(m.Chunks) }
 
-// close waits until run has returned, and closes all chunks and the account. The caller has
-// cancelled the context, and no chunk is being read.
+// close waits for run to return, and then closes all chunks and the cache account. The context must already be
+// canceled, and no chunk may be in use.
 func (m *manager) close() (err error) {
 	<-m.stopped
 	m.Pipeline.remove(m)

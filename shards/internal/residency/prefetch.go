@@ -12,22 +12,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/footprint"
 )
 
-// prefetching is the manager's state for loading chunks ahead.
+// prefetchState is the manager's state for loading chunks before they are needed.
 type prefetching struct {
 	schedule    schedule
-	singleEpoch bool // whether the order has one epoch, so that no chunk is needed twice
+	singleEpoch bool // whether the sampling order has only one epoch, so chunks are not reused
 
-	served     bool   // whether any step has got its chunks
-	paused     bool   // whether the last epoch evicted nothing, and this one has missed nothing
-	widestStep int    // the most chunks that a step has asked for
-	prefetched []need // that aren't due yet
+	served     bool   // whether any step has received its chunks yet
+	paused     bool   // set after an epoch without evictions, until a chunk is missed or closed
+	widestStep int    // largest number of chunks requested by one step
+	prefetched []need // prefetched chunks whose step has not been reached
 
-	refusedSince time.Time // when prefetching first found no room in this step; zero if it had room
-	refusedAt    position  // that step
+	refusedSince time.Time // when prefetching first ran out of space in this step; zero if it has not
+	refusedAt    position  // step at which noSpaceSince was set
 
-	// Without an order, the manager looks for a sequential scan.
-	scanNext   int // the chunk that a scan needs next
-	scanStreak int // how often that guess was right
+	// If the sampling order is unknown, the manager tries to detect sequential access.
+	scanNext   int // chunk that a sequential reader would need next
+	scanStreak int // number of consecutive correct predictions
 }
 
 // follow implements shards.Table.Follow.
@@ -60,8 +60,8 @@ func (r *readers) follow(order order) error {
 	})
 }
 
-// workingSet returns the most bytes that the first steps of an epoch need at a time, and the
-// number of these steps. A chunk is needed from its first row to its last.
+// workingSet returns the peak total size of the chunks in use during the first few steps of epoch, and the number of
+// steps examined. A chunk is in use from the first read of one of its rows until all of them have been read.
 func (r *readers) workingSet(epoch iter.Seq[batch.Step]) (most int64, steps int) {
 	var begun, finished int64
 	rowsRead := map[int]int{}
@@ -96,8 +96,8 @@ func (m *manager) advance() {
 		return
 	}
 	if s.started() && at.epoch != s.at.epoch {
-		// Looking ahead computes the order a second time, which slows down small rows. An epoch
-		// without evictions has probably left all chunks open.
+		// Looking ahead computes the sampling order a second time, which is noticeable when rows are small. After an
+		// epoch without evictions, all chunks are probably still open.
 		m.paused = m.closed == 0
 		m.closed = 0
 		m.victims = nil
@@ -110,7 +110,7 @@ func (m *manager) advance() {
 	m.prefetched = slices.DeleteFunc(m.prefetched, func(n need) bool { return n.step <= s.now })
 }
 
-// recordMiss records that a step has to wait for some of its chunks.
+// recordMiss updates the prefetch heuristics after a cache miss. chunks lists all chunks that the blocked step needs.
 func (m *manager) recordMiss(chunks []int) {
 	m.advance()
 	m.paused = false
@@ -125,8 +125,8 @@ func (m *manager) recordMiss(chunks []int) {
 	}
 }
 
-// prefetch starts to load the chunks that are needed next, and sets the alarm for the next call.
-// It returns false if a chunk has no room.
+// prefetch starts loading the chunks that are needed next, and sets the step at which readers should wake the manager
+// again. It returns false if it ran out of cache space.
 func (m *manager) prefetch() (hadRoom bool) {
 	s := &m.schedule
 	switch {
@@ -151,7 +151,8 @@ func (m *manager) prefetch() (hadRoom bool) {
 	return hadRoom
 }
 
-// recordPrefetch records the result of prefetch.
+// recordPrefetch tracks how long prefetching has been out of cache space during the current step. hadSpace is the
+// result of prefetch.
 func (m *manager) recordPrefetch(hadRoom bool) {
 	if hadRoom {
 		m.refusedSince = time.Time{}
@@ -161,13 +162,14 @@ func (m *manager) recordPrefetch(hadRoom bool) {
 	}
 }
 
-// retriesPrefetch reports whether a prefetch demands room. It stops doing so if the loop stands still.
+// shouldRetryPrefetch reports whether a prefetch that ran out of cache space should keep asking for it. Retries stop
+// if the training loop does not advance for prefetchRetryPeriod.
 func (m *manager) retriesPrefetch() bool {
 	return !m.refusedSince.IsZero() && time.Since(m.refusedSince) < quickPeriod
 }
 
-// prefetchSchedule loads enough chunks to keep this table's share of the workers busy, or to
-// replace all chunks of a step.
+// prefetchSchedule prefetches chunks in the order in which they are needed. It loads enough to keep this table's
+// share of the workers busy, or to supply all chunks of one step. It returns false if it ran out of cache space.
 func (m *manager) prefetchSchedule() (hadRoom bool) {
 	workers := m.Workers / int(m.Pipeline.reading.Load())
 	for m.jobs < m.Workers && len(m.prefetched) < max(1, workers, m.widestStep) {
@@ -183,7 +185,8 @@ func (m *manager) prefetchSchedule() (hadRoom bool) {
 	return true
 }
 
-// prefetchScan loads the next chunks of a sequential scan. It evicts no open chunk for them.
+// prefetchSequential loads the next chunks if the table is being read sequentially. It never evicts an open chunk to
+// make space.
 func (m *manager) prefetchScan() {
 	for n := 0; n < m.scanStreak-2 && m.scanNext+n < len(m.Chunks) && m.jobs < m.Workers; n++ {
 		i := m.scanNext + n
@@ -202,8 +205,9 @@ func (m *manager) prefetchScan() {
 
 func (m *manager) presentOrFailed(i int) bool { return m.present(i) || m.failed[i] }
 
-// takeTurnAhead asks the pipeline for a turn to prefetch chunk i, while n prefetched chunks wait for
-// their steps. All these together may take half of this table's share of the budget.
+// tryAcquirePrefetchSlot tries to acquire a concurrency slot for prefetching chunk i. numPrefetched is the number of
+// chunks already prefetched but not yet used. Prefetched chunks may occupy at most half of this table's share of the
+// cache.
 func (m *manager) takeTurnAhead(n, i int) bool {
 	if m.Process.mappings.Load() > m.MaxMappings() {
 		return false
@@ -217,7 +221,8 @@ func (m *manager) takeTurnAhead(n, i int) bool {
 	return m.Pipeline.takeTurn(m, forPrefetch)
 }
 
-// loadAhead starts to prefetch a chunk that has a turn. It returns false if there is no room.
+// startPrefetch reserves cache space for chunk i, and starts loading it. The caller must hold a concurrency slot. If
+// there is not enough space, startPrefetch releases the slot and returns false.
 func (m *manager) loadAhead(i int, urgency cachedir.Urgency, keep int) bool {
 	if !m.reserve([]int{i}, urgency, keep) {
 		m.Pipeline.endTurn(m, forPrefetch)
@@ -228,7 +233,8 @@ func (m *manager) loadAhead(i int, urgency cachedir.Urgency, keep int) bool {
 	return true
 }
 
-// lastPrefetched returns the last step that is being read, or has a prefetched chunk.
+// lastPrefetchedStep returns the latest step that may currently be in flight, or for which a chunk has been
+// prefetched.
 func (m *manager) lastPrefetched() int {
 	step := m.schedule.lastInFlight()
 	for _, n := range m.prefetched {

@@ -8,36 +8,36 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// Process counts what the system limits for a whole process: mappings, and the descriptors of loads.
-// Its zero value is ready to use.
+// Process tracks resources that the operating system limits per process: memory mappings, and the file descriptors
+// used by chunk loads. The zero value is ready to use.
 type Process struct {
-	mappings atomic.Int64 // of all open chunks
-	loads    atomic.Int64 // that are running
-	tables   sync.Map     // has each *manager as a key
+	mappings atomic.Int64 // memory mappings used by all open chunks
+	loads    atomic.Int64 // number of running chunk loads
+	tables   sync.Map     // set of open tables, keyed by *manager
 }
 
-// Pipeline gives turns to the tables of a pipeline, so that a hundred sources take no more connections
-// and memory than one. A load keeps its turn while a server stalls, so pipelines don't share turns.
-// Its zero value is ready to use.
+// Pipeline limits the concurrent chunk loads of all tables in a data pipeline, so that a hundred sources use no more
+// connections and memory than one. Each load holds a slot, even while its server stalls, which is why pipelines do
+// not share slots. The zero value is ready to use.
 type Pipeline struct {
-	reading atomic.Int64 // the tables that have served a step
+	reading atomic.Int64 // number of tables that have served at least one step
 
 	mu         sync.Mutex
 	tables     map[*manager]*tableState
-	starting   int       // the tables whose first step waits for its chunks
-	quietUntil time.Time // nothing is prefetched before
-	loads      [2]int    // the weights of the running loads, by purpose
-	lastLoad   time.Time // when a load last began or ended
+	starting   int       // number of tables whose first step is waiting for chunks
+	quietUntil time.Time // prefetching is paused until this time
+	loads      [2]int    // total weight of the running loads, indexed by loadPurpose
+	lastLoad   time.Time // when a load last started or finished
 }
 
-// tableState is what a Pipeline knows of a table.
+// tableState is the scheduling state that a Pipeline keeps for each table.
 type tableState struct {
 	starting bool
-	refused  bool // whether it waits for a turn to load
-	paused   bool // whether that wait ends at quietUntil
+	refused  bool // whether the table was denied a load slot and must be woken
+	paused   bool // whether the table's prefetch is delayed until Pipeline.pausedUntil
 }
 
-// purpose says why a chunk is loaded.
+// loadPurpose distinguishes chunk loads that a reader is waiting for from prefetches.
 type purpose int
 
 const (
@@ -45,12 +45,12 @@ const (
 	forPrefetch
 )
 
-// capacity is the sum of the weights of the loads that may run at a time. The weight of a load is
-// capacity divided by the Workers of its table.
+// loadCapacity is the maximum total weight of a pipeline's concurrent chunk loads. Each load weighs loadCapacity
+// divided by its table's Config.Workers.
 const capacity = 1 << 20
 
-// After the first step of a mixture, prefetching pauses this long for each further source. It would
-// take the cores from the ranks that still wait for their first batch.
+// prefetchPausePerTable is how long prefetching pauses after the first step of a mixture, for each source beyond the
+// first. Prefetching would otherwise take CPU time from ranks that are still waiting for their first batch.
 const quietPerTable = 10 * time.Millisecond
 
 func (p *Pipeline) add(m *manager) {
@@ -69,12 +69,12 @@ func (p *Pipeline) remove(m *manager) {
 	delete(p.tables, m)
 }
 
-// takeTurn reports whether a table may start a load, and must call endTurn after it. If not, the
-// table is woken when it should ask again.
+// tryAcquireSlot reports whether m may start loading a chunk. If so, m must call releaseSlot afterwards. If not, m is
+// woken when it should try again.
 //
-// Readers never wait for prefetching. Prefetching takes only the capacity that they leave, and none
-// while a first step waits. If all loads seem to hang, a table without one may start one more.
-// If the process is short of descriptors, a pipeline still gets one load for each purpose.
+// Prefetches never delay loads for readers: they use only spare capacity, and none while any table is waiting for its
+// first step. If all loads appear to be stuck, a table with no running load may exceed the limit by one. If the
+// process is low on file descriptors, each pipeline may still run one load per purpose.
 func (p *Pipeline) takeTurn(m *manager, why purpose) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,7 +98,7 @@ func (p *Pipeline) takeTurn(m *manager, why purpose) bool {
 	return true
 }
 
-// endTurn undoes takeTurn.
+// releaseSlot releases a slot acquired with tryAcquireSlot, and wakes the tables that are waiting for one.
 func (p *Pipeline) endTurn(m *manager, why purpose) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -108,7 +108,8 @@ func (p *Pipeline) endTurn(m *manager, why purpose) {
 	p.wakeRefused()
 }
 
-// setStarting records whether the first step of a table waits for its chunks.
+// setStarting records whether m's table is waiting for the chunks of its first step. Prefetching is suspended while
+// any table is in that state.
 func (p *Pipeline) setStarting(m *manager, starting bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,8 +129,8 @@ func (p *Pipeline) setStarting(m *manager, starting bool) {
 	}
 }
 
-// pauseOf returns how much longer the pause after a first step keeps a table from prefetching. ok is
-// false if it doesn't.
+// takePrefetchPause returns the time remaining in the prefetch pause that follows the first step. ok reports whether
+// that pause has delayed a prefetch by m since the previous call.
 func (p *Pipeline) pauseOf(m *manager) (left time.Duration, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -148,14 +149,14 @@ func (p *Pipeline) wakeRefused() {
 	}
 }
 
-// askForMappings asks all tables to close the chunks that they don't need soon.
+// reclaimMappings asks all tables to unmap the chunks that they will not need soon.
 func (p *Process) askForMappings() {
 	for m := range p.tables.Range {
 		signal(m.(*manager).mappingsShort)
 	}
 }
 
-// signal sends to a channel with a buffer, unless that is full.
+// signal performs a non-blocking send on the buffered channel c.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

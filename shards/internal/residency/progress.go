@@ -5,27 +5,28 @@ import (
 	"sync"
 )
 
-// position identifies a step of an order.
+// position identifies a training step by its epoch and its index within that epoch.
 type position struct{ epoch, index int }
 
 func (p position) compare(q position) int {
 	return cmp.Or(cmp.Compare(p.epoch, q.epoch), cmp.Compare(p.index, q.index))
 }
 
-// maxLag is the most steps that a reader may be behind the others. An earlier step means that the
-// training loop has gone back.
+// maxLag is the maximum number of steps by which one reader may trail the others. A read of an even earlier step
+// means that the training loop has rewound.
 const maxLag = 64
 
-// readProgress records how far the readers have come. They read several steps at once, in any order.
+// readProgress tracks the latest step that readers have reached. Several steps may be read concurrently and out of
+// order.
 type readProgress struct {
 	mu      sync.Mutex
 	started bool
 	latest  position
-	lag     int      // the most steps that a reader was behind latest
-	alarm   position // the manager has work from this step on
+	lag     int      // largest number of steps by which a reader has trailed latest
+	alarm   position // step at which the manager wants to be woken
 }
 
-// move records that a step is being read, and reports whether to wake the manager.
+// recordStep records that the step at pos is being read, and reports whether the manager should be woken.
 func (c *readProgress) move(to position) (wake bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,7 +56,7 @@ func (c *readProgress) setAlarm(alarm position) {
 	c.alarm = alarm
 }
 
-// reset forgets the steps of an earlier order.
+// reset clears the recorded progress when the sampling order changes.
 func (c *readProgress) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

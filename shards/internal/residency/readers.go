@@ -14,39 +14,39 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// readers is the state that the readers of a table share with its manager. A reader takes open
-// chunks by incrementing their reference counts. It asks the manager only for the other chunks.
+// sharedState is the state that a table's readers share with its manager goroutine. Readers acquire open chunks by
+// incrementing their reference counts, and contact the manager only for chunks that are not open.
 type readers struct {
 	Config
-	rows  *mapped.Subtables       // the rows of each chunk, and its table while it is open
-	refs  []atomic.Int32          // for each chunk, the number of its readers, plus isOpen
-	whole atomic.Pointer[Mapping] // all chunks as one table, which is faster; or nil
-	sets  sync.Pool               // of *chunkSet
+	rows  *mapped.Subtables       // row range of each chunk, and its table while the chunk is open
+	refs  []atomic.Int32          // reference count of each chunk, plus openFlag if it is open
+	whole atomic.Pointer[Mapping] // all chunks mapped as one table for faster reads, or nil
+	sets  sync.Pool               // pool of *chunkSet
 
-	// The estimated and the true sizes of all chunks that were loaded.
+	// Total estimated and actual sizes of the chunks loaded so far.
 	estimated, measured atomic.Int64
 
 	progress      readProgress
-	wake          chan struct{}       // tells the manager that progress has passed its alarm, or that it may load
-	calls         chan func(*manager) // run in the manager's goroutine
-	reportRelease atomic.Bool         // whether the manager must learn of each release at once
+	wake          chan struct{}       // signaled when readers reach progress.wakeAt, or a load slot may be free
+	calls         chan func(*manager) // functions to run on the manager's goroutine
+	reportRelease atomic.Bool         // whether readers must notify the manager when they release chunks
 
-	opened context.Context // of Open
-	ctx    context.Context // ends with opened, or when the table is closed
+	opened context.Context // context passed to Open
+	ctx    context.Context // derived from openCtx; also canceled when the table is closed
 	cancel context.CancelFunc
 }
 
-// isOpen is added to the reference count of an open chunk. So one atomic operation both takes a
-// chunk and checks that it is open.
+// openFlag is added to the reference count of an open chunk, so that a single atomic operation can both acquire the
+// chunk and check that it is open.
 const isOpen = 1 << 30
 
-// chunkSet is a list of distinct chunks.
+// chunkSet is a reusable list of distinct chunk indexes.
 type chunkSet struct {
 	list []int
-	seen []bool // all false between calls of chunksOf
+	seen []bool // scratch space for deduplication; all false between calls to chunksOf
 }
 
-// chunksOf returns the chunks that have some rows. The caller puts the result into r.sets.
+// chunksOf returns the chunks that contain the given rows. The caller must return the result to r.setPool.
 func (r *readers) chunksOf(rows []int) *chunkSet {
 	set, _ := r.sets.Get().(*chunkSet)
 	if set == nil {
@@ -70,7 +70,7 @@ func (r *readers) chunksOf(rows []int) *chunkSet {
 	return set
 }
 
-// visitChunks calls visit once for each chunk that has one of the rows.
+// visitChunks calls visit once for each chunk that contains any of the given rows.
 func (r *readers) visitChunks(rows []int, visit func(chunk int)) {
 	set := r.chunksOf(rows)
 	defer r.sets.Put(set)
@@ -79,7 +79,7 @@ func (r *readers) visitChunks(rows []int, visit func(chunk int)) {
 	}
 }
 
-// read calls f while the chunks of a step are open.
+// withChunks loads the chunks that step needs, and keeps them open while it calls f.
 func (r *readers) read(ctx context.Context, step batch.Step, f func() error) error {
 	at := position{step.Epoch, step.Index}
 	if r.progress.move(at) {
@@ -99,7 +99,8 @@ func (r *readers) read(ctx context.Context, step batch.Step, f func() error) err
 	return f()
 }
 
-// holdRow keeps the chunk of a row open until release is called. It causes no prefetching.
+// acquireRow returns the chunk that contains row, loading it if necessary, and keeps it open until release is called.
+// It does not trigger prefetching.
 func (r *readers) holdRow(ctx context.Context, row int) (chunk *mapped.Subtable, release func(), err error) {
 	needed := []int{r.rows.At(row)}
 	if !r.tryAcquire(needed) {
@@ -110,7 +111,8 @@ func (r *readers) holdRow(ctx context.Context, row int) (chunk *mapped.Subtable,
 	return &r.rows.All[needed[0]], func() { r.release(needed) }, nil
 }
 
-// tryAcquire takes a reference to each of some chunks, if all are open.
+// tryAcquire increments the reference count of each of the given chunks. If any of them is not open, it acquires none
+// and returns false.
 func (r *readers) tryAcquire(chunks []int) bool {
 	for n, i := range chunks {
 		if r.refs[i].Add(1) < isOpen {
@@ -121,8 +123,8 @@ func (r *readers) tryAcquire(chunks []int) bool {
 	return true
 }
 
-// acquire is like tryAcquire, but waits until the chunks are open. If the disk is full, it retries
-// for a while, since other programs may free some space. step is nil if the caller reads no step.
+// acquire waits until the given chunks are open, and takes a reference to each. If the disk is full, it retries for a
+// while, since other programs may free space. step is nil for reads that are not part of a training step.
 func (r *readers) acquire(ctx context.Context, chunks []int, step *position) error {
 	defer r.Store.StartWait()()
 	err := r.request(ctx, chunks, step)
@@ -133,7 +135,7 @@ func (r *readers) acquire(ctx context.Context, chunks []int, step *position) err
 	return err
 }
 
-// request asks the manager for references to some chunks, and waits for the answer.
+// request asks the manager to load and acquire the given chunks, and waits for its reply.
 func (r *readers) request(ctx context.Context, chunks []int, step *position) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -147,18 +149,18 @@ func (r *readers) request(ctx context.Context, chunks []int, step *position) err
 		return err
 	case <-ctx.Done():
 		if r.call(func(m *manager) { m.abandon(req) }) != nil {
-			<-req.done // the manager is stopping, and reads chunks until it has answered
+			<-req.done // the manager is stopping, but uses the chunks slice until it has replied
 		}
 		return context.Cause(ctx)
 	}
 }
 
-// release undoes tryAcquire and acquire.
+// release drops the chunk references taken by tryAcquire or acquire.
 func (r *readers) release(chunks []int) {
 	r.addRefs(chunks, -1)
 	if r.reportRelease.Load() {
 		defer timing.Start(r.ctx, timing.Blocked).Stop()
-		_ = r.call(func(m *manager) { m.released(chunks) }) // if it has stopped, close does the rest
+		_ = r.call(func(m *manager) { m.released(chunks) }) // if the manager has stopped, close cleans up instead
 	}
 }
 
@@ -168,7 +170,7 @@ func (r *readers) addRefs(chunks []int, n int32) {
 	}
 }
 
-// call runs f in the manager's goroutine, and waits for it. It fails if the table is closed.
+// call runs f on the manager's goroutine, and waits for it to finish. It returns an error if the table is closed.
 func (r *readers) call(f func(*manager)) error {
 	done := make(chan struct{})
 	run := func(m *manager) {
@@ -184,7 +186,7 @@ func (r *readers) call(f func(*manager)) error {
 	}
 }
 
-// whyStopped returns the error for a reader after r.ctx has ended.
+// shutdownError returns the error to report to readers once the table is closed or its context is canceled.
 func (r *readers) whyStopped() error {
 	if cause := context.Cause(r.opened); cause != nil {
 		return fmt.Errorf("shards: %s: the context passed to Open must not be canceled while the dataset is being read: %w",

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// request is a reader that waits for chunks.
+// request asks the manager to load chunks for a blocked reader.
 type request struct {
 	chunks   []int
-	step     *position // nil if it reads no step
+	step     *position // nil if the read is not part of a training step
 	done     chan error
-	admitted bool // whether its chunks have room, and it has references to them
-	missing  int  // how many of its chunks aren't open yet
+	admitted bool // whether space is reserved and references are held for all chunks
+	missing  int  // number of chunks that are not open yet
 }
 
 func (r *request) readsStep() bool { return r.step != nil }
@@ -29,18 +29,18 @@ func (m *manager) enqueue(r *request) {
 	}
 }
 
-// admit reserves room for the requests, in order. It returns false if one has to wait for room.
-// That request holds no chunk meanwhile, so ranks can't deadlock.
+// admit reserves cache space for the pending requests in order, and queues their chunks for loading. It returns false
+// if a request has to wait for space. A waiting request holds no chunk references, so ranks cannot deadlock.
 func (m *manager) admit() bool {
 	for _, r := range slices.Clone(m.requests) {
 		if r.admitted {
 			continue
 		}
 		if first := m.requests[0]; !m.served && r != first && r.step != nil && first.step != nil {
-			continue // the first batch has the network to itself
+			continue // give the first batch all of the network bandwidth
 		}
 		absent := slices.DeleteFunc(slices.Clone(r.chunks), m.present)
-		m.addRefs(r.chunks, 1) // so that making room doesn't evict the others
+		m.addRefs(r.chunks, 1) // keep the request's open chunks from being evicted to make space
 		if len(absent) > 0 && !m.reserveForReader(absent, len(r.chunks)) {
 			m.addRefs(r.chunks, -1)
 			return false
@@ -61,13 +61,14 @@ func (m *manager) admit() bool {
 	return true
 }
 
-// present reports whether a chunk is open, or is being loaded.
+// isPresent reports whether chunk i is open or being loaded.
 func (m *manager) present(i int) bool {
 	_, loading := m.loading[i]
 	return loading || m.open[i] != nil
 }
 
-// answer ends the wait of a reader. If err is nil, the reader keeps its references.
+// reply completes request r with err, which unblocks its reader. If err is nil, the reader keeps the chunk
+// references.
 func (m *manager) answer(r *request, err error) {
 	if err != nil {
 		m.abandon(r)
@@ -81,13 +82,15 @@ func (m *manager) answer(r *request, err error) {
 	r.done <- err
 }
 
-// abandon undoes a request, even if it was answered. Loads that have started go on.
+// abandon cancels request r and drops its chunk references, even if the manager has already replied. Loads that have
+// started continue.
 func (m *manager) abandon(r *request) {
 	m.requests = without(m.requests, r)
 	m.unadmit(r)
 }
 
-// unadmit takes back the references of a request, so that it must be admitted again.
+// revokeAdmission drops the chunk references held by r and removes r from the chunks' wait lists, so that admit has
+// to process it again.
 func (m *manager) unadmit(r *request) {
 	if !r.admitted {
 		return

@@ -9,63 +9,64 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// Config describes a data set in the cache.
+// Config describes a cached dataset, and the resource limits for loading its chunks.
 type Config struct {
-	Name   string  // for messages
-	Shards int     // the number of shards that orders see, for messages
-	Chunks []Chunk // at least one
+	Name   string  // dataset name, used in messages
+	Shards int     // number of shards visible to sampling orders, used in messages
+	Chunks []Chunk // must not be empty
 
 	Store   Store
-	Account Account // the table closes it
+	Account Account // closed when the table is closed
 
-	// Whole has all chunks, if they are mapped already. The table closes it.
+	// Combined is an existing mapping of all chunks, or nil. The table takes ownership of it.
 	Whole *Mapping
-	// OverBudget says that the cache may exceed its budget already.
+	// OverBudget is true if the cache might already be over its size limit.
 	OverBudget bool
-	// AnyOrder makes Follow accept an order whose working set exceeds the budget.
+	// AnyOrder makes Follow accept a sampling order even if its working set exceeds the cache size limit.
 	AnyOrder bool
 
 	Process  *Process
 	Pipeline *Pipeline
-	// Workers is the most chunks like these that the pipeline loads at a time.
+	// Workers is the maximum number of this dataset's chunks to load concurrently.
 	Workers int
-	// MaxMappings returns the most memory mappings that the chunks of the process may have now.
+	// MaxMappings returns the current limit on memory mappings for all chunks in the process.
 	MaxMappings func() int64
 }
 
 // Chunk describes a chunk before it is loaded.
 type Chunk = footprint.Chunk
 
-// Store holds the chunks of a data set. Several goroutines use it at once.
+// Store provides access to a dataset's chunks. It must be safe for concurrent use.
 type Store interface {
-	// Load decodes a chunk unless it is on disk, and maps it. No process may remove the chunk
-	// until the mapping is closed. The error wraps syscall.ENOSPC if the disk is full, or has
-	// less than the estimated bytes free. It wraps ErrRoomLost if the chunk needs room again.
+	// Load memory-maps a chunk, decoding it first if it is not on disk. No process may remove the chunk until the
+	// mapping is closed. The error wraps syscall.ENOSPC if the disk is full or has fewer than estimate bytes free. It
+	// wraps ErrReservationLost if space must be reserved again.
 	Load(ctx context.Context, chunk int, estimate int64) (*Mapping, error)
 	// MapAll maps all chunks as one table. It decodes nothing.
 	MapAll() (*Mapping, error)
-	// Size returns the bytes that a chunk takes on disk now.
+	// Size returns the current size of a chunk on disk, in bytes.
 	Size(chunk int) int64
-	// StartWait reports that a reader waits for chunks, until end is called.
+	// StartWait records that a reader is waiting for chunks, until end is called.
 	StartWait() (end func())
-	// Warn passes a warning to the user. It drops repeated ones.
+	// Warn shows a warning to the user, suppressing duplicates.
 	Warn(message string)
 }
 
-// ErrRoomLost means that another account had reserved the room of a chunk, and has given it up.
+// ErrReservationLost indicates that a chunk's disk space was reserved by another account, which has since released
+// it.
 var ErrRoomLost = errors.New("cannot cache the data: its disk space had been reserved by another reader of the cache, " +
 	"which has since released that space")
 
-// Mapping is one chunk, or all of them, mapped into memory.
+// Mapping is a memory-mapped table that contains either one chunk or all chunks of a dataset.
 type Mapping struct {
 	Table *mapped.Table
-	Bytes int64 // that are mapped, including the files that the rows refer to
-	Count int64 // of the system's memory mappings
+	Bytes int64 // mapped size, including source files that the rows refer to
+	Count int64 // number of operating system memory mappings used
 	Close func() error
 }
 
-// Account is a table's share of the cache's budget. [cachedir.Account] implements it, and
-// documents the methods.
+// Account reserves and releases cache space on behalf of one table. See [cachedir.Account], which implements it, for
+// the methods' documentation.
 type Account interface {
 	Budget(enough int64) cachedir.Budget
 	Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (lacking int64)

@@ -9,54 +9,54 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// order returns the steps of an epoch, without the first skip.
+// order is a sampling order. It returns the steps of an epoch, omitting the first skip steps.
 type order = func(epoch, skip int) iter.Seq[batch.Step]
 
-// schedule knows when each chunk is needed next. An order is a pure function, so the schedule can
-// compute the steps to come. It numbers them across epochs, from the step at which it started.
+// schedule predicts when each chunk will be needed next. A sampling order is a pure function, so future steps can be
+// computed in advance. Steps are numbered consecutively across epochs, from the step at which the schedule started.
 //
-// The zero schedule has no order, and needs no chunk.
+// The zero value has no sampling order, and reports that no chunk is needed.
 type schedule struct {
 	order    order
 	chunksOf func(rows []int, visit func(chunk int))
 
-	at        position // of the latest step that was read
-	now       int      // the number of that step
-	lag       int      // how many steps before now may still be read
+	at        position // position of the most recently read step
+	now       int      // step number that corresponds to pos
+	lag       int      // how many steps before the current one may still be read
 	stepsRead int
 
-	next       func() (batch.Step, bool) // returns the step after the known ones
+	next       func() (batch.Step, bool) // computes the next step of the lookahead
 	stop       func()
 	knownSteps int
 	knownRows  int
-	epochStart map[int]int    // the number of each epoch's step 0
-	uses       map[int][]span // of each chunk
-	upcoming   []need         // the beginnings of all uses, from now on
-	checked    int            // nextMissing has found the chunks of upcoming[:checked] present
+	epochStart map[int]int    // step number at which each epoch starts
+	uses       map[int][]span // ranges of steps that need each chunk
+	upcoming   []need         // start of every future range in uses, in step order
+	checked    int            // nextMissing has already checked upcoming[:checked]
 }
 
-// span is a run of steps that need a chunk. It may have gaps of up to inFlight steps.
+// span is an inclusive range of steps during which a chunk is needed. It may contain gaps of up to maxInFlight steps.
 type span struct{ first, last int }
 
-// need says that a chunk is needed from a step on.
+// chunkUse records that a chunk is needed starting at a given step.
 type need struct{ chunk, step int }
 
 const (
-	never    = math.MaxInt // the number of a step that doesn't come
-	inFlight = 8           // steps that a loader may read at once
-	maxSkip  = 1000        // unknown steps that moveTo computes rather than start again
+	never    = math.MaxInt // a step number that is never reached
+	inFlight = 8           // number of steps that a loader may read concurrently
+	maxSkip  = 1000        // how far moveTo may advance past the lookahead without restarting
 
-	// These bound the time and memory for looking ahead.
+	// These limits bound the time and memory spent on looking ahead.
 	maxSteps = 1 << 17
 	maxRows  = 1 << 24
 	maxNeeds = 1 << 19
 )
 
-// started reports whether there is an order, and one of its steps was read.
+// hasStarted reports whether a sampling order is set and at least one step has been read.
 func (s *schedule) started() bool { return s.next != nil }
 
-// moveTo moves now to a step that is being read. If the training loop has jumped there, the
-// schedule starts again, and the numbers of steps change.
+// moveTo makes pos the current step. If the training loop has jumped backward or far ahead, moveTo restarts the
+// schedule, which renumbers the steps, and returns true.
 func (s *schedule) moveTo(to position) (jumped bool) {
 	s.at = to
 	start, known := s.epochStart[to.epoch]
@@ -70,7 +70,7 @@ func (s *schedule) moveTo(to position) (jumped bool) {
 		}
 		return false
 	}
-	if known && now > s.now { // the loop is fast, or few of its steps read this table
+	if known && now > s.now { // the training loop is fast, or few of its steps read this table
 		s.stepsRead += min(now-s.now, s.stepsRead+maxLag)
 	}
 	s.close()
@@ -87,7 +87,8 @@ func (s *schedule) moveTo(to position) (jumped bool) {
 	return true
 }
 
-// stepsFrom yields the steps of an order from a position on, up to the first empty epoch.
+// stepsFrom yields the steps of a sampling order, starting at the given position and continuing across epochs until
+// an epoch is empty.
 func stepsFrom(order order, from position) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		for epoch, skip := from.epoch, from.index; ; epoch, skip = epoch+1, 0 {
@@ -106,7 +107,8 @@ func stepsFrom(order order, from position) iter.Seq[batch.Step] {
 	}
 }
 
-// extend adds the next step to the known ones. It returns false if the order has ended.
+// extend looks one more step ahead, and records which chunks that step needs. It returns false if there are no more
+// steps.
 func (s *schedule) extend() bool {
 	step, ok := s.next()
 	if !ok {
@@ -132,8 +134,8 @@ func (s *schedule) extend() bool {
 	return true
 }
 
-// extendWithin is like extend, but stays within some steps and epochs from now, and within the
-// bounds on time and memory.
+// extendWithin looks one more step ahead, unless the lookahead already covers the given number of steps or epochs, or
+// has reached its size limits. It reports whether a step was added.
 func (s *schedule) extendWithin(steps, epochs int) bool {
 	if _, reached := s.epochStart[s.at.epoch+epochs]; reached {
 		return false
@@ -143,7 +145,7 @@ func (s *schedule) extendWithin(steps, epochs int) bool {
 	return ahead <= steps && ahead*rowsPerStep < maxRows && len(s.upcoming) < maxNeeds && s.extend()
 }
 
-// pending returns the spans that aren't over.
+// dropFinished returns spans without the leading step ranges that all readers have already passed.
 func (s *schedule) pending(spans []span) []span {
 	for len(spans) > 0 && spans[0].last < s.now-s.lag {
 		spans = spans[1:]
@@ -151,10 +153,10 @@ func (s *schedule) pending(spans []span) []span {
 	return spans
 }
 
-// lastInFlight returns the last of the steps that a loader may be reading now.
+// lastInFlight returns the highest step number that a loader may currently be reading.
 func (s *schedule) lastInFlight() int { return s.now + inFlight }
 
-// nextUse returns the step that needs a chunk next, or never if no known step does.
+// nextUse returns the next step that needs chunk i, or the constant never if no step in the lookahead does.
 func (s *schedule) nextUse(i int) int {
 	if spans := s.pending(s.uses[i]); len(spans) > 0 {
 		return max(spans[0].first, s.now)
@@ -162,7 +164,7 @@ func (s *schedule) nextUse(i int) int {
 	return never
 }
 
-// lastUse returns the last known step that needs a chunk.
+// lastUse returns the last step computed so far that needs chunk i. ok is false if there is none.
 func (s *schedule) lastUse(i int) (step int, ok bool) {
 	spans := s.uses[i]
 	if len(spans) == 0 {
@@ -171,14 +173,14 @@ func (s *schedule) lastUse(i int) (step int, ok bool) {
 	return spans[len(spans)-1].last, true
 }
 
-// midway reports whether the training loop is in the middle of a chunk.
+// isPartlyRead reports whether the training loop has started reading chunk i, and will keep reading it beyond the
+// steps now in flight.
 func (s *schedule) midway(i int) bool {
 	return slices.ContainsFunc(s.uses[i], func(use span) bool { return use.first < s.now && s.lastInFlight() < use.last })
 }
 
-// sortForEviction sorts chunks so that the one that is needed last comes first, as in Bélády's
-// algorithm. It looks ahead to the end of the next epoch. If that is too far, it guesses that the
-// most recently used chunk is needed last.
+// sortForEviction sorts chunks by their next use, furthest first, as in Bélády's algorithm. It looks ahead at most to
+// the end of the next epoch. Among chunks with no known next use, the most recently used comes first.
 func (s *schedule) sortForEviction(chunks []int) {
 	type uses struct{ next, last int }
 	keys := make(map[int]uses, len(chunks))
@@ -194,7 +196,7 @@ func (s *schedule) sortForEviction(chunks []int) {
 	})
 }
 
-// done reports whether no step after the current one needs a chunk. The order must be finite.
+// isFinished reports whether no future step needs chunk i. The sampling order must be finite.
 func (s *schedule) done(i int) bool {
 	if !s.started() {
 		return false
@@ -209,12 +211,12 @@ func (s *schedule) done(i int) bool {
 	}
 }
 
-// horizon returns how many steps nextMissing looks ahead. It grows with the steps that were read,
-// so that little is prefetched for a loop that has only begun.
+// horizon returns how many steps ahead to prefetch. It grows with the number of steps read, so that little is
+// prefetched when training has only just begun.
 func (s *schedule) horizon() int { return min(2+2*s.stepsRead, maxSteps/8) }
 
-// nextMissing returns the first need within the horizon whose chunk isn't present. It stays in the
-// current epoch, since the loop may not run another.
+// nextMissing returns the earliest upcoming use of a chunk for which isPresent returns false. It searches at most
+// s.horizon() steps ahead, and only in the current epoch, since there may not be another.
 func (s *schedule) nextMissing(present func(chunk int) bool) (_ need, ok bool) {
 	for ; ; s.checked++ {
 		for s.checked == len(s.upcoming) {
@@ -233,13 +235,14 @@ func (s *schedule) nextMissing(present func(chunk int) bool) (_ need, ok bool) {
 	}
 }
 
-// markMissing tells nextMissing that a chunk is no longer present.
+// markMissing rewinds the search position of nextMissing after chunk i has been closed, so that the chunk can be
+// prefetched again.
 func (s *schedule) markMissing(i int) {
 	first, _ := slices.BinarySearchFunc(s.upcoming, s.nextUse(i), func(n need, step int) int { return cmp.Compare(n.step, step) })
 	s.checked = min(s.checked, first)
 }
 
-// close ends the iterator over the steps.
+// close stops the lookahead iterator.
 func (s *schedule) close() {
 	if s.started() {
 		s.stop()

@@ -15,16 +15,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// Table reads a data set whose chunks are loaded and evicted on demand. It has the methods of
-// mapped.Reader, except Bytes, Rows and File. Several goroutines may use it at once.
+// Table reads a dataset whose chunks are loaded and evicted on demand. It implements all methods of mapped.Reader
+// except Bytes, Rows and File. It is safe for concurrent use.
 type Table struct {
 	*mapped.Sparse
 	readers *readers
 	close   func() error
 }
 
-// Open returns a table without open chunks. It takes over head, a table that has the columns and
-// no rows. Chunks are loaded with ctx.
+// Open returns a table with no open chunks. It takes ownership of head, an empty table that provides the schema. ctx
+// is used for loading chunks.
 func Open(ctx context.Context, cfg Config, head *mapped.Table) *Table {
 	m := newManager(ctx, cfg)
 	sparse := mapped.NewSparse(head, m.rows)
@@ -62,14 +62,14 @@ func (t *Table) Peers() int { return t.readers.Account.Demand().Peers }
 
 // OnShortage implements footprint.Table.
 func (t *Table) OnShortage(warn func(problem string)) {
-	_ = t.readers.call(func(m *manager) { m.onShortage = warn }) // a closed table has none
+	_ = t.readers.call(func(m *manager) { m.onShortage = warn }) // a closed table emits no warnings
 }
 
 // Read loads the chunks that a step needs, and reads its rows.
 func (t *Table) Read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
 	if whole := t.readers.whole.Load(); whole != nil {
 		b, err = whole.Table.Read(ctx, step)
-		if !errors.Is(err, mapped.ErrClosed) { // eviction closes it
+		if !errors.Is(err, mapped.ErrClosed) { // eviction may have closed the combined mapping
 			return b, err
 		}
 	}
@@ -80,7 +80,7 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (b *batch.Batch, err 
 	return b, err
 }
 
-// ReadNulls is like Read, and also says for each column which rows are null.
+// ReadNulls is like Read, but also returns the null mask of each column.
 func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (b *batch.Batch, nulls []ipcfile.Null, err error) {
 	err = t.readers.read(ctx, step, func() error {
 		b, nulls, err = t.Sparse.ReadNulls(ctx, step)
@@ -105,7 +105,7 @@ func (t *Table) Nulls() (nulls []int) {
 	if whole := t.readers.whole.Load(); whole != nil {
 		return whole.Table.Nulls()
 	}
-	_ = t.readers.call(func(m *manager) { // a closed table has none
+	_ = t.readers.call(func(m *manager) { // the result is nil if the table is closed
 		if !m.allOpen() {
 			return
 		}
@@ -119,7 +119,7 @@ func (t *Table) Nulls() (nulls []int) {
 	return nulls
 }
 
-// Null reports whether a column is null in a row, or only some values in the row are.
+// Null reports whether the value at the given column and row is null, and whether it contains null elements.
 func (t *Table) Null(column, row int) (null, within bool, err error) {
 	chunk, release, err := t.readers.holdRow(t.readers.ctx, row)
 	if err != nil {
@@ -139,7 +139,7 @@ func (t *Table) ValueFile(column, row int) string {
 	return chunk.Table.ValueFile(column, row-chunk.First)
 }
 
-// Lengths returns the length of a ragged column in each row. It loads every chunk.
+// Lengths returns the length of each row of a variable-length column. It loads every chunk.
 func (t *Table) Lengths(column string) ([]int, error) {
 	index, err := schema.Ragged(t.Fields(), column)
 	if err != nil {
@@ -156,8 +156,8 @@ func (t *Table) Lengths(column string) ([]int, error) {
 	return lengths, nil
 }
 
-// ReadLengths fills lengths with those of a ragged column, from the row first on. It holds one
-// chunk at a time.
+// ReadLengths fills lengths with the row lengths of a variable-length column, starting at row first. It holds only
+// one chunk at a time.
 func (t *Table) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
 	for len(lengths) > 0 {
 		chunk, release, err := t.readers.holdRow(ctx, first)
@@ -176,6 +176,6 @@ func (t *Table) ReadLengths(ctx context.Context, column, first int, lengths []in
 	return nil
 }
 
-// Close cancels all loads, waits for them, and closes the chunks and the account. It may be
-// called twice.
+// Close cancels all loads, waits for them, and closes the chunks and the cache account. It is safe to call more than
+// once.
 func (t *Table) Close() error { return t.close() }

@@ -14,21 +14,22 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// skipBad names the option in errors that are the data's fault.
+// skipBadOption is the option name to mention in errors about bad data.
 const skipBad = "Options.SkipBad"
 
-// badRows counts the rows and files that Options.SkipBad allows to leave out. Each counts once.
+// badRows tracks the rows and files that were skipped, and enforces the Options.SkipBad limit. Each counts only once,
+// even if it is read repeatedly.
 type badRows struct {
 	limit  int
-	report func(error) // may be nil
+	report func(error) // called for each new bad row; may be nil
 	warn   func(string)
 
 	mu          sync.Mutex
 	seen        map[badRow]bool
-	undecodable map[string]format.BadRows // by file
+	undecodable map[string]format.BadRows // row numbers that failed to decode, by file name
 }
 
-// badRow identifies a row that was left out, or the rest of a file.
+// badRow identifies a skipped row, or the skipped remainder of a file.
 type badRow struct {
 	file string
 	row  int
@@ -38,16 +39,16 @@ type badRow struct {
 type badKind int
 
 const (
-	undecodable badKind = iota // row counts all rows of the file
-	refused                    // by the caller; row counts as in a Span
+	undecodable badKind = iota // decoding failed; row is the row number in the file
+	refused                    // the caller rejected the row; row is numbered as in a Span
 	restOfFile
 )
 
 var errTooMany = errors.New("too many bad rows")
 
-// add counts a bad row unless it is known, and fails if that exceeds the limit. It reports a new
-// one and gives the warning, if any, under the mutex, so that no other scan gets past the row
-// before that.
+// add records a bad row, and returns an error if that would exceed the limit. Rows that are already recorded are
+// ignored. It reports cause and the optional warning while holding the mutex, so that no other scanner can pass the
+// row before it has been reported.
 func (b *badRows) add(at badRow, why error, warning string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -76,12 +77,14 @@ func (b *badRows) addUndecodable(bad *format.RowError) error {
 	return b.add(badRow{bad.File, bad.Row, undecodable}, bad, "")
 }
 
-// Skip counts a row of a unit that the caller can't use. It fails unless the row may be left out.
+// Skip records that the caller cannot use a row of the named unit. It returns an error unless Options.SkipBad allows
+// the row to be skipped.
 func (s *Stream) Skip(name string, row int, why error) error {
 	return s.bad.add(badRow{name, row, refused}, &format.RowError{File: s.FullName(name), Row: row, Err: why}, "")
 }
 
-// skipRest counts the rest of a unit that can't be read, from row first on. It fails unless that may be left out.
+// skipRest handles a failure to read the named unit at row first. It returns nil if the rest of the unit may be
+// skipped, and otherwise the error that ends the scan.
 func (s *Stream) skipRest(ctx context.Context, name string, first int, why error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -95,11 +98,12 @@ func (s *Stream) skipRest(ctx context.Context, name string, first int, why error
 	return s.countRest(path, s.bad.inFile(path, first), why)
 }
 
-// skipLost counts the files that the listing hasn't found.
+// skipMissingFiles counts each file that was expected but missing from the listing toward the Options.SkipBad limit.
 func (s *Stream) skipLost() error {
 	for _, f := range s.Lost {
 		first := s.Units[0].path
-		if f.Name < first && filepath.Dir(f.Name) != filepath.Dir(first) { // its loss may have changed the root, and so the names of all units
+		// its absence may have changed the common root directory, and thus all unit names
+		if f.Name < first && filepath.Dir(f.Name) != filepath.Dir(first) {
 			return fmt.Errorf("shards: %w", f.Err)
 		}
 		if err := s.countRest(f.Name, 0, f.Err); err != nil {
@@ -109,11 +113,11 @@ func (s *Stream) skipLost() error {
 	return nil
 }
 
-// countRest counts the rest of a file as one bad row. first is the first row that is lost. It may be
-// before the damage, because a decoder that fails discards its current block.
+// recordSkippedRest counts the remainder of a file, starting at row first, as one bad row. That row may precede the
+// actual corruption, because a decoder that fails discards its current block.
 func (s *Stream) countRest(path string, first int, why error) error {
 	warning := fmt.Sprintf("from row %d on, the rest of the file is skipped and counts as one bad row: %v", first, why)
-	if missing, ok := source.Missing(why); ok { // the same text, however the loss was noticed
+	if missing, ok := source.Missing(why); ok { // use the same text regardless of how the missing file was detected
 		warning = missing.Name + " is missing; the rest of the file is skipped and counts as one bad row"
 	}
 	if err := s.bad.add(badRow{file: path, kind: restOfFile}, format.Mark(why, fault.ErrWarned), warning); err != nil {
@@ -122,11 +126,11 @@ func (s *Stream) countRest(path string, first int, why error) error {
 	return nil
 }
 
-// useIndex is the advice for data whose first rows don't tell its types.
+// useIndexAdvice is appended to errors that occur because column types were inferred from the first rows only.
 const useIndex = "a stream infers column types from its first rows only; " +
 	"to infer them from all rows, run shardfeed index and stream the index"
 
-// needsAllRows reports whether a good row has failed because the types come from the first rows.
+// isInferenceError reports whether err means that a valid row does not match the types inferred from the first rows.
 func needsAllRows(err error) bool {
 	return errors.Is(err, format.ErrType) || errors.Is(err, format.ErrIrregular)
 }
@@ -136,7 +140,8 @@ func isRowError(err error) bool {
 	return ok
 }
 
-// isSkippable reports whether an error means that a file is lost or damaged. u may be nil.
+// isSkippable reports whether err means that a file is missing or corrupt, as opposed to an I/O failure or a wrong
+// option. u is the unit being read, or nil.
 func (s *Stream) isSkippable(ctx context.Context, u *Unit, err error) bool {
 	if errors.Is(err, errUnlisted) {
 		return true
@@ -157,8 +162,8 @@ func (s *Stream) isSkippable(ctx context.Context, u *Unit, err error) bool {
 	return fault.KindOf(err) != fault.BadOption || isRowError(err)
 }
 
-// isLost reports whether a missing file is really lost. It is if its store still has other files of
-// the data set. Otherwise the whole store may be unreachable.
+// isLost reports whether a missing file is really gone. It checks that other files of the dataset are still
+// accessible, because the storage as a whole might be unreachable.
 func (s *Stream) isLost(ctx context.Context, u *Unit, missing source.File) bool {
 	near := -1
 	if u != nil && len(u.files) > 0 && !s.Format.Folder {
@@ -174,13 +179,13 @@ func (s *Stream) isLost(ctx context.Context, u *Unit, missing source.File) bool 
 
 var errUnlisted = errors.New("the file is not in the dataset's file list")
 
-// storeError says that a disk or server hasn't delivered a file as it was listed.
+// storageError wraps a failure of the disk or server, to distinguish it from corrupt data.
 type storeError struct{ error }
 
 func (e storeError) Unwrap() error { return e.error }
 
-// watch calls read. If that fails after a disk or server has failed, watch returns a storeError,
-// since a decoder may report such a failure as damaged data.
+// detectStorageErrors calls read. If read fails after a disk or server error, it returns that underlying error as a
+// storageError, because a decoder may misreport it as corrupt data.
 func watch(ctx context.Context, read func(context.Context) error) error {
 	var first atomic.Pointer[error]
 	err := read(source.WatchFailures(ctx, func(err error) { first.CompareAndSwap(nil, &err) }))

@@ -16,32 +16,32 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// columns describes the columns that all windows of a stream have, and fits later blocks to them.
-// The head decides them.
+// streamSchema is the schema of a stream, inferred from its first rows (the head). It checks later blocks of rows,
+// and converts them to that schema.
 type columns struct {
-	types    []format.Column // of those that are read
-	required []bool          // for each: whether all rows of the head have it
-	numbers  map[string]int  // the index in types
-	all      []string        // the names, with those that aren't read
-	first    string          // the file of the head
-	surveyed []format.Column // all columns of that file; nil with Config.Known
+	types    []format.Column // types of the selected columns
+	required []bool          // whether each column in types is expected in every file
+	numbers  map[string]int  // maps a column name to its index in types
+	all      []string        // names of all columns, including unselected ones
+	first    string          // file that the schema was inferred from
+	surveyed []format.Column // all columns of firstFile; nil if Config.SavedSchema is set
 
 	wanted  format.Wanted
 	reading mapped.Options
-	whole   bool        // Options.Whole: windows may have other types than the head
+	whole   bool        // Options.Whole: values are not flattened, and types may vary between windows
 	exact   bool        // see Config.Exact
-	mixes   bool        // whether the values of a column may have any types, as in JSON
-	omits   atomic.Bool // see Stream.OmitOddColumns
-	needed  sync.Map    // has the names from Stream.Need
+	mixes   bool        // whether one column may mix value types, as in JSON
+	omits   atomic.Bool // set by Stream.OmitOddColumns
+	needed  sync.Map    // set of column names passed to Stream.RequireColumn
 	warn    func(string)
-	leftOut once.Keys // the names of the columns that have had a warning
-	lacking once.Keys // the same for those that a file lacks
+	leftOut once.Keys // deduplicates warnings about ignored or retyped columns
+	lacking once.Keys // deduplicates warnings about columns missing from a file
 
 	warnOfUnrelated sync.Once
 }
 
-// isUnrelated reports whether the first block of a file seems to belong to another table than the head.
-// It warns once.
+// isUnrelated reports whether b starts a file whose columns suggest that it belongs to a different table than the
+// stream's first file. The first such file causes a warning.
 func (h *columns) isUnrelated(b block) bool {
 	if b.row > 0 || b.path == h.first || b.folder {
 		return false
@@ -56,7 +56,8 @@ func (h *columns) isUnrelated(b block) bool {
 	return warning != ""
 }
 
-// choose returns the columns of a block in the order of the head. It checks that the file has them.
+// alignColumns returns the columns of b in schema order, filling missing columns with nulls. It returns an error for
+// a missing, unexpected or unreadable column, unless the options allow it.
 func (h *columns) choose(b *block) ([]format.Column, error) {
 	mayDiffer := !h.isUnrelated(*b) && h.mayDiffer()
 	chosen := make([]format.Column, len(h.types))
@@ -105,7 +106,7 @@ func (h *columns) choose(b *block) ([]format.Column, error) {
 	return chosen, nil
 }
 
-// faultIn returns the error for a column that can't be read.
+// columnError returns c.Fault, the reason why column c is unreadable, as an error that mentions path.
 func faultIn(c format.Column, path string) error {
 	text := c.Fault
 	if !strings.Contains(text, path) {
@@ -114,14 +115,15 @@ func faultIn(c format.Column, path string) error {
 	return errors.New("shards: " + text)
 }
 
-// splitAdvice is for lists of numbers, which Options.Types can't declare.
+// splitAdvice is the advice for a column of numeric lists that only some files contain. Options.Types cannot declare
+// that type.
 const splitAdvice = "open the files with and without this column as separate streams, and mix the streams"
 
-// checkNew handles a column that the head doesn't have. If files may differ, it leaves the column
-// out with a warning, since an unused column must not end a long run. With Options.Whole, it does
-// the same for a key of JSON that only some rows have. Otherwise it fails.
+// checkNewColumn handles a column that is not in the stream's schema. If mayDiffer is true, the column is ignored
+// with a warning, because an unused column must not abort a long run. With Options.Whole, so is a JSON key that only
+// some rows have. Otherwise it returns an error.
 func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
-	isKey := h.exact && c.Name != "" // the rows of a table have it, even if it is always null
+	isKey := h.exact && c.Name != "" // a shards.Table would include this key, even if it is always null
 	if !h.wanted.Has(c.Name) || c.Kind == "" && c.Fault == "" && !isKey {
 		return nil
 	}
@@ -144,16 +146,15 @@ func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
 		b.path, c.Name, h.first, h.typeNames())
 }
 
-// conform returns the rows of the chosen columns from b.from to end-1, converted to the types of
-// the head. With Options.Whole it only checks the types, and unify converts them once the window is
-// complete.
+// convertRows returns rows [b.start, end) of the aligned columns, converted to the schema's types. With Options.Whole
+// it only checks the types, and unifyTypes converts them once the window is complete.
 func (h *columns) conform(chosen []format.Column, b block, end int) ([]format.Column, error) {
 	rows := make([]format.Column, len(chosen))
 	for i := range chosen {
 		c, to := sliceRows(chosen[i], b.from, end), h.types[i]
 		ok := true
 		switch {
-		case c.Fault != "": // the window omits it
+		case c.Fault != "": // the column will be omitted from the window
 		case decode.SameType(&c, &to) && slices.Equal(c.Classes, to.Classes) && h.whole:
 		case h.exact && c.Kind != "":
 			if c, ok = convertExactly(c, to); !ok {
@@ -183,7 +184,7 @@ func (h *columns) conform(chosen []format.Column, b block, end int) ([]format.Co
 	return rows, nil
 }
 
-// convert returns a column with another type. It reports whether all values have stayed the same.
+// convert converts column c to the target type, and reports whether the conversion was lossless.
 func convert(c, to format.Column) (format.Column, bool) {
 	if c.Kind == "" {
 		return c.As(to), true
@@ -199,7 +200,8 @@ func convert(c, to format.Column) (format.Column, bool) {
 	return c, err == nil
 }
 
-// mismatch returns the error for a column whose values don't have the type of the head.
+// typeMismatchError returns the error for column c of block b, whose type is incompatible with the expected type
+// want.
 func (h *columns) mismatch(c, to format.Column, b block) error {
 	switch {
 	case c.Kind == to.Kind && !slices.Equal(c.Classes, to.Classes):
@@ -213,7 +215,7 @@ func (h *columns) mismatch(c, to format.Column, b block) error {
 		"convert the column to a single type, or exclude it with Options.Columns (%s)", b.path, c.Name, c, to, h.first, useIndex)
 }
 
-// unify gives all runs of a window the same types, and returns them.
+// unifyTypes converts all runs of rows in a window to common column types, and returns those types.
 func (h *columns) unify(runs []run) []format.Column {
 	types := make([]format.Column, len(h.types))
 	for i, t := range h.types {
@@ -225,7 +227,8 @@ func (h *columns) unify(runs []run) []format.Column {
 	return types
 }
 
-// unifyWhole gives column i of all runs a type that holds their values, and those of the head.
+// unifyColumn converts column i of every run to a type that is compatible with all of their values and with
+// schemaType, and returns that type.
 func unifyWhole(head format.Column, runs []run, i int) format.Column {
 	to, err := head, error(nil)
 	for k := 0; k < len(runs) && err == nil; k++ {
@@ -240,7 +243,7 @@ func unifyWhole(head format.Column, runs []run, i int) format.Column {
 	for k := 0; k < len(runs) && ok; k++ {
 		converted[k], ok = convert(runs[k].columns[i], to)
 	}
-	if !ok { // each value tells its own type
+	if !ok { // fall back to dynamically typed values
 		to = format.BytesColumn(head.Name, ipcfile.Value)
 		to.Index, to.Path = head.Index, head.Path
 	}
@@ -253,7 +256,8 @@ func unifyWhole(head format.Column, runs []run, i int) format.Column {
 	return to
 }
 
-// nameAll lets the errors about a window name the columns that it omits.
+// attachColumnNames sets window.AllNames, so that error messages can list all of the stream's columns, including
+// unselected ones.
 func (h *columns) nameAll(window *ipcfile.File) error {
 	window.AllNames = func() []string { return h.all }
 	return nil

@@ -5,7 +5,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// DeclaredTypes returns the types that the first file with rows declares, if its format has any.
+// DeclaredTypes returns the column types declared in the metadata of the first non-empty file, or nil if the format
+// does not declare types.
 func (s *Stream) DeclaredTypes() ([]coltype.Type, error) {
 	for i := 0; i < len(s.Units) && s.Format.RichTypes; i++ {
 		parts, err := s.partsOf(source.Peeking(s.ctx), &s.Units[i])

@@ -8,18 +8,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Known is what a stream has learned from its head. With it, another process can read any of the
-// files without opening the first one.
+// SavedSchema is a serializable form of the schema that a stream inferred from its first rows. It lets another
+// process read any of the files without opening the first one.
 type Known struct {
 	Shared *format.Shared
-	Large  map[string]uint16 // of Shared.CSV, whose JSON leaves it out
+	Large  map[string]uint16 // copy of Shared.CSV.Large, which is not serialized with Shared
 	Types  []format.Stored
-	All    []string // see columns
+	All    []string // names of all columns, including unselected ones
 	First  string
-	Stays  map[string]bool // see Stream.keepJSON
+	Stays  map[string]bool // columns that are kept as JSON text
 }
 
-// Learned returns the Config.Known for other streams of these files.
+// SaveSchema returns the stream's schema, for use as Config.SavedSchema in other streams over the same files.
 func (s *Stream) Learned() *Known {
 	h := s.columns
 	k := &Known{Shared: s.set.Shared, Types: format.Store(h.types), All: h.all, First: h.first, Stays: s.stays}
@@ -29,22 +29,22 @@ func (s *Stream) Learned() *Known {
 	return k
 }
 
-// restore sets the columns from a Known, instead of readHead.
+// restoreSchema sets the stream's schema from saved, instead of inferring it from the first rows.
 func (s *Stream) restore(k *Known) {
 	s.keepJSON(k.Stays)
 	h := s.newColumns(k.First)
 	h.types = format.Restore(k.Types)
 	h.required = make([]bool, len(h.types))
 	h.all = k.All
-	h.reading.Warn = nil // the head has had the warnings
+	h.reading.Warn = nil // the original stream has already emitted these warnings
 	for i, c := range h.types {
 		h.numbers[c.Name] = i
 	}
 	s.columns = h
 }
 
-// convertExactly converts a column to the type of the head. It reports false if the column needs a
-// wider type. A table would then widen its earlier rows, which a stream has already delivered.
+// convertExactly converts column c to the target type. It returns false if c needs a wider type: a shards.Table would
+// widen the earlier rows too, but a stream has already delivered them.
 func convertExactly(c, head format.Column) (format.Column, bool) {
 	both, err := format.Merge(head, c)
 	if err != nil || !decode.SameType(&both, &head) || !slices.Equal(both.Classes, head.Classes) {
@@ -53,7 +53,7 @@ func convertExactly(c, head format.Column) (format.Column, bool) {
 	return convert(c, decode.StoredType(head))
 }
 
-// widens returns the error for a column that convertExactly has refused.
+// widerTypeError returns the error for column c of block b, which needs a wider type than the inferred type want.
 func (h *columns) widens(c, head format.Column, b block) error {
 	if c.Kind == head.Kind && !slices.Equal(c.Classes, head.Classes) {
 		return h.mismatch(c, head, b)

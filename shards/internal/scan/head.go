@@ -18,22 +18,23 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// The head ends with the block that reaches one of these.
+// Schema inference stops after the block of rows that reaches either of these limits.
 const (
 	headBytes  = 3 * format.BlockBytes / 4
 	headBlocks = 3
 )
 
-// survey collects the columns and types of the first blocks of a unit.
+// schemaSample accumulates column types and statistics from the first rows of a stream, for schema inference.
 type survey struct {
 	types        []format.Column
-	values       map[string]int // the rows that aren't null, by column
+	values       map[string]int // number of non-null rows in each column
 	rows, blocks int
 	bytes        int
 }
 
 var errEnough = errors.New("reading stopped early because enough rows were read to infer the column types")
 
+// add adds the rows of b to the sample. It returns errSampleComplete once the sample is large enough.
 func (v *survey) add(b block) error {
 	columns := slices.DeleteFunc(slices.Clone(b.columns), func(c format.Column) bool { return c.Name == "" && c.Kind == "" })
 	v.types = decode.Merge(v.types, columns, format.Merge, b.path)
@@ -54,9 +55,9 @@ func (v *survey) add(b block) error {
 	return nil
 }
 
-// readHead sets the columns from the first unit that has rows, and returns its first rows.
+// readHead infers the stream's schema from the first non-empty unit, and returns the rows that it examined.
 func (s *Stream) readHead() (*Window, error) {
-	peeking := source.Peeking(s.ctx) // later reads use its bytes again
+	peeking := source.Peeking(s.ctx) // keeps the fetched bytes for later reads
 	for i := range s.Units {
 		u := &s.Units[i]
 		v, err := s.surveyRegular(source.Streaming(peeking), u)
@@ -78,8 +79,8 @@ func (s *Stream) readHead() (*Window, error) {
 	return nil, fmt.Errorf("shards: %s has no rows that can be read; a stream requires at least one row", s.Path)
 }
 
-// surveyRegular calls survey until the blocks agree. If they disagree about the type of a member of
-// JSON objects, it keeps that member as JSON text (Mode.StaysJSON), and reads the unit again.
+// inferSchema infers column types from the first rows of u. If a JSON field has inconsistent types, it marks the
+// field to be kept as JSON text and reads the rows again, until no new such fields are found.
 func (s *Stream) surveyRegular(ctx context.Context, u *Unit) (*survey, error) {
 	stays := map[string]bool{}
 	for column, name := range s.Declared {
@@ -104,7 +105,8 @@ func (s *Stream) surveyRegular(ctx context.Context, u *Unit) (*survey, error) {
 	}
 }
 
-// irregular returns the columns that are JSON, that have several types, or that are objects in some rows.
+// irregularColumns returns the names of the columns that must be kept as JSON text: those that already are JSON, have
+// conflicting types, or are objects in only some rows.
 func irregular(types []format.Column) (names []string) {
 	objects := map[string]bool{}
 	for _, c := range types {
@@ -122,10 +124,10 @@ func irregular(types []format.Column) (names []string) {
 	return names
 }
 
-// keepJSON sets Mode.StaysJSON for some columns, unless their members are named. Members that aren't read
-// also stay JSON, so that their types don't matter.
+// keepJSON makes the decoder keep the given columns as JSON text, unless the user has selected fields nested inside
+// them. Unselected fields are also kept as JSON, so that their types do not matter.
 func (s *Stream) keepJSON(columns map[string]bool) {
-	if s.Index != nil { // it has a plan
+	if s.Index != nil { // the index's format.Plan already decides this
 		return
 	}
 	s.stays = columns
@@ -136,12 +138,13 @@ func (s *Stream) keepJSON(columns map[string]bool) {
 	}
 }
 
-// survey reads the first blocks of a unit. If there are some, later errors are left to the scanners.
+// sampleUnit reads the first blocks of u, and collects their column types. A decoding error after the first block is
+// ignored here, and left for a Scanner to report.
 func (s *Stream) survey(ctx context.Context, u *Unit) (*survey, error) {
 	v := &survey{values: map[string]int{}}
 	err := s.readUnit(ctx, u.Name, 0, s.indexedTypes(), func(b block) error {
 		for _, c := range b.columns {
-			if c.Note != "" && s.set.Wanted.Has(c.Name) { // a column that stays JSON has no note again
+			if c.Note != "" && s.set.Wanted.Has(c.Name) { // warn now: the note is not repeated once the column is kept as JSON
 				s.warn(b.path + ": " + c.Note)
 			}
 		}
@@ -154,7 +157,7 @@ func (s *Stream) survey(ctx context.Context, u *Unit) (*survey, error) {
 	return v, s.skipRest(ctx, u.Name, 0, err)
 }
 
-// indexedTypes returns the types of all rows, or nil if there is no index.
+// indexedTypes returns the column types recorded in the dataset's index, or nil if there is no index.
 func (s *Stream) indexedTypes() []format.Column {
 	if s.Index == nil {
 		return nil
@@ -172,7 +175,8 @@ func (s *Stream) indexedTypes() []format.Column {
 	return s.retyper.Columns(types)
 }
 
-// newColumns returns columns without types. first is the file of the head.
+// newSchema returns an empty schema with the stream's options. firstFile is the file that the types are inferred
+// from.
 func (s *Stream) newColumns(first string) *columns {
 	h := &columns{numbers: map[string]int{}, first: first, wanted: s.set.Wanted, reading: s.Options.Reading(s.Format), warn: s.warn}
 	h.whole = h.reading.Whole
@@ -181,7 +185,8 @@ func (s *Stream) newColumns(first string) *columns {
 	return h
 }
 
-// columnsOf returns the columns of a stream whose head is in u.
+// buildSchema builds the stream's schema from a sample of the first rows of u, the index (if any) and the user's
+// options. It returns an error if a selected column is missing or unreadable.
 func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
 	h := s.newColumns(u.path)
 	h.surveyed = slices.Clone(v.types)
@@ -212,7 +217,8 @@ func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
 	h.reading.Photos = format.Photos(h.types)
 	h.reading.OneLength = format.OneLength(h.types)
 	for i, c := range h.types {
-		if len(c.Shape) > 0 && len(h.reading.Matrices) == 0 && h.reading.WantsLists(c.Name, c.OneLength) { // later files may have other lengths
+		// lists in later files may have different lengths
+		if len(c.Shape) > 0 && len(h.reading.Matrices) == 0 && h.reading.WantsLists(c.Name, c.OneLength) {
 			h.types[i].Shape = append([]int{-1}, c.Shape[1:]...)
 		}
 	}
@@ -242,7 +248,7 @@ func (s *Stream) isOptional(column string) bool {
 	return declared || number || text || slices.Contains(s.Options.Read.Optional, column)
 }
 
-// declarable has the types of Options.Types.
+// declarableTypes maps the type names allowed in Options.Types to column types.
 var declarable = map[string]format.Column{
 	"bool":    {Column: batch.Column{Field: batch.Field{Type: batch.Uint8}}, Kind: ipcfile.Bool},
 	"int64":   format.NumberColumn("", batch.Int64),
@@ -252,7 +258,7 @@ var declarable = map[string]format.Column{
 	"json":    format.BytesColumn("", ipcfile.JSON),
 }
 
-// checkDeclared refuses the names in Options.Types that aren't types.
+// checkDeclaredTypes returns an error if Options.Types contains an unknown type name.
 func (s *Stream) checkDeclared() error {
 	for _, column := range slices.Sorted(maps.Keys(s.Declared)) {
 		name := s.Declared[column]
@@ -264,7 +270,7 @@ func (s *Stream) checkDeclared() error {
 	return nil
 }
 
-// typeNames lists the types that a late column can have.
+// typeNames returns the type names that error messages suggest for Options.Types.
 func (h *columns) typeNames() string {
 	if h.mixes {
 		return "bool, int64, float64, string, or json for objects and lists"
@@ -272,8 +278,8 @@ func (h *columns) typeNames() string {
 	return "bool, int64, float64 or string"
 }
 
-// declare applies Options.Types to the columns of the head: to single numbers, to columns that have
-// only nulls, and to those that it lacks.
+// applyDeclaredTypes applies Options.Types to the inferred column types. It overrides scalar numeric columns and
+// all-null columns, and appends declared columns that are missing.
 func (s *Stream) declare(types []format.Column) []format.Column {
 	for _, name := range slices.Sorted(maps.Keys(s.Declared)) {
 		to, ok := declarable[s.Declared[name]]

@@ -18,7 +18,8 @@ func (s *Stream) Locate(name string, row int) (file string, rowThere int) {
 	return u.path, s.bad.inFile(u.path, row)
 }
 
-// noteUndecodable remembers a row that decoding has left out. Each scan meets it again.
+// recordUndecodable records that a row of file failed to decode. Duplicates are ignored, since every scan of the file
+// reports the row again.
 func (b *badRows) noteUndecodable(file string, row int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -30,8 +31,8 @@ func (b *badRows) noteUndecodable(file string, row int) {
 	}
 }
 
-// inFile is format.BadRows.InFile. A scan decodes a file from its start, also after a resume, so
-// the bad rows before a row that it has delivered are all known.
+// rowInFile converts goodRow, a row number that excludes undecodable rows, to the actual row number in file. A scan
+// decodes a file from the start, even when resuming, so all bad rows before a delivered row are known.
 func (b *badRows) inFile(file string, kept int) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()

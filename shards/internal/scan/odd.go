@@ -11,31 +11,33 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// The files of a corpus often differ in a column that the program never looks at, and that must not
-// end a long run. A column of the head is called odd in a file that lacks it, or has it with
-// another type.
+// The files of a corpus often differ in a column that the program never uses, and that must not abort a long run. A
+// column of the schema is called mismatched, or odd, in a file that lacks it or stores it with a different type.
 //
-// With Options.Whole, a row can show that: it lacks the key, or its value has its own type. A batch
-// has one type for each column, so without Options.Whole it is an error if the column can't be
-// converted, or filled with nulls. A caller that can tell whether it needs a column calls
-// OmitOddColumns. A window then omits the column, and has the error in Window.Omitted.
+// With Options.Whole, rows can represent a mismatch: they lack the key, or have a value of a different type. A batch
+// has one type per column, so without Options.Whole it is an error if the column cannot be converted or filled with
+// nulls. A caller that can detect whether it needs a column calls OmitOddColumns. Windows then omit the column, and
+// report the error in Window.Omitted.
 
-// mayDiffer reports whether files may have other columns than the head. A program that names its
-// columns needs them all.
+// filesMayDiffer reports whether later files may have different columns than the first. That is not allowed with
+// Config.Exact, or if the user selected columns explicitly and therefore needs all of them.
 func (h *columns) mayDiffer() bool { return h.wanted == nil && !h.exact }
 
-// OmitOddColumns lets the windows of later scans omit odd columns, unless they have whole rows.
+// OmitOddColumns makes later scans omit a column from a window, instead of failing, if a file lacks the column or has
+// an incompatible type for it. It has no effect with Options.Whole.
 func (s *Stream) OmitOddColumns() { s.columns.omits.Store(true) }
 
-// Need makes later scans fail if they meet a column that the head lacks.
+// RequireColumn makes later scans fail if they encounter the named column and it is not in the inferred schema. By
+// default, the column might be ignored with a warning.
 func (s *Stream) Need(column string) { s.columns.needed.Store(column, true) }
 
 func (h *columns) omitsOdd() bool { return h.omits.Load() && !h.whole && h.mayDiffer() }
 
-// tellsItsType reports whether the values of a column keep their meaning among values of other types.
+// isSelfDescribing reports whether the values of c can be interpreted without column metadata, namely a time unit or
+// class names.
 func tellsItsType(c format.Column) bool { return c.Unit == 0 && len(c.Classes) == 0 }
 
-// warnOfLack warns of the first file that lacks a column.
+// warnMissingColumn warns that the file at path lacks column. It warns only once per column.
 func (h *columns) warnOfLack(path, column string) {
 	result := "the column is null in rows from such files"
 	if h.whole {
@@ -48,13 +50,13 @@ func (h *columns) warnOfLack(path, column string) {
 	})
 }
 
-// absences says, by column, which rows of a window come from a file without that column. A slice
-// may be shorter than the window: the rows after it have the column.
+// absenceMasks maps a column name to a mask of the rows whose source file lacks that column. Rows beyond the end of a
+// mask do have the column.
 type absences map[string][]bool
 
 func (a absences) has(column string, row int) bool { return row < len(a[column]) && a[column][row] }
 
-// noteAbsent records that the next rows of the window lack some columns.
+// markAbsent records that the given columns are missing from the next numRows rows of the window.
 func (b *builder) noteAbsent(columns []string, rows int) {
 	for _, name := range columns {
 		if b.absent == nil {
@@ -64,7 +66,7 @@ func (b *builder) noteAbsent(columns []string, rows int) {
 	}
 }
 
-// noteOdd makes the window omit a column that has a fault.
+// markIfMismatched marks column c to be omitted from the window if c.Fault reports an error.
 func (b *builder) noteOdd(c *format.Column) {
 	if c.Fault == "" || b.odd[c.Name] != "" {
 		return
@@ -75,7 +77,8 @@ func (b *builder) noteOdd(c *format.Column) {
 	b.odd[c.Name] = c.Fault
 }
 
-// omitOdd removes the odd columns from the runs and from their types. It also returns why.
+// dropMismatched removes the columns marked by markIfMismatched from the buffered rows and from types. It returns the
+// remaining types, and an error that explains each removal.
 func (b *builder) omitOdd(types []format.Column) (_ []format.Column, why error) {
 	isOdd := func(c format.Column) bool { return b.odd[c.Name] != "" }
 	for i := range b.runs {
@@ -87,9 +90,9 @@ func (b *builder) omitOdd(types []format.Column) (_ []format.Column, why error) 
 	return slices.DeleteFunc(types, isOdd), why
 }
 
-// readTyped reads a part. If its format guesses types and types isn't nil, it uses these. If a
-// value then doesn't fit and its column may be odd, it reads the rest of the part without a type
-// for that column. Every scan meets that value at the same row, so the windows stay the same.
+// readWithTypes reads part p. If the format infers its types, as CSV does, and types is not nil, those types are used
+// instead. When a value does not fit and mayRetype allows it, the rest of the part is read without a fixed type for
+// that column. Every scan switches at the same row, so the windows are reproducible.
 func (s *Stream) readTyped(ctx context.Context, r *unitReader, p format.Part, types []format.Column) error {
 	if p.Typed == nil || types == nil {
 		return r.readPart(ctx, &p)
@@ -116,7 +119,7 @@ func (s *Stream) readTyped(ctx context.Context, r *unitReader, p format.Part, ty
 	}
 }
 
-// mayRetype reports whether a column may get another type in the rest of a file.
+// mayRetype reports whether column is allowed to change its type in the middle of a file.
 func (s *Stream) mayRetype(column string) bool {
 	h := s.columns
 	return h != nil && s.Index == nil && s.Declared[column] == "" && (h.whole && h.mayDiffer() || h.omitsOdd())

@@ -9,30 +9,31 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// block is the rows of a unit that a decoder hands over at once.
+// block is a group of rows that a decoder returns at one time, along with its position in the unit (usually a file)
+// being read.
 type block struct {
 	columns []format.Column
-	from    int // the index in columns of the first row to use; earlier ones are skipped or used
-	row     int // the number in the unit of row 0 of columns
+	from    int // index of the first row in the block that is not yet consumed or skipped
+	row     int // row number of the block's first row within the unit
 	path    string
-	opening []string // the names of the columns in the first block of the unit that was decoded
-	lacks   []string // the columns of the head that its file lacks; choose sets them
+	opening []string // column names in the first block decoded from the unit
+	lacks   []string // schema columns that the file lacks; set by alignColumns
 
-	folder bool // whether each row has its own file
+	folder bool // whether each row is a separate file, as in an image folder
 	part   *format.Part
 }
 
 func (b block) rows() int { return b.columns[0].Rows }
 
-// stop wraps an error that isn't the unit's fault, such as one from the callback of readUnit. It
-// ends the scan, even if Options.SkipBad is set.
+// fatalError wraps an error that is not caused by corrupt data, such as one returned by readUnit's callback. It ends
+// the scan even if Options.SkipBad is set.
 type stop struct{ error }
 
 func (s stop) Unwrap() error { return s.error }
 
-// readUnit calls use for each block of a unit, without the first skip rows. No row comes twice,
-// even if the format has to start a part again. If types isn't nil, formats that guess their types,
-// such as CSV, use these instead. An error of use is returned as a stop.
+// readUnit calls visit for each block of rows in the named unit, omitting the first skip rows. No row is delivered
+// twice, even if the decoder has to restart. If types is not nil, it overrides type inference in formats such as CSV.
+// An error from visit is wrapped in a fatalError.
 func (s *Stream) readUnit(ctx context.Context, name string, skip int, types []format.Column, use func(block) error) error {
 	u := s.byName[name]
 	if u == nil {
@@ -56,15 +57,15 @@ func (s *Stream) readUnit(ctx context.Context, name string, skip int, types []fo
 	return err
 }
 
-// unitReader reads the parts of a unit in turn.
+// unitReader reads the parts of a Unit in order, and passes each block of new rows to visit.
 type unitReader struct {
 	path    string
 	folder  bool
 	use     func(block) error
-	row     int      // the first row of the next block
-	next    int      // the first row that use hasn't got, and that isn't skipped
-	stopped error    // the error of use
-	opening []string // see block
+	row     int      // row number at which the next decoded block starts
+	next    int      // first row that has been neither delivered nor skipped
+	stopped error    // error returned by visit
+	opening []string // column names in the first decoded block
 }
 
 func (r *unitReader) readPart(ctx context.Context, p *format.Part) error {

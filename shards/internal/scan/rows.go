@@ -4,14 +4,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// measure takes rows from first on until they reach a limit, or until end. It returns the row after
-// the last one, and their size. The size of a row is the bytes of its values that aren't null, and
-// at least 1. Saved positions rely on this rule.
+// measureRows adds up the sizes of rows in [first, end), and stops after the row that reaches limit. It returns the
+// index after the last row counted, and the total size. A row's size is the number of bytes in its non-null values,
+// but at least 1. Saved states depend on this rule.
 func measure(columns []format.Column, first, end int, limit Limit) (_ int, size int64) {
 	end = first + min(end-first, limit.Rows)
-	var every int64 // the bytes that each row has
+	var every int64 // bytes per row in fixed-size columns without nulls
 	var varying []*format.Column
-	var sizes []int64 // of their items
+	var sizes []int64 // element size of each column in varying
 	for i := range columns {
 		switch c := &columns[i]; {
 		case c.Kind == "":
@@ -41,7 +41,7 @@ func measure(columns []format.Column, first, end int, limit Limit) (_ int, size 
 	return end, size
 }
 
-// sliceRows returns the rows of a column from first to end-1. They share its data.
+// sliceRows returns rows [first, end) of column c. The result shares its data with c.
 func sliceRows(c format.Column, first, end int) format.Column {
 	if first == 0 && end == c.Rows {
 		return c

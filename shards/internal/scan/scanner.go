@@ -9,14 +9,14 @@ import (
 	"sync"
 )
 
-// Limit ends a window. A field that is 0 sets no limit.
+// Limit is the size at which a window is full. A zero field means no limit.
 type Limit struct {
 	Rows  int
 	Bytes int64
 }
 
-// Scanner divides the rows of some units into windows. Its goroutine decodes only while Next waits:
-// see the package comment.
+// Scanner reads a list of units, and returns their rows in windows. Its background goroutine decodes only while a
+// call to Next is waiting; see the package comment.
 type Scanner struct {
 	stream *Stream
 	ctx    context.Context
@@ -25,26 +25,26 @@ type Scanner struct {
 	skip   int
 	limit  Limit
 
-	// Multiple lets a window that has reached the limit of bytes go on, until its rows are a multiple of this.
-	// Set it before the first call of Next.
+	// Multiple extends a window that has reached the byte limit until its row count is a multiple of this value. It
+	// must be set before the first call to Next.
 	Multiple int
 
-	resume  chan struct{} // Next sends on it to let the goroutine decode
-	windows chan *Window  // the goroutine answers on it
-	ended   chan struct{} // closed when the goroutine has set err, and has closed its files
+	resume  chan struct{} // signaled by Next to let the goroutine continue decoding
+	windows chan *Window  // carries finished windows from the goroutine to Next
+	ended   chan struct{} // closed once the goroutine has set err and closed its files
 	err     error
 
 	mu      sync.Mutex // held by Next
 	started bool
 
-	// These belong to the goroutine.
-	next *builder // nil until the next window has a row
-	gaps bool     // see Window
+	// The following fields are owned by the goroutine.
+	next *builder // window under construction; nil until it has a row
+	gaps bool     // value of Window.Gaps for the next window
 }
 
 var errScannerClosed = errors.New("shards: the scanner is closed")
 
-// Scan returns a Scanner of the named units, without the first skip rows of the first one.
+// Scan returns a Scanner that reads the named units in order, starting at row skip of the first unit.
 func (s *Stream) Scan(ctx context.Context, names []string, skip int, limit Limit) *Scanner {
 	if limit.Rows <= 0 {
 		limit.Rows = math.MaxInt
@@ -60,7 +60,8 @@ func (s *Stream) Scan(ctx context.Context, names []string, skip int, limit Limit
 	return c
 }
 
-// Next returns the next window, or io.EOF. After an error, it returns that again.
+// Next returns the next window, or io.EOF after the last one. Once it has returned an error, it keeps returning the
+// same error.
 func (c *Scanner) Next() (*Window, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,10 +85,12 @@ func (c *Scanner) Next() (*Window, error) {
 	}
 }
 
-// Gaps reports whether rows were lost after the last window. Call it after Next has returned io.EOF.
+// Gaps reports whether a missing or corrupt file was skipped after the last window. Call it after Next has returned
+// io.EOF.
 func (c *Scanner) Gaps() bool { return c.gaps }
 
-// Close closes the current file. It ends a call of Next, and may be called twice.
+// Close stops the scanner and closes the current file. It interrupts a pending call to Next, and is safe to call more
+// than once.
 func (c *Scanner) Close() {
 	c.cancel()
 	c.mu.Lock()
@@ -106,7 +109,7 @@ func (c *Scanner) run() {
 	c.next = nil
 }
 
-// pause waits for a call of Next.
+// pause blocks until Next is called. It returns an error if the scanner's context is canceled.
 func (c *Scanner) pause() error {
 	select {
 	case <-c.resume:
@@ -115,14 +118,14 @@ func (c *Scanner) pause() error {
 	return context.Cause(c.ctx)
 }
 
-// scan reads all units. It returns io.EOF after the last window.
+// scan reads all units, and delivers their windows to Next. It returns io.EOF after the last window.
 func (c *Scanner) scan() error {
 	for i, name := range c.names {
 		skip := 0
 		if i == 0 {
 			skip = c.skip
 		}
-		next := skip // the first row that no window has
+		next := skip // first row not yet added to a window
 		err := c.stream.readUnit(c.ctx, name, skip, c.stream.columns.types, func(b block) error {
 			next = b.row + b.rows()
 			return c.add(i, b)
@@ -146,7 +149,7 @@ func (c *Scanner) scan() error {
 	return io.EOF
 }
 
-// add adds a block of unit i, and delivers the windows that it fills.
+// add appends the rows of b, a block of unit i, to the current window, and delivers each window that becomes full.
 func (c *Scanner) add(i int, b block) error {
 	columns, err := c.stream.columns.choose(&b)
 	if err != nil {
@@ -173,7 +176,8 @@ func (c *Scanner) add(i int, b block) error {
 	return nil
 }
 
-// room returns what the next window can still take. It has no rows if the window is full.
+// remainingCapacity returns how many more rows and bytes the current window can hold. Rows is 0 if the window is
+// full.
 func (c *Scanner) room() Limit {
 	room := Limit{c.limit.Rows - c.next.rows, c.limit.Bytes - c.next.size}
 	if room.Bytes > 0 {
@@ -183,7 +187,7 @@ func (c *Scanner) room() Limit {
 	return Limit{min(room.Rows, missing), math.MaxInt64}
 }
 
-// deliver hands the window to Next, and pauses.
+// deliver finishes the current window, sends it to Next, and blocks until Next is called again.
 func (c *Scanner) deliver() error {
 	w, err := c.next.finish(c.stream)
 	c.next.free()

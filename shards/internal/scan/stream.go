@@ -18,49 +18,49 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Config describes a data set.
+// Config describes the dataset that a Stream reads.
 type Config struct {
-	Path   string // that the user has named, without secrets
+	Path   string // path or URL specified by the user, with credentials removed
 	Format *format.Format
 	Files  []source.File // nil if there is an Index
 	Index  *index.Index
 	Lost   []discover.Lost
-	Names  iter.Seq2[string, int64] // the relative name and the size of each file
-	// Declared has the types that the user has given, by column.
+	Names  iter.Seq2[string, int64] // yields the relative name and size of each file
+	// Declared maps column names to the type names specified in Options.Types.
 	Declared map[string]string
 	Options  cache.Options
-	// Exact makes it an error if a row might differ from the same row in a shards.Table of these
-	// files, for example because a later file needs a wider type. It needs Options.Whole.
+	// Exact makes it an error if a row might differ from the same row in a shards.Table of these files, for example
+	// because a later file needs a wider type. It requires Options.Whole.
 	Exact bool
-	// Known is nil, or the result of Stream.Learned for the same files. With it, Open reads no head,
-	// and Head is nil.
+	// SavedSchema is nil, or the result of Stream.SaveSchema for the same files. If it is set, Open skips schema
+	// inference, and Stream.Head is nil.
 	Known *Known
 }
 
-// Stream is an open data set. It may be used by several goroutines.
+// Stream is a dataset that is open for sequential reading. It is safe for concurrent use.
 type Stream struct {
 	Config
-	Units []Unit  // in the order of their rows
-	Head  *Window // the Stream closes it
+	Units []Unit  // in row order
+	Head  *Window // rows used for schema inference; closed by Stream.Close
 
-	ctx      context.Context // ends with Close
+	ctx      context.Context // canceled by Close
 	cancel   context.CancelCauseFunc
 	warn     func(string)
-	set      format.Set // without files
+	set      format.Set // decoder options; the Files field is left empty
 	retyper  retype.Retyper
-	columns  *columns // nil until the head has been read
+	columns  *columns // nil until the schema has been inferred
 	bad      *badRows
 	byName   map[string]*Unit
-	stays    map[string]bool // see keepJSON
-	listed   int             // the number of files
+	stays    map[string]bool // columns that are kept as JSON text
+	listed   int             // number of files in the listing
 	hasJSON  bool            // whether columns may come from JSON
 	mu       sync.Mutex
-	scanning sync.WaitGroup // mu guards adding to it
+	scanning sync.WaitGroup // running Scanner goroutines; additions are guarded by mu
 }
 
 var errClosed = errors.New("shards: the stream is closed")
 
-// Open divides the files into units, and reads the head.
+// Open divides the files into units, and infers the schema from the first rows.
 func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	opts := cfg.Options
 	s := &Stream{Config: cfg, byName: map[string]*Unit{}, hasJSON: cfg.Format.HasJSON(cfg.Files)}
@@ -74,7 +74,7 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	}()
 	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, warn: opts.Warn, seen: map[badRow]bool{}}
 	s.set = format.Set{Options: opts.Chosen(cfg.Format), Mode: format.Mode{Whole: opts.Read.WholeColumns(), Streamed: true, Exact: cfg.Exact}}
-	s.set.Refs = false // a window has its bytes
+	s.set.Refs = false // windows hold copies of their values, not references to files
 	if opts.SkipBad > 0 {
 		s.set.Mode.Skip = s.bad.addUndecodable
 	}
@@ -104,8 +104,8 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	return s, nil
 }
 
-// setCategories sets the retyper. Finding the names of categories would take all rows, so the user
-// must list them.
+// setCategories initializes s.retyper, which encodes categorical columns. The user must list the category names,
+// because discovering them would require reading all rows.
 func (s *Stream) setCategories() error {
 	r := s.Options.Retype
 	all := maps.Clone(r.Categories)
@@ -124,7 +124,8 @@ func (s *Stream) setCategories() error {
 	return nil
 }
 
-// Categories returns the names of the codes in each column of categories, or nil if there are none.
+// Categories returns the category names of each categorical column, indexed by code, or nil if there are no such
+// columns.
 func (s *Stream) Categories() map[string][]string {
 	if len(s.retyper.Categories) == 0 {
 		return nil
@@ -132,7 +133,7 @@ func (s *Stream) Categories() map[string][]string {
 	return s.retyper.Categories
 }
 
-// Types returns the types of the columns that are read.
+// Types returns the types of the selected columns.
 func (s *Stream) Types() []format.Column {
 	if s.columns == nil {
 		return nil
@@ -148,7 +149,7 @@ func (s *Stream) FullName(name string) string {
 	return s.root() + name
 }
 
-// Close ends all scanners, and closes the head. Other windows stay open.
+// Close stops all scanners, and closes s.Head. Other windows remain valid.
 func (s *Stream) Close() error {
 	s.mu.Lock()
 	s.cancel(errClosed)
@@ -160,7 +161,7 @@ func (s *Stream) Close() error {
 	return s.Head.Close()
 }
 
-// start runs scan in a goroutine that Close waits for. It returns false if the stream has ended.
+// start runs scan in a goroutine that Close waits for. It returns false if the stream is already closed or canceled.
 func (s *Stream) start(scan func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -171,8 +172,8 @@ func (s *Stream) start(scan func()) bool {
 	return true
 }
 
-// within returns a context that has the values of ctx and of the stream's context, and ends with
-// either. The function cancels it.
+// scannerContext returns a context for a Scanner, and a function that cancels it. The context inherits values and
+// cancellation from both ctx and the stream's context.
 func (s *Stream) within(ctx context.Context) (context.Context, func()) {
 	both, cancel := context.WithCancelCause(layered{ctx, context.WithoutCancel(s.ctx)})
 	stop := context.AfterFunc(s.ctx, func() { cancel(context.Cause(s.ctx)) })
@@ -182,7 +183,7 @@ func (s *Stream) within(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// layered is a context that also has the values of another.
+// fallbackContext is a context that looks up values in fallback if the embedded context does not have them.
 type layered struct {
 	context.Context
 	below context.Context

@@ -12,24 +12,24 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Unit is the least that a scan can read alone: a file, files that belong together, or a part of a
-// folder.
+// Unit is the smallest piece of a dataset that can be read independently: a file, a group of files that belong
+// together, or a portion of an image folder.
 type Unit struct {
-	Name  string // unique, and relative to the data set
+	Name  string // unique name, relative to the dataset's root
 	Bytes int64
 
-	path  string        // for messages
-	files []int         // their numbers
-	parts []format.Part // nil unless all files were opened together
+	path  string        // full path or URL, used in messages
+	files []int         // positions of the unit's files in the listing
+	parts []format.Part // set only for formats that open all files together
 }
 
-// listedFile describes a file, but has no means to read it.
+// listedFile holds the relative name, full path and size of a file in the dataset's listing.
 type listedFile struct {
 	name, path string
 	size       int64
 }
 
-// divide sets the units.
+// buildUnits divides the dataset's files into s.Units, and gives each unit a unique name.
 func (s *Stream) divide(ctx context.Context) error {
 	var files []listedFile
 	for name, size := range s.Names {
@@ -48,7 +48,7 @@ func (s *Stream) divide(ctx context.Context) error {
 	}
 	for i := range s.Units {
 		u := &s.Units[i]
-		for name, n := u.Name, 2; s.byName[u.Name] != nil; n++ { // URLs may differ only in their queries
+		for name, n := u.Name, 2; s.byName[u.Name] != nil; n++ { // URLs may differ only in their query strings
 			u.Name = fmt.Sprintf("%s#%d", name, n)
 		}
 		s.byName[u.Name] = u
@@ -63,7 +63,7 @@ func (s *Stream) pathOf(file int) string {
 	return s.Files[file].Name
 }
 
-// root returns what the paths of the units have before their names.
+// root returns the prefix that turns a unit's relative name into its full path.
 func (s *Stream) root() string {
 	first := s.Units[0]
 	if root, ok := strings.CutSuffix(filepath.ToSlash(first.path), first.Name); ok {
@@ -72,7 +72,7 @@ func (s *Stream) root() string {
 	return s.Path + ": "
 }
 
-// divideFiles makes a unit of each group.
+// addUnitsFromGroups appends one Unit for each file group to s.Units.
 func (s *Stream) divideFiles(groups format.Groups, files []listedFile) {
 	for i := range groups.Len(len(files)) {
 		numbers := groups.Of(i, len(files))
@@ -84,8 +84,8 @@ func (s *Stream) divideFiles(groups format.Groups, files []listedFile) {
 	}
 }
 
-// divideParts opens all files together, and makes a unit of each part. Such formats read only their
-// lists and metadata for that.
+// addUnitsFromParts opens all files together, and appends one Unit for each resulting part to s.Units. The formats
+// that require this read only manifests and metadata when they are opened.
 func (s *Stream) divideParts(ctx context.Context, files []listedFile) error {
 	parts, err := s.open(ctx, format.Groups{All: true}.Of(0, len(files)))
 	if err != nil {
@@ -111,10 +111,12 @@ func (s *Stream) divideParts(ctx context.Context, files []listedFile) error {
 	return nil
 }
 
-// sampled is the number of files from which a stream learns what all files have in common.
+// maxSampledGroups is the number of files or file groups that a stream inspects to infer the settings that all files
+// share.
 const sampled = 4
 
-// groups divides the files. Unlike format.Format.Groups, it looks only at the first ones.
+// groupFiles determines which files must be opened together. Unlike format.Format.Groups, it normally inspects only
+// the first few files.
 func (s *Stream) groups(ctx context.Context) (format.Groups, error) {
 	if s.Index != nil {
 		return s.Index.Groups, nil
@@ -129,7 +131,7 @@ func (s *Stream) groups(ctx context.Context) (format.Groups, error) {
 	if f.OneGroup || f.Listed {
 		return format.Groups{All: true}, nil
 	}
-	if s.Exact && f.Uncounted { // a table learns from all files, and reads only the start of a few for that
+	if s.Exact && f.Uncounted { // pass all files, as a shards.Table does; only the start of a few is read
 		return s.learn(ctx, [][]source.File{s.Files})
 	}
 	var all format.Groups
@@ -138,7 +140,7 @@ func (s *Stream) groups(ctx context.Context) (format.Groups, error) {
 	}
 	var sample [][]source.File
 	for i := 0; i < all.Len(s.listed) && len(sample) < sampled; i++ {
-		files, _ := s.filesOf(ctx, all.Of(i, s.listed)) // only an index can fail
+		files, _ := s.filesOf(ctx, all.Of(i, s.listed)) // cannot fail without an index
 		if files[0].Size > 0 && !files[0].Absent() {
 			sample = append(sample, files)
 		}
@@ -147,7 +149,7 @@ func (s *Stream) groups(ctx context.Context) (format.Groups, error) {
 	if err != nil || first.All {
 		return format.Groups{All: true}, err
 	}
-	if first.Lists == nil { // as with arrays that are tokens
+	if first.Lists == nil { // for example, arrays of tokens
 		all.Lists = nil
 	}
 	all.Shared = first.Shared
@@ -156,8 +158,8 @@ func (s *Stream) groups(ctx context.Context) (format.Groups, error) {
 	return all, nil
 }
 
-// learn returns the groups of a sample of the files. If bad files may be skipped, it leaves them out.
-// Reading them counts them.
+// inferGroups calls Format.Groups on a sample of the files. If a file is missing or corrupt and Options.SkipBad is
+// set, it tries each element of sample separately. The bad file is counted later, when it is read.
 func (s *Stream) learn(ctx context.Context, sample [][]source.File) (format.Groups, error) {
 	set := s.set
 	set.Files = slices.Concat(sample...)
@@ -190,7 +192,7 @@ func (s *Stream) filesOf(ctx context.Context, numbers []int) (files []source.Fil
 	return files, nil
 }
 
-// open returns the parts of some files.
+// openFiles opens the files at the given positions in the listing, and returns their parts.
 func (s *Stream) open(ctx context.Context, numbers []int) (parts []format.Part, err error) {
 	set := s.set
 	if set.Files, err = s.filesOf(ctx, numbers); err != nil {
@@ -200,7 +202,7 @@ func (s *Stream) open(ctx context.Context, numbers []int) (parts []format.Part, 
 		return nil, err
 	}
 	for i, p := range parts {
-		if s.Index != nil && !s.Format.Folder { // these read whole files, which compares them
+		if s.Index != nil && !s.Format.Folder { // a folder's files are read in full, which already verifies them
 			p = cache.Confirmed(p, set.Files, s.Format.Listed)
 		}
 		if s.retyper.Any() {
@@ -211,8 +213,8 @@ func (s *Stream) open(ctx context.Context, numbers []int) (parts []format.Part, 
 	return parts, nil
 }
 
-// partsOf returns the parts of a unit. It opens files anew each time, so that a scan doesn't depend on
-// what an earlier one has found out.
+// openUnit returns the parts of u. It reopens the files on every call (unless u.parts is set), so that a scan does
+// not depend on state left by an earlier one.
 func (s *Stream) partsOf(ctx context.Context, u *Unit) ([]format.Part, error) {
 	if u.parts != nil {
 		return u.parts, nil

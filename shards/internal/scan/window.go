@@ -13,27 +13,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// Window is some rows of a stream, in memory. It is a mapped.Reader.
+// Window is an in-memory table of consecutive rows from a stream. It implements mapped.Reader.
 type Window struct {
 	*mapped.Table
-	Size    int64 // the bytes that Limit counts
+	Size    int64 // size in bytes, as counted toward Limit.Bytes
 	Spans   []Span
-	Gaps    bool  // whether rows were lost since the window before
-	Omitted error // why it lacks columns of the head, or nil
+	Gaps    bool  // whether a missing or corrupt file was skipped since the previous window
+	Omitted error // explains why columns were omitted from this window; nil if none were
 
-	origins []origin // for each span
+	origins []origin // source files of each span
 }
 
-// Span is a run of rows of one unit.
+// Span is a range of consecutive rows within one Unit.
 type Span struct {
-	File      int // the index of the unit among those of the Scanner
+	File      int // index of the unit in the list passed to Stream.Scan
 	Row, Rows int
 }
 
-// origin names the files of a Span.
+// origin identifies the source files of the rows in a Span.
 type origin struct {
 	path   string
-	fileOf func(row int) (string, int) // by the row of the unit; nil if path has all
+	fileOf func(row int) (string, int) // maps a row number in the unit to its file; nil if all rows come from path
 }
 
 // File implements mapped.Reader.
@@ -42,7 +42,7 @@ func (w *Window) File(row int) string {
 	return name
 }
 
-// locate returns the file that has a row, and the number of the row in its unit.
+// locate maps a row of the window to its source file and its row number within its Unit.
 func (w *Window) locate(row int) (string, int) {
 	for i, s := range w.Spans {
 		if row < 0 || row >= s.Rows {
@@ -58,28 +58,27 @@ func (w *Window) locate(row int) (string, int) {
 	return "", 0
 }
 
-// builder collects the rows of a window.
+// builder accumulates rows until they are turned into a Window.
 type builder struct {
 	runs    []run
 	rows    int
 	size    int64
 	spans   []Span
 	origins []origin
-	odd     map[string]string // why each of the columns that the window omits can't be read
+	odd     map[string]string // error message for each column to omit from the window
 	absent  absences
 }
 
-// run is consecutive rows of a window that have the same types. It becomes one record batch.
+// run holds consecutive rows of a window that have the same column types. Each run becomes one Arrow record batch.
 type run struct {
 	columns []format.Column
 	size    int64
 }
 
-// runBytes is the size at which a run is full, so that its offsets fit into int32.
+// maxRunBytes limits the size of a record batch in a window, so that its offsets fit in an int32.
 const runBytes = 256 << 20
 
-// builders lets all scanners share the memory for collecting rows. A paused Scanner holds no
-// builder.
+// builderPool lets all scanners share the buffers used to build windows. A paused Scanner holds no builder.
 var builders = sync.Pool{New: func() any { return new(builder) }}
 
 func newBuilder() *builder {
@@ -88,18 +87,19 @@ func newBuilder() *builder {
 	return b
 }
 
-// free returns the builder to the pool. It may be called on nil.
+// free returns b to the pool. It does nothing if b is nil.
 func (b *builder) free() {
 	if b == nil {
 		return
 	}
-	b.runs = slices.Delete(b.runs, min(1, len(b.runs)), len(b.runs)) // most windows have one
+	// keep only one run's buffers, which is all that most windows need
+	b.runs = slices.Delete(b.runs, min(1, len(b.runs)), len(b.runs))
 	b.origins = nil
 	builders.Put(b)
 }
 
-// add appends a copy of some rows, which come from a block of a unit and begin at its first row to
-// use.
+// add appends a copy of rows, which occupy size bytes, to the window. The rows were taken from block src, starting at
+// src.start. unit is the value to record in Span.File.
 func (b *builder) add(rows []format.Column, size int64, unit int, from block) {
 	last := len(b.runs) - 1
 	if last < 0 || b.runs[last].size+size > runBytes || !decode.SameTypes(b.runs[last].columns, rows) {
@@ -124,7 +124,8 @@ func (b *builder) add(rows []format.Column, size int64, unit int, from block) {
 	b.spans[len(b.spans)-1].Rows += rows[0].Rows
 }
 
-// beginRun adds a run without rows. It reuses the memory of an earlier window.
+// beginRun starts an empty record batch with the given column types, reusing buffers from an earlier window if
+// possible.
 func (b *builder) beginRun(types []format.Column) {
 	b.runs = slices.Grow(b.runs, 1)[:len(b.runs)+1]
 	r := &b.runs[len(b.runs)-1]
@@ -143,7 +144,7 @@ func (b *builder) beginRun(types []format.Column) {
 	}
 }
 
-// finish returns the window.
+// finish builds a Window from the accumulated rows.
 func (b *builder) finish(s *Stream) (*Window, error) {
 	w := &Window{Size: b.size, Spans: b.spans, origins: b.origins}
 	types, omitted := b.omitOdd(s.columns.unify(b.runs))
@@ -173,7 +174,8 @@ func (b *builder) finish(s *Stream) (*Window, error) {
 	return w, nil
 }
 
-// explain names the original file in an error of opening the window.
+// annotateError adds the source file and row, and advice about null values, to an error from opening the window's
+// table.
 func (w *Window) explain(err error) error {
 	at, ok := errors.AsType[*ipcfile.Error](err)
 	if !ok {

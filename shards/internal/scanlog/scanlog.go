@@ -1,5 +1,5 @@
-// Package scanlog records what a scan has learned about files, such as their numbers of rows. A scan
-// that was killed resumes from the log, and a later one reads only the files that are new.
+// Package scanlog stores the results of scanning a dataset's files, such as their row counts and schemas. An
+// interrupted scan resumes from the log, and a later scan reads only new files.
 package scanlog
 
 import (
@@ -16,22 +16,23 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Log maps keys to JSON values. A key is a hash of all that its value depends on: see [Key]. Each line
-// of its file has a checksum, a key and a value. Its methods may be called concurrently.
+// Log is a persistent map from keys to JSON values. A key is a hash of all inputs that its value depends on; see
+// [Key]. Each line of the log file contains a checksum, a key and a value. Log is safe for concurrent use.
 type Log struct {
 	mu      sync.Mutex
 	values  map[string][]byte
 	written map[string]bool
-	columns map[string][]format.Column // by key; most files have the same
+	columns map[string][]format.Column // decoded schemas by key, cached because most files share one
 	file    *os.File
-	err     error // of the first write that failed
+	err     error // first write error
 }
 
-// Open reads the records in some files. Those that are used or added are appended to own.
+// Open opens or creates the log at path, and also loads the records from readOnlyPaths. New records are appended to
+// path, as are records from the other files when they are first used.
 func Open(own string, others ...string) (*Log, error) {
 	l := &Log{values: map[string][]byte{}, written: map[string]bool{}, columns: map[string][]format.Column{}}
 	for _, name := range append(others, own) {
-		text, _ := os.ReadFile(name) // what is missing is learned again
+		text, _ := os.ReadFile(name) // missing records are simply recomputed
 		for line := range bytes.SplitSeq(text, []byte("\n")) {
 			sum, rest, _ := bytes.Cut(line, []byte(" "))
 			if key, value, ok := bytes.Cut(rest, []byte(" ")); ok && string(sum) == checksum(rest) {
@@ -45,7 +46,7 @@ func Open(own string, others ...string) (*Log, error) {
 
 func checksum(text []byte) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE(text)) }
 
-// Key hashes texts.
+// Key returns a hexadecimal hash of texts, for use as a record key.
 func Key(texts ...string) string {
 	var all []byte
 	for _, text := range texts {
@@ -65,7 +66,7 @@ func (l *Log) Len() int {
 // Close closes the file. It returns the error of the first write that failed.
 func (l *Log) Close() error { return cmp.Or(l.err, l.file.Close()) }
 
-// Get reports whether there is a record, and reads it into value.
+// Get unmarshals the record for key into value, and reports whether a valid record exists.
 func (l *Log) Get(key string, value any) bool {
 	l.mu.Lock()
 	text := l.values[key]
@@ -77,7 +78,7 @@ func (l *Log) Get(key string, value any) bool {
 	return true
 }
 
-// Put adds a record.
+// Put stores value under key, encoded as JSON.
 func (l *Log) Put(key string, value any) {
 	if text, err := json.Marshal(value); err == nil {
 		l.write(key, text)
@@ -89,14 +90,15 @@ func (l *Log) write(key string, text []byte) {
 	defer l.mu.Unlock()
 	if !l.written[key] || !bytes.Equal(l.values[key], text) {
 		line := fmt.Appendf(nil, "%s %s", key, text)
-		_, err := fmt.Fprintf(l.file, "\n%s %s", checksum(line), line) // the last line may be incomplete
+		// start with a newline, in case the previous line is incomplete
+		_, err := fmt.Fprintf(l.file, "\n%s %s", checksum(line), line)
 		l.values[key] = text
 		l.written[key] = true
 		l.err = cmp.Or(l.err, err)
 	}
 }
 
-// PutColumns stores the types of columns, and returns their key.
+// PutColumns stores the column types, and returns the key to pass to GetColumns.
 func (l *Log) PutColumns(columns []format.Column) (string, error) {
 	text, err := json.Marshal(format.Store(columns))
 	key := Key(string(text))
@@ -104,7 +106,7 @@ func (l *Log) PutColumns(columns []format.Column) (string, error) {
 	return key, err
 }
 
-// GetColumns returns what PutColumns has stored. The caller must not change it.
+// GetColumns returns the column types that PutColumns stored under key. The caller must not modify the result.
 func (l *Log) GetColumns(key string) (columns []format.Column, ok bool) {
 	l.mu.Lock()
 	columns, ok = l.columns[key]

@@ -1,4 +1,5 @@
-// Package streamtest compares streams with tables.
+// Package streamtest provides test helpers that check that a shards.Stream returns the same rows as a shards.Table,
+// and that it can be resumed.
 package streamtest
 
 import (
@@ -13,17 +14,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Window is a copy of a shards.Window.
+// Window is a snapshot of a shards.Window, for comparison in tests.
 type Window struct {
-	Rows    []string // see Rows
-	Files   []string // of the first and the last row
+	Rows    []string // rows as formatted by the Rows function
+	Files   []string // source files of the first and last rows
 	Columns []shards.Column
 	Size    int64
-	Spans   []shards.Span // File counts all files of the scan that was resumed
+	Spans   []shards.Span // Span.File indexes the full file list, even in a resumed scan
 	Gaps    bool
 }
 
-// Names returns the names of the files of a stream.
+// Names returns the file names of stream s.
 func Names(s *shards.Stream) (names []string) {
 	for _, f := range s.Files() {
 		names = append(names, f.Name)
@@ -31,7 +32,8 @@ func Names(s *shards.Stream) (names []string) {
 	return names
 }
 
-// Scan returns the windows of some files from the start of a span on, up to the first error.
+// Scan reads the named files, starting at the first row of the span from, and returns their windows. On an error, it
+// also returns the windows read so far.
 func Scan(ctx context.Context, s *shards.Stream, names []string, from shards.Span, limit shards.WindowLimit) (all []Window, err error) {
 	scanner := s.Scan(ctx, names[from.File:], from.Row, limit)
 	defer scanner.Close()
@@ -55,7 +57,7 @@ func Scan(ctx context.Context, s *shards.Stream, names []string, from shards.Spa
 	}
 }
 
-// Join returns the rows of all windows.
+// Join concatenates the rows of all windows.
 func Join(windows []Window) (rows []string) {
 	for _, w := range windows {
 		rows = append(rows, w.Rows...)
@@ -63,7 +65,7 @@ func Join(windows []Window) (rows []string) {
 	return rows
 }
 
-// Rows returns each row of a table as text. It has the names, types, values and nulls of all columns.
+// Rows formats each row of table as a string that includes the name, value, type and null flag of every column.
 func Rows(ctx context.Context, table *shards.Table) ([]string, error) {
 	rows := make([]string, table.Len())
 	step := batch.Step{Samples: make([]int, len(rows))}
@@ -84,8 +86,8 @@ func Rows(ctx context.Context, table *shards.Table) ([]string, error) {
 	return rows, nil
 }
 
-// Compare checks that a stream has the rows of shards.Open, in windows of so many rows. It resumes at
-// each window.
+// Compare checks that streaming path returns the same rows as shards.Open, using windows of windowRows rows. It also
+// checks that the stream can be resumed at every window.
 func Compare(t *testing.T, path string, opts shards.Options, rows int) {
 	t.Helper()
 	table, err := shards.Open(path, opts)
@@ -118,7 +120,7 @@ func Compare(t *testing.T, path string, opts shards.Options, rows int) {
 	}
 }
 
-// Same returns an error about the first row that differs.
+// CheckEqual returns an error that describes the first difference between got and want, or nil if they are equal.
 func Same(got, want []string) error {
 	for i := range min(len(got), len(want)) {
 		if got[i] != want[i] {
@@ -131,8 +133,8 @@ func Same(got, want []string) error {
 	return nil
 }
 
-// Resume returns all windows of a stream. It checks their spans, and that a scan from each window on
-// gives the same.
+// Resume reads and returns all windows of s. It checks that their spans are contiguous, and that resuming at any
+// window reproduces the remaining windows.
 func Resume(t *testing.T, s *shards.Stream, limit shards.WindowLimit) []Window {
 	t.Helper()
 	names := Names(s)
@@ -165,7 +167,7 @@ func Resume(t *testing.T, s *shards.Stream, limit shards.WindowLimit) []Window {
 		if err != nil || len(rest) == 0 {
 			t.Fatalf("failed to resume from window %d: got %d windows, error %v", i, len(rest), err)
 		}
-		rest[0].Gaps = w.Gaps // they may lie before its first row
+		rest[0].Gaps = w.Gaps // the gap may precede the row at which the scan resumed
 		if !slices.EqualFunc(rest, all[i:], func(a, b Window) bool { return reflect.DeepEqual(a, b) }) {
 			t.Fatalf("resuming from window %d at %+v returned different windows: %v",
 				i, w.Spans[0], Same(Join(rest), Join(all[i:])))
