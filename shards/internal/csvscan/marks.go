@@ -16,7 +16,8 @@ func find(m []marks, text []byte, separator byte) []marks {
 		copy(last[:], text)
 		text = last[:]
 	}
-	if m = m[:min(len(m), len(text)/width)]; vector {
+	m = m[:min(len(m), len(text)/width)]
+	if vector {
 		findVector(m, &text[0], separator)
 		return m
 	}

@@ -74,7 +74,8 @@ func (t *Number) Float(size uint, mark byte) (float uint64, ok bool) {
 	if digits == 8 {
 		word = t.word(at)
 		k := count(word)
-		if n, at, digits = n*tens[k%16]+value(word, k), at+k, digits+k; k == 8 {
+		n, at, digits = n*tens[k%16]+value(word, k), at+k, digits+k
+		if k == 8 {
 			return 0, false
 		}
 	}
@@ -89,7 +90,8 @@ func (t *Number) Float(size uint, mark byte) (float uint64, ok bool) {
 		}
 		k := count(word)
 		n, at = n*tens[k%16]+value(word, k), at+k
-		if exponent = -int(at - first); at == first || digits+at-first > 19 && !t.onlyZeros(minus, at-19, mark) {
+		exponent = -int(at - first)
+		if at == first || digits+at-first > 19 && !t.onlyZeros(minus, at-19, mark) {
 			return 0, false
 		}
 	}

@@ -46,7 +46,8 @@ func (s *Scanner) Scan(text []byte, limit int) {
 	var q quotes
 	fields, before := 0, uint64(1)<<63 // prevDelimiters is the mask of the previous block
 	for at := 0; at < len(text); at += width {
-		if next++; next >= found {
+		next++
+		if next >= found {
 			next, found = 0, len(find(s.marks[:], text[at:], s.Separator))
 		}
 		m := &s.marks[next]
@@ -68,12 +69,14 @@ func (s *Scanner) Scan(text []byte, limit int) {
 			if fields+bits.OnesCount64(delimiters&row) != s.Fields {
 				return
 			}
-			if s.Ends = append(s.Ends, end); end >= limit {
+			s.Ends = append(s.Ends, end)
+			if end >= limit {
 				return
 			}
 			delimiters &^= row
 		}
-		if fields += bits.OnesCount64(delimiters); odd != 0 {
+		fields += bits.OnesCount64(delimiters)
+		if odd != 0 {
 			return
 		}
 	}

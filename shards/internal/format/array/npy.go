@@ -64,7 +64,9 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 	if err != nil {
 		return nil, err
 	}
-	if (set.Tokens != 0 || set.Documents) && (set.Shared == nil || set.Shared.Tokens) {
+	wantsTokens := set.Tokens != 0 || set.Documents
+	mayBeTokens := set.Shared == nil || set.Shared.Tokens
+	if wantsTokens && mayBeTokens {
 		if files := flatTokens(ctx, set, arrays, keys); files != nil {
 			for _, f := range files {
 				if err := f.compareWithHeader(ctx); err != nil {

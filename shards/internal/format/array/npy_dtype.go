@@ -29,7 +29,8 @@ func (l *literal) next(depth int) (any, error) {
 	if i := strings.IndexByte("([{", (*l)[0]); i >= 0 {
 		items := []any{}
 		for *l = (*l)[1:]; ; {
-			if *l = literal(strings.TrimLeft(string(*l), " ,:")); *l != "" && (*l)[0] == ")]}"[i] {
+			*l = literal(strings.TrimLeft(string(*l), " ,:"))
+			if *l != "" && (*l)[0] == ")]}"[i] {
 				*l = (*l)[1:]
 				return items, nil
 			}

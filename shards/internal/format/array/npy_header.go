@@ -84,7 +84,8 @@ func npyArray(ctx context.Context, file, name string, open func(context.Context)
 	if err != nil {
 		return wrong(err)
 	}
-	if a = h.array(file, name); a.unread != "" {
+	a = h.array(file, name)
+	if a.unread != "" {
 		return a, nil
 	}
 	if _, err := batch.NewLayout([]batch.Field{a.Field}, a.rows); err != nil {

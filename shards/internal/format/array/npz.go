@@ -38,7 +38,8 @@ type checksumReader struct {
 
 func (s *checksumReader) Read(b []byte) (int, error) {
 	n, err := s.Reader.Read(b)
-	if s.sum = crc32.Update(s.sum, crc32.IEEETable, b[:n]); err == io.EOF && s.sum != s.want {
+	s.sum = crc32.Update(s.sum, crc32.IEEETable, b[:n])
+	if err == io.EOF && s.sum != s.want {
 		err = format.ErrChecksum
 	}
 	return n, err

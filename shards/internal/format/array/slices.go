@@ -19,7 +19,9 @@ const sliceBytes = 32 << 20
 func sliced(s *format.Set, arrays []array) ([]format.Part, error) {
 	whole, err := sideBySide(arrays)
 	grouped := s.Shared != nil || s.Learned != nil
-	if err != nil || !grouped || whole.Bytes < 2*sliceBytes || slices.ContainsFunc(arrays, func(a array) bool { return a.plain == nil }) {
+	shouldSplit := grouped && whole.Bytes >= 2*sliceBytes
+	isSequentialOnly := func(a array) bool { return a.plain == nil }
+	if err != nil || !shouldSplit || slices.ContainsFunc(arrays, isSequentialOnly) {
 		return []format.Part{whole}, err
 	}
 	least := 1 + (sliceBytes-1)/int(whole.Bytes/int64(whole.Rows))

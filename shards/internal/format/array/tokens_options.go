@@ -27,7 +27,9 @@ func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) erro
 		format.Warn(ctx, fmt.Sprintf("the header or index of %s specifies token type %v, so Options.TokenType has no effect",
 			files[i].Name, files[i].typ))
 	}
-	if len(files) > 0 && files[0].index != nil && (o.EndOfText != 0 || o.Marker != "") {
+	hasIndex := len(files) > 0 && files[0].index != nil
+	hasMarkerOption := o.EndOfText != 0 || o.Marker != ""
+	if hasIndex && hasMarkerOption {
 		format.Warn(ctx, files[0].index.Name+" defines the document boundaries, "+
 			"so Options.EndOfText and Options.Marker have no effect on its token file")
 	}
@@ -69,14 +71,16 @@ func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (mark
 	}
 	first := files[0]
 	last := files[len(files)-1]
-	if !o.Documents || o.Marker != "" || first.index != nil || first.count == 0 || last.count == 0 {
+	needsDetection := o.Documents && o.Marker == "" && first.index == nil
+	if !needsDetection || first.count == 0 || last.count == 0 {
 		return m, nil
 	}
 	if begins, err := m.isAt(ctx, first, 0); err != nil || !begins && !first.llmc {
 		return m, err
 	}
 	ends, err := m.isAt(ctx, last, last.count-1)
-	if m.first = !ends; m.first && err == nil {
+	m.first = !ends
+	if m.first && err == nil {
 		format.Warn(ctx, fmt.Sprintf(`%s: token %d seems to begin each document, so it is placed at the start of rows; `+
 			`set Options.Marker to "first" to confirm, or to "last" to place it at the end`, first.Name, m.token))
 	}

@@ -53,7 +53,8 @@ func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
 	if described != size && f.index != nil && f.lengths(ctx, func(int) error { return nil }) == nil {
 		described = int64(f.count * f.typ.Size()) // the lengths agree, and reading doesn't use the offsets
 	}
-	if f.index == nil && size > 0 && (size == 2*described || described == 2*size) { // datatrove doesn't store the type
+	isOffByFactorOfTwo := size > 0 && (size == 2*described || described == 2*size)
+	if f.index == nil && isOffByFactorOfTwo { // datatrove doesn't store the type
 		format.Warn(ctx, fmt.Sprintf("%s: the index file suggests that the token type is not %v; check Options.TokenType",
 			f.Name, f.typ))
 	}

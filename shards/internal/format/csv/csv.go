@@ -61,7 +61,10 @@ func unlessProse(ctx context.Context, _, files []source.File) []source.File {
 	prose := 0
 	for _, f := range first {
 		head, err := format.Head(ctx, f)
-		if err == nil && len(head) > 0 && text.Format.HasSuffix(f.Name) && !isTable(head) {
+		if err != nil || len(head) == 0 {
+			continue
+		}
+		if text.Format.HasSuffix(f.Name) && !isTable(head) {
 			prose++
 		}
 	}
@@ -187,8 +190,10 @@ func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
 	})
 	s.differ, s.agree = len(firstLines) > 1, len(firstLines) == 1 && files > 1
 	name := set.Files[0].Name
-	s.headless = !s.opts.has("header") && !s.agree && words == 0 &&
-		(sparkFile().MatchString(name) && (numbers > 0 || s.differ) || partFile().MatchString(name) && numbers > 0 && s.differ)
+	mayLackHeader := !s.opts.has("header") && !s.agree && words == 0
+	hasWeakEvidence, hasStrongEvidence := numbers > 0 || s.differ, numbers > 0 && s.differ
+	s.headless = mayLackHeader &&
+		(sparkFile().MatchString(name) && hasWeakEvidence || partFile().MatchString(name) && hasStrongEvidence)
 	s.large = named
 	if s.headless {
 		s.large = placed
@@ -246,8 +251,9 @@ func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
 		if c.typ == isFloat && s.mode.Streamed {
 			c.holds = 0 // determined by the first values; see decoder.widenType
 		}
-		several := s.agree || s.differ
-		if c.typ == isUint && s.mode.Exact && several && facts(s.shared.Large[column.Name])&hasUnsigned == 0 {
+		hasSeveralFiles := s.agree || s.differ
+		mustMatchOtherFiles := s.mode.Exact && hasSeveralFiles
+		if c.typ == isUint && mustMatchOtherFiles && facts(s.shared.Large[column.Name])&hasUnsigned == 0 {
 			c.holds &^= hasUnsigned // without streaming, other files are read as int64, and the merged type is float64
 		}
 		types[column.Name] = c

@@ -48,7 +48,8 @@ func separatorOf(head fileHead) (best byte, all bool) {
 func findTable(head fileHead, first byte, sure bool) (separator byte, at int) {
 	separator, most := first, 0
 	for i, c := range append([]byte{first}, separators...) {
-		if c == 0 || i > 0 && (sure || c == first) {
+		isRedundant := i > 0 && (sure || c == first)
+		if c == 0 || isRedundant {
 			continue
 		}
 		rows := head.rows(dialect{separator: c, skipSpace: true})
@@ -99,16 +100,24 @@ func (rows headRows) start(separator byte) int {
 	remarks, titles := true, true // whether all rows so far are comments, or titles, respectively
 	for k, row := range rows {
 		sparse := row.width < width && row.filled <= max(2, width/2)
-		if len(row.fields) != n || sparse || row.isRemark() && rows[k+1:].hasHeaderBelowRemarks() {
+		fitsTable := len(row.fields) == n && !sparse
+		if !fitsTable || row.isRemark() && rows[k+1:].hasHeaderBelowRemarks() {
 			remarks, titles = remarks && row.isRemark() && len(row.fields) != n, titles && row.filled == 1
 			continue
 		}
-		if k == 0 || remarks && (len(rows) > k+1 || slices.ContainsFunc(row.fields, isNumeral)) {
+		if k == 0 {
+			return 0
+		}
+		hasMoreRows := len(rows) > k+1
+		if remarks && (hasMoreRows || slices.ContainsFunc(row.fields, isNumeral)) {
 			return k
 		}
 		words, numbers := rows[k:].aboveNumbers()
-		plain := titles && (width > 2 && (separator == ',' || separator == '\t') || len(rows[0].fields) == n) && !rows[k:].repeatFirst()
-		if len(rows) > k+1 && areNames(row.fields[:row.width]) && (words+numbers > 0 || row.gap || plain) {
+		isClearlyTabular := width > 2 && (separator == ',' || separator == '\t')
+		followsTitles := titles && (isClearlyTabular || len(rows[0].fields) == n)
+		isHeaderAfterTitles := followsTitles && !rows[k:].repeatFirst()
+		hasHeaderEvidence := words+numbers > 0 || row.gap || isHeaderAfterTitles
+		if hasMoreRows && areNames(row.fields[:row.width]) && hasHeaderEvidence {
 			return k
 		}
 		break
@@ -122,7 +131,12 @@ func (rows headRows) start(separator byte) int {
 func (rows headRows) belowPairs() int {
 	numbered := func(r headRow) bool { return len(r.fields[0]) > 0 && r.fields[0][0]-'0' <= 9 }
 	k := slices.IndexFunc(rows, numbered) - 1
-	if k < 1 || !rows[k].gap || rows[k:].with(2) < len(rows)-k || slices.ContainsFunc(rows[k+1:], func(r headRow) bool { return r.gap || !numbered(r) }) {
+	if k < 1 || !rows[k].gap {
+		return 0
+	}
+	hasTwoColumns := rows[k:].with(2) >= len(rows)-k
+	breaksTable := func(r headRow) bool { return r.gap || !numbered(r) }
+	if !hasTwoColumns || slices.ContainsFunc(rows[k+1:], breaksTable) {
 		return 0
 	}
 	if words, _ := rows[k:].aboveNumbers(); words == 0 || !areNames(rows[k].fields) {
@@ -206,7 +220,8 @@ func countUp(fields [][]byte) bool {
 	last := -1
 	for i, text := range fields {
 		n, err := strconv.Atoi(string(text))
-		if err != nil || n != last+1 && (i > 0 || len(fields) == 1) {
+		mayBeAnyInteger := i == 0 && len(fields) > 1 // a single field must be 0
+		if err != nil || n != last+1 && !mayBeAnyInteger {
 			return false
 		}
 		last = n
@@ -256,7 +271,8 @@ func spacing(head []byte, separator byte) (after, before bool) {
 	first, rest, _ := bytes.Cut(bytes.TrimLeft(head, "\r\n"), newline)
 	s := splitter{dialect: dialect{separator: separator}, raw: true}
 	indented := func(field []byte) bool { return bytes.HasPrefix(field, []byte(" ")) }
-	if first = ended(first); spaced(first) && s.split(first) > 0 && slices.ContainsFunc(s.fields[1:], indented) {
+	first = ended(first)
+	if spaced(first) && s.split(first) > 0 && slices.ContainsFunc(s.fields[1:], indented) {
 		return true, bytes.Contains(first, []byte{' ', separator})
 	}
 	number := func(field []byte) bool { return indented(field) && isNumeral(field) }

@@ -60,7 +60,8 @@ func rowsOf(head []byte, d dialect) (rows headRows) {
 				row.filled, row.width = row.filled+1, i+1
 			}
 		}
-		if gap = row.filled == 0; !gap {
+		gap = row.filled == 0
+		if !gap {
 			row.fields = slices.Clone(s.fields)
 			rows = append(rows, row)
 		}

@@ -34,7 +34,8 @@ func (t *table) head() (head []byte, whole bool, err error) {
 		if len(t.Text) <= size {
 			return ended(t.Text), true, nil
 		}
-		if head = t.Text[:size]; bytes.Count(head, newline) > 3 || size >= 1<<23 {
+		head = t.Text[:size]
+		if bytes.Count(head, newline) > 3 || size >= 1<<23 {
 			return head[:bytes.LastIndexByte(head, '\n')+1], false, nil
 		}
 	}
@@ -111,7 +112,8 @@ func (t *table) detect(head fileHead, whole bool) *layout {
 	if !t.opts.has("skipinitialspace") {
 		l.skipSpace, l.padded = spacing(head.text, l.separator)
 	}
-	if l.quoting = cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load())); l.quoting == unknownQuotes {
+	l.quoting = cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load()))
+	if l.quoting == unknownQuotes {
 		l.quoting = detectQuoting(head, l.dialect, whole)
 	}
 	rows := head.rows(l.dialect)
@@ -162,7 +164,8 @@ func (t *table) readHeader(ctx context.Context) error {
 	if s.row(text) != nil { // retry, treating a quote after a space as literal text
 		s.dialect = t.dialect
 	}
-	switch err = s.row(text); {
+	err = s.row(text)
+	switch {
 	case err != nil:
 	case len(s.fields) > maxFields:
 		err = fmt.Errorf("the file has more than %d columns; store wide rows as lists in Parquet, or as a .npy file", maxFields)
@@ -210,7 +213,8 @@ func (t *table) isHeader(fields [][]byte) bool {
 		return false
 	case !hasText(fields):
 		header := !set.differ && countUp(fields)
-		if header && !set.agree && string(fields[0]) != "0" && len(fields[0]) != 4 { // neither pandas' default names nor years
+		isPandasDefaultOrYear := string(fields[0]) == "0" || len(fields[0]) == 4
+		if header && !set.agree && !isPandasDefaultOrYear {
 			t.notes.add(t.Line, "", doubt)
 		}
 		return header

@@ -177,7 +177,9 @@ func (f *file) noteFindings(t *table, columns []columnType) {
 		return
 	}
 	for i, typ := range own.types {
-		if _, given := f.set.types[t.names[i]]; !given && columns[i].typ == isText && typ != isText && typ != isNull {
+		_, given := f.set.types[t.names[i]]
+		isForcedToText := columns[i].typ == isText && typ != isText && typ != isNull
+		if !given && isForcedToText {
 			t.notes.add(t.Line, t.names[i], "the column has type %s in this file, "+
 				"but is read as text to preserve the values in other files; set its type explicitly with Options.Types",
 				fieldTypes[typ])

@@ -36,7 +36,8 @@ func (d dialect) syntax() (allowed csvscan.Syntax) {
 // earlier, and always before a row that t.next must handle because it could affect quoting detection or cause a
 // warning.
 func (t *table) regularRows(p *text.Passage, size int) {
-	if len(t.held) > 0 || t.opts.skipFooter > 0 || len(t.opts.skipLines) > 0 || t.opts.encoding != nil || !t.scannable() {
+	needsRowChecks := t.opts.skipFooter > 0 || len(t.opts.skipLines) > 0 || t.opts.encoding != nil
+	if len(t.held) > 0 || needsRowChecks || !t.scannable() {
 		return
 	}
 	s := &t.scanner

@@ -32,7 +32,8 @@ func (f *file) rows(ctx context.Context, types map[string]columnType, write func
 	columns := make([]columnType, len(t.names))
 	for i, name := range t.names {
 		var known bool
-		if columns[i], known = types[name]; f.set.mode.Streamed && (!known || !f.set.wanted.Has(name)) {
+		columns[i], known = types[name]
+		if f.set.mode.Streamed && (!known || !f.set.wanted.Has(name)) {
 			columns[i] = columnType{typ: isText} // text accepts any value
 		}
 	}

@@ -46,7 +46,8 @@ func (r *run) read(p *text.Passage, first, most int) int {
 	checked, valid := false, false
 	for i := 0; i < len(r.columns) && n > 0; i++ {
 		b := r.built[i]
-		switch r.nulls = r.nulls[:0]; {
+		r.nulls = r.nulls[:0]
+		switch {
 		case b == nil:
 			n = r.onlyNulls(i, n) // Rows adds the nulls later
 			continue
@@ -109,7 +110,8 @@ func (r *run) texts(column, n int, valid bool) (row int) {
 		if plain {
 			c := r.column(column, row)
 			data, offsets = c.Texts(data, offsets, n-row)
-			if row = len(offsets) - len(b.Offsets); row == n {
+			row = len(offsets) - len(b.Offsets)
+			if row == n {
 				break
 			}
 		}
@@ -129,7 +131,9 @@ func (r *run) texts(column, n int, valid bool) (row int) {
 		if len(field) > 0 {
 			field = data[begin:]
 		}
-		if (len(field) == 0 || r.t.notation.nulls != nil) && (len(field) == 0 && unnamed || r.isNullText(field)) {
+		mayBeNull := len(field) == 0 || r.t.notation.nulls != nil
+		isEmptyUnnamed := len(field) == 0 && unnamed
+		if mayBeNull && (isEmptyUnnamed || r.isNullText(field)) {
 			data, r.nulls = data[:begin], append(r.nulls, row)
 		}
 		offsets = append(offsets, int32(len(data)))

@@ -59,7 +59,8 @@ func multiline(row []byte) bool { return bytes.IndexByte(row[:len(row)-1], '\n')
 // splitRow splits text, which must be exactly one row, into s.fields. It returns an error if a quoted field is not
 // terminated.
 func (s *splitter) row(text []byte) error {
-	if text = ended(text); s.split(text) == len(text) {
+	text = ended(text)
+	if s.split(text) == len(text) {
 		return nil
 	} else if multiline(text) {
 		return errRest
@@ -106,7 +107,8 @@ func (s *splitter) split(text []byte) int {
 		if end > rest { // any quotes are part of the text
 			s.stray, value = s.stray || value != nil, text[begin:end]
 		}
-		if len(s.fields) <= maxFields && (value != nil || separator != ' ' || len(s.fields) == 0) {
+		isTrailingSpace := value == nil && separator == ' ' && len(s.fields) > 0
+		if !isTrailingSpace && len(s.fields) <= maxFields {
 			s.fields = append(s.fields, value)
 		}
 		if last {
@@ -129,7 +131,8 @@ func (s *splitter) quoted(text []byte) ([]byte, int) {
 		} else {
 			n = bytes.IndexAny(text[i:], `"\`)
 		}
-		switch i += n; {
+		i += n
+		switch {
 		case n < 0 || i+1 == len(text):
 			return nil, -1
 		case isEscape(text[i:], escape):
@@ -175,7 +178,10 @@ func (s *splitter) quotingOf(row []byte, closed bool, n int) quoting {
 	}
 	other := splitter{dialect: s.dialect, raw: true}
 	for _, other.quoting = range []quoting{backslashQuotes, bareQuotes} {
-		if other.split(row) > 0 && !other.stray && len(other.fields) == n && (other.escaped || other.quoting == bareQuotes && s.separator == '\t') {
+		length := other.split(row)
+		splitsCleanly := length > 0 && !other.stray && len(other.fields) == n
+		isUnquotedTSV := other.quoting == bareQuotes && s.separator == '\t'
+		if splitsCleanly && (other.escaped || isUnquotedTSV) {
 			return other.quoting
 		}
 	}
@@ -196,7 +202,10 @@ func linesAreRows(text []byte, n int) bool {
 			first = fields
 		}
 		for i, field := range fields {
-			if isNumeral(first[i]) && isWord(field) || isWord(first[i]) && isNumeral(field) {
+			if isNumeral(first[i]) && isWord(field) {
+				return false
+			}
+			if isWord(first[i]) && isNumeral(field) {
 				return false
 			}
 		}

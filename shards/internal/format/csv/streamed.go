@@ -41,7 +41,8 @@ func (d *decoder) widen(i int, t facts, field []byte, line int) {
 		d.built[i] = nil // Rows.Set converts the column
 	}
 	doubtful := t&hasComma != 0 || t&hasPoint != 0 && was == isInt
-	if mark := thousandsOf(field); doubtful && mark != "" && d.t.notation.decimal == 0 && c.typ == isFloat {
+	guessesDecimalMark := d.t.notation.decimal == 0 && c.typ == isFloat
+	if mark := thousandsOf(field); doubtful && mark != "" && guessesDecimalMark {
 		d.t.notes.add(line, name, twoReadings, field, mark)
 	}
 }

@@ -131,11 +131,13 @@ func isBlankLine(line []byte) bool { return len(bytes.TrimLeft(line, " \r\n")) =
 // isEmptyRow reports whether text, the most recently read row, contains only separators and spaces. In a file that
 // quotes every field, empty quoted fields also count as empty.
 func (t *table) isEmpty(text []byte) bool {
-	if t.quotes && t.closed && t.quoteAll && len(t.fields) > 1 {
+	wasSplit := t.quotes && t.closed
+	if wasSplit && t.quoteAll && len(t.fields) > 1 {
 		return !slices.ContainsFunc(t.fields, func(field []byte) bool { return len(field) > 0 })
 	}
 	for _, c := range text {
-		if c != t.separator && c != ' ' && c != '\r' && c != '\n' {
+		isSpace := c == ' ' || c == '\r' || c == '\n'
+		if !isSpace && c != t.separator {
 			return false
 		}
 	}
@@ -146,7 +148,8 @@ func (t *table) isEmpty(text []byte) bool {
 // t.rowHasQuote and t.rowIsComplete.
 func (t *table) end(rows []byte) int {
 	n := text.EndOfLine(rows)
-	if t.quotes = n >= 0 && bytes.IndexByte(rows[:n], '"') >= 0; t.quotes {
+	t.quotes = n >= 0 && bytes.IndexByte(rows[:n], '"') >= 0
+	if t.quotes {
 		n = t.split(rows)
 	}
 	t.closed = n >= 0
@@ -170,7 +173,8 @@ func (t *table) checkQuotes(text []byte) error {
 				return format.ErrAgain
 			}
 		}
-		if t.closed && (t.stray || shown == bareQuotes) && multiline(text) {
+		quotesMayBeLiteral := t.stray || shown == bareQuotes
+		if t.closed && quotesMayBeLiteral && multiline(text) {
 			t.notes.add(t.Line, "", "a quoted field continues until line %d, so these lines are read as one row; "+
 				"set quoting=none in the csv option to read quotes as text, or quoting=minimal to confirm", t.Lines.NextLine-1)
 		}

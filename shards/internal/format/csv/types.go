@@ -71,7 +71,9 @@ const (
 
 // fieldType returns the narrowest type that can represent all values with the traits t.
 func (t facts) fieldType() fieldType {
-	if t&hasFloat != 0 && t&^(isFloat.holds()&^hasInexact) == 0 && (t&hasPoint == 0 || t&hasComma == 0) {
+	fitsFloat := t&^(isFloat.holds()&^hasInexact) == 0
+	mixesDecimalMarks := t&hasPoint != 0 && t&hasComma != 0
+	if t&hasFloat != 0 && fitsFloat && !mixesDecimalMarks {
 		return isFloat
 	}
 	for _, to := range []fieldType{isNull, isBool, isInt, isUint} {
@@ -181,7 +183,8 @@ func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float6
 	if value, ok := boolOf(field); ok {
 		return hasBool, value, float64(value)
 	}
-	if c := field[0]; c > '9' && c|0x20 != 'i' || c == ',' || field[len(field)-1] == ',' {
+	startsLikeText := field[0] > '9' && field[0]|0x20 != 'i' // an i may start "inf"
+	if startsLikeText || field[0] == ',' || field[len(field)-1] == ',' {
 		return hasWord, 0, 0
 	}
 	text := string(field)
@@ -229,7 +232,8 @@ func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float6
 // parseBool parses "true" as 1 and "false" as 0, in lower, upper or title case. It avoids branching on the value,
 // which the CPU could not predict.
 func boolOf(field []byte) (value uint64, ok bool) {
-	if value = uint64(5 - len(field)); value > 1 {
+	value = uint64(5 - len(field))
+	if value > 1 {
 		return 0, false
 	}
 	word := binary.BigEndian.Uint32(field)

@@ -63,7 +63,8 @@ func captionText(ctx context.Context, file *source.File, content []byte) format.
 	if format.IsUTF16(content) {
 		content, _ = io.ReadAll(format.UTF8Reader(bytes.NewReader(content), len(content))) // reading memory can't fail
 	}
-	if content = bytes.TrimPrefix(content, format.ByteOrderMark); !utf8.Valid(content) {
+	content = bytes.TrimPrefix(content, format.ByteOrderMark)
+	if !utf8.Valid(content) {
 		format.Warn(ctx, fmt.Sprintf("%s: some captions are not valid UTF-8 and are read as Windows-1252; "+
 			"convert them to UTF-8 if they use a different encoding", path.Dir(file.Name)))
 		content, _ = charmap.Windows1252.NewDecoder().Bytes(content) // this decoder accepts any bytes

@@ -24,7 +24,8 @@ func readWhole(ctx context.Context, f source.File, memory []byte) ([]byte, error
 		content, err = readListed(ctx, f, make([]byte, min(f.Size, format.MaxBlockBytes+1)))
 	}
 	// Media and text files never start with the gzip magic number, except by chance in raw sample data.
-	if err != nil || !format.IsGzip(content) || !source.IsRemote(f.Name) || format.Uncompressed(f.Name) != f.Name {
+	isRemoteGzip := err == nil && format.IsGzip(content) && source.IsRemote(f.Name)
+	if !isRemoteGzip || format.Uncompressed(f.Name) != f.Name {
 		return content, err
 	}
 	z, err := gzip.NewReader(bytes.NewReader(content))

@@ -97,7 +97,8 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 		} else {
 			err = rows.Set(m.Column, sampleValue(m, contents[0]))
 		}
-		if err = cmp.Or(err, d.setLabel(rows, of[i])); err != nil || len(captions) == 0 {
+		err = cmp.Or(err, d.setLabel(rows, of[i]))
+		if err != nil || len(captions) == 0 {
 			return err
 		}
 		if caption := captions[files[i].Name]; caption != nil {
@@ -156,7 +157,8 @@ func byClass(files []source.File, class []string) []int {
 	dirOf, ascending := format.ByDir(path.Clean), source.Ascending(files)
 	for i := range files {
 		dir, n := dirOf(files[i].Name), len(runs)
-		if ascending && n > 0 && runs[n-1].dir == dir && class[i-1] == class[i] {
+		canExtendRun := ascending && n > 0
+		if canExtendRun && runs[n-1].dir == dir && class[i-1] == class[i] {
 			runs[n-1].end++
 		} else {
 			runs = append(runs, run{dir, i, i + 1})

@@ -113,7 +113,8 @@ func (d *folder) declare(c format.Column, file string) {
 	to.Index = to.Index || c.Index
 	to.Fault = cmp.Or(to.Fault, c.Fault)
 	to.Note = cmp.Or(to.Note, c.Note)
-	if c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool && len(c.Shape) > 0 || c.Unit != 0 || c.Classes != nil {
+	needsKind := c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool && len(c.Shape) > 0
+	if needsKind || c.Unit != 0 || c.Classes != nil {
 		if to.Kind != "" && (to.Unit != c.Unit || !slices.Equal(to.Classes, c.Classes)) {
 			to.Fault = fmt.Sprintf("%s: the class names or time unit of column %q do not match the other metadata files; "+
 				"use the same type in all files", file, c.Name)

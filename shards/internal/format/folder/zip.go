@@ -114,7 +114,8 @@ func (d *folder) list(ctx context.Context, in *format.File) (files []source.File
 			continue
 		}
 		if m := splitEntry().FindStringSubmatch(name); m != nil {
-			if split = cmp.Or(split, m[1]); split != m[1] {
+			split = cmp.Or(split, m[1])
+			if split != m[1] {
 				return nil, in.Err(fmt.Errorf("the archive contains multiple splits (%s and %s); "+
 					"unzip it and open a single split", split, m[1]))
 			}

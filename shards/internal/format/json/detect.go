@@ -89,7 +89,9 @@ type objectShape struct {
 func shapeOf(members []outline) *objectShape {
 	s := &objectShape{members: members}
 	for _, m := range members {
-		if m.kind == '[' && (m.item == '{' || m.entries == 0 && slices.Contains(rowKeys, m.key)) {
+		isEmptyRowList := m.kind == '[' && m.entries == 0 && slices.Contains(rowKeys, m.key)
+		isObjectList := m.kind == '[' && m.item == '{'
+		if isObjectList || isEmptyRowList {
 			s.lists = append(s.lists, m.key)
 		} else if !slices.Contains(aboutKeys, m.key) {
 			s.others = append(s.others, m.key)

@@ -181,8 +181,14 @@ func (f *file) layout(ctx context.Context, l *text.Lines) (layout fileLayout, wa
 			warning = layout.detect(members, f.alone)
 		}
 	})
-	if s.err == io.EOF || errors.Is(s.err, errSyntax) && layout.orient == "row" || s.peek() != 0 && f.given.orient == "" {
-		return f.given, "", nil // an array, several objects, or an error that is reported when the rows are read
+	isArray := s.err == io.EOF
+	isMalformedRow := errors.Is(s.err, errSyntax) && layout.orient == "row" // reported when the rows are read
+	if isArray || isMalformedRow {
+		return f.given, "", nil
+	}
+	hasMoreValues := s.peek() != 0
+	if hasMoreValues && f.given.orient == "" {
+		return f.given, "", nil
 	}
 	return layout, warning, s.err
 }
@@ -289,14 +295,15 @@ func (o *Objects) read(ctx context.Context, p *text.Passage) error {
 		o.line = p.Lines[i]
 		err := o.set(text)
 		if err == nil {
-			if o.mode.Plan != nil && o.mode.Plan.First != "" && o.rows.Width() == 0 && (i == len(p.Ends)-1 || o.rows.Len() >= format.BlockBytes/16) {
+			needsColumn := o.mode.Plan != nil && o.mode.Plan.First != "" && o.rows.Width() == 0
+			if needsColumn && (i == len(p.Ends)-1 || o.rows.Len() >= format.BlockBytes/16) {
 				o.rows.Column(o.mode.Plan.First) // rows need at least one column before they are written
 			}
 			if o.apart && o.rows.Len()*o.rows.Width() > 8*format.BlockBytes {
 				return errMisfit // padding the whole segment with nulls would take too much memory
 			}
 			err = o.rows.End()
-		} else if o.apart && o.mode.Plan == nil && err != errPlan && o.isValidAlone(text) {
+		} else if mayBeConflict := o.apart && o.mode.Plan == nil && err != errPlan; mayBeConflict && o.isValidAlone(text) {
 			return errMisfit // the row conflicts with an earlier row, which may be the bad one
 		} else {
 			err = o.rows.Skip(ctx, o.mode, o.rows.ErrAt(p.Lines[i]+bytes.Count(text[:o.at], newline), err))

@@ -81,7 +81,8 @@ func (l *fileLayout) rows(s *tokenReader, emit func([]byte)) {
 			labeled = isRowLabel(key)
 			begun = true
 		}
-		if objects && (kind != '{' || !labeled && l.orient != "table") {
+		needsRewrite := kind == '{' && (labeled || l.orient == "table")
+		if objects && !needsRewrite {
 			emit(s.value())
 			continue
 		}
@@ -164,7 +165,8 @@ func transpose(s *tokenReader, emit func([]byte)) {
 		if len(row) == 0 {
 			return
 		}
-		if labeled = labeled || n == 0 && isRowLabel(string(label)); labeled {
+		labeled = labeled || n == 0 && isRowLabel(string(label))
+		if labeled {
 			row.addLabel(string(label))
 		}
 		emit(row.end())

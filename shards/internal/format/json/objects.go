@@ -352,10 +352,13 @@ func (o *Objects) setNested(m *member, value any) error {
 	if m.whole {
 		o.rows.Lookup(m.column).Exact = true
 	}
-	if err == nil && o.mode.Plan == nil && m.numbers&nonFinite != 0 && o.rows.Lookup(m.column).Kind == ipcfile.JSON {
+	if err != nil {
+		return err
+	}
+	if o.mode.Plan == nil && m.numbers&nonFinite != 0 && o.rows.Lookup(m.column).Kind == ipcfile.JSON {
 		return errPlan // NaN and infinity were lost when the numeric arrays were converted to JSON
 	}
-	return err
+	return nil
 }
 
 // hasColumn reports whether o.rows contains a column for m or for any of its descendants. Values in skipped rows do

@@ -38,7 +38,8 @@ func Regularity() func([]format.Column) error {
 		}
 		many, differ := len(all.columns) > manyColumns, before > 0 && min(before, len(columns)) < len(all.columns)
 		for _, c := range columns {
-			if many && (differ || slices.Contains(c.Null, true)) || changesIn(c, all.columns[c.Name]) {
+			mayBeMap := many && (differ || slices.Contains(c.Null, true))
+			if mayBeMap || changesIn(c, all.columns[c.Name]) {
 				return errPlan
 			}
 		}

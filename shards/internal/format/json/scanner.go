@@ -47,10 +47,12 @@ var (
 	errDeep = format.Mark(fmt.Errorf("JSON value exceeds the maximum nesting depth of %d", maxDepth), format.ErrInColumn)
 )
 
+func isSpace(c byte) bool { return c == ' ' || c == '\n' || c == '\t' || c == '\r' }
+
 // peek skips white space, and returns the next byte, or 0 at the end.
 func (s *scanner) peek() byte {
 	for ; s.at < len(s.text); s.at++ {
-		if c := s.text[s.at]; c > ' ' || c != ' ' && c != '\n' && c != '\t' && c != '\r' {
+		if c := s.text[s.at]; c > ' ' || !isSpace(c) {
 			return c
 		}
 	}
@@ -314,7 +316,8 @@ func (s *scanner) large(text string) (i int64, f float64, whole bool) {
 		}
 		return i, 0, true
 	}
-	if f, _ = strconv.ParseFloat(text, 64); strconv.FormatFloat(f, 'f', 0, 64) != text {
+	f, _ = strconv.ParseFloat(text, 64)
+	if strconv.FormatFloat(f, 'f', 0, 64) != text {
 		s.numbers |= noFloat
 	}
 	u, err := strconv.ParseUint(text, 10, 64)

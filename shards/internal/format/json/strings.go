@@ -41,7 +41,10 @@ func (s *scanner) validString() (value []byte, ok bool) {
 		}
 		s.decoded = value
 	}
-	if len(rest) == 0 || rest[0] != '"' || !ascii && !utf8.Valid(value) {
+	if len(rest) == 0 || rest[0] != '"' {
+		return nil, false
+	}
+	if !ascii && !utf8.Valid(value) {
 		return nil, false
 	}
 	s.at = len(s.text) - len(rest) + 1

@@ -154,11 +154,16 @@ func (s *survey) value(o *Objects, u *usage, top bool, depth int) (err error) {
 	default:
 		kind = '0'
 	}
-	if kind == 'n' || kind != '{' && s.only != nil && !s.only[u.column] {
+	isLeaf := kind != 'n' && kind != '{'
+	isUnwantedLeaf := isLeaf && s.only != nil && !s.only[u.column]
+	if kind == 'n' || isUnwantedLeaf {
 		u.values++
 		return o.skipValue()
 	}
-	if u.kind != 0 && u.kind != kind || u.kind == 0 && kind == '{' && (s.only[u.column] || top && o.mode.Whole.Keeps(u.column)) {
+	hasMixedTypes := u.kind != 0 && u.kind != kind
+	isFirstObject := u.kind == 0 && kind == '{'
+	isWantedWhole := func() bool { return s.only[u.column] || top && o.mode.Whole.Keeps(u.column) }
+	if hasMixedTypes || isFirstObject && isWantedWhole() {
 		s.keep(u)
 	}
 	u.strays.others = u.strays.others || kind == '{'
@@ -186,10 +191,12 @@ func (u *usage) add(o *Objects, kind byte) (err error) {
 		_, _, _, err = o.number()
 	default:
 		list, ok := o.list()
-		if !ok || list.Shape[0] != 0 && u.shape != nil && !slices.Equal(u.shape, list.Shape) {
+		hasShape := ok && list.Shape[0] != 0
+		shapeDiffers := hasShape && u.shape != nil && !slices.Equal(u.shape, list.Shape)
+		if !ok || shapeDiffers {
 			u.json, o.at = true, begin
 			return o.skipValue()
-		} else if list.Shape[0] != 0 {
+		} else if hasShape {
 			u.shape = list.Shape
 		}
 	}
@@ -219,7 +226,10 @@ func (s *survey) findMaps(u *usage) (columns, values int) {
 	for _, m := range u.members {
 		c, v := s.findMaps(m)
 		cells := c * m.values
-		if s.only == nil && (c >= maxNames || c > 1000 && 10*v < cells || c > manyColumns && 100*v < cells) {
+		isHugeAndSparse := c > 1000 && 10*v < cells
+		isWideAndVerySparse := c > manyColumns && 100*v < cells
+		isMap := c >= maxNames || isHugeAndSparse || isWideAndVerySparse
+		if s.only == nil && isMap {
 			s.keep(m)
 		}
 		if len(m.members) == 0 {

@@ -169,7 +169,8 @@ func valueLength(text []byte) int {
 		return -1
 	}
 	for i, c := range text {
-		if c == ',' || c == ']' || c == '}' || c <= ' ' && i > 0 {
+		isDelimiter := c == ',' || c == ']' || c == '}'
+		if isDelimiter || c <= ' ' && i > 0 {
 			return i
 		}
 	}

@@ -92,7 +92,8 @@ func (l *Lines) Fill() error {
 	for n < len(l.buf) && !l.EOF {
 		more, err := l.in.Read(l.buf[n:])
 		n += more
-		if l.EOF = err == io.EOF; err != nil && !l.EOF {
+		l.EOF = err == io.EOF
+		if err != nil && !l.EOF {
 			return l.File.Err(format.Truncated(err))
 		}
 	}

@@ -42,7 +42,8 @@ type role struct {
 func roleOf(column string) role {
 	kind := path.Ext("." + column)
 	m := format.MediumOf(kind)
-	if m == nil || m == format.ImageMedium && !format.IsCommonImage(kind) || kind == ".raw" {
+	isRareImage := m == format.ImageMedium && !format.IsCommonImage(kind)
+	if m == nil || isRareImage || kind == ".raw" {
 		return role{}
 	}
 	return role{strings.TrimSuffix(column, kind[1:]), m}
@@ -99,7 +100,8 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 		}
 	}
 	for _, column := range slices.Sorted(maps.Keys(words)) {
-		if c.texts[column] = words[column] > 0; c.texts[column] {
+		c.texts[column] = words[column] > 0
+		if c.texts[column] {
 			format.Warn(ctx, fmt.Sprintf("the .%s files do not contain 64-bit integers, so their contents are returned unparsed",
 				column))
 		} else {

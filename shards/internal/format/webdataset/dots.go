@@ -59,7 +59,8 @@ func (d *dottedKeys) warning(usual map[role]string) string {
 		plainElsewhere := d.counts[ending] > 0 || usual[roleOf(ending)] != ""
 		unique := d.samples > 1 && !slices.ContainsFunc(f.sample, func(column string) bool { return d.counts[column] > 1 })
 		spaced := strings.Contains(f.column, " ") && d.counts[f.column] == 1
-		if spaced || onlyDots && (plainElsewhere || unique) {
+		looksAccidental := onlyDots && (plainElsewhere || unique)
+		if spaced || looksAccidental {
 			return fmt.Sprintf("file %q is read as column %q of sample %q: %s", f.name, f.column, f.key, firstDot)
 		}
 	}

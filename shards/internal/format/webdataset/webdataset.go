@@ -154,7 +154,8 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 		r.numbers[m.column] = len(r.numbers)
 		r.dots.addFile(m)
 	}
-	if r.widest = max(r.widest, len(s.has)+1); len(r.numbers) > min(r.widest+format.MaxAbsent, maxExts) {
+	r.widest = max(r.widest, len(s.has)+1)
+	if len(r.numbers) > min(r.widest+format.MaxAbsent, maxExts) {
 		return s.rows.Err(fmt.Errorf("%s: the archive has more than %d distinct file extensions, "+
 			"each of which would become a column: %s", m.name, len(r.numbers)-1, firstDot))
 	}
@@ -167,7 +168,8 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 	if err != nil {
 		err = r.faults.Add(r.mode, s.rows, m.column, s.rows.Err(fmt.Errorf("%s: %w", m.name, err)))
 	}
-	if r.bad = err != nil; r.bad {
+	r.bad = err != nil
+	if r.bad {
 		return s.rows.Skip(ctx, r.mode, err)
 	}
 	return nil
