@@ -25,7 +25,7 @@ func others(word uint64) uint64 { return (word + (0x80-10)*ones | word) & (0x80 
 // countLeadingDigits returns the number of consecutive digit values (0 to 9) in word, starting from its lowest byte.
 func count(word uint64) uint { return uint(bits.TrailingZeros64(others(word))) / 8 }
 
-// parseDigits returns the decimal number formed by the first n bytes of word, each of which is a digit value from 0
+// value returns the decimal number formed by the first n bytes of word, each of which is a digit value from 0
 // to 9.
 func value(word uint64, n uint) uint64 {
 	word <<= 64 - 8*n

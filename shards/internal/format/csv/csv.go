@@ -103,7 +103,7 @@ type dataSet struct {
 	// file.
 	agree, differ bool
 	headless      bool             // whether the files are Spark output without a header row
-	large         map[string]facts // the traits of columns whose large numbers determine the type in all files
+	large         map[string]facts // the value traits of columns whose large numbers affect all files
 	shared        format.SharedCSV // the result of an earlier compareFiles call on the whole dataset
 
 	mutex sync.Mutex
