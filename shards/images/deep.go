@@ -76,7 +76,7 @@ func scaleDeep(dst []byte, read readDeep, s source, part image.Rectangle, to tar
 }
 
 // resampleLines16 resizes a 16-bit image vertically with filter f, and returns the output lines. Each line contains
-// lineLen values. The input must start at the first line that f reads (see filter.sourceRange).
+// n values. The input must start at the first line that f reads (see filter.sourceRange).
 func sumDeep(lines []uint16, n int, f filter) []uint16 {
 	out, sums := make([]uint16, 0, n*f.count), make([]float64, n)
 	begin, _ := f.sources()

@@ -7,7 +7,7 @@ import (
 )
 
 // decodeResized decodes image s, applies its EXIF orientation, and resizes it into dst, matching Pillow or PyTorch
-// bit for bit. It decodes only the region that the output depends on. r.Region must lie inside the image, and
+// bit for bit. It decodes only the region that the output depends on. r.Part must lie inside the image, and
 // r.Window inside r.Size.
 func (c *codec) decodeResized(dst *pixels.Image, s source, r pixels.Resizing) error {
 	used := s.turn.storedPart(sourcesOf(r), s.size)

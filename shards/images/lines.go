@@ -6,7 +6,7 @@ import (
 	"image/color"
 )
 
-// newLineReader returns a function that reads the lines of m as 8-bit RGBA. As in Pillow, 16-bit color values are
+// lines returns a function that reads the lines of m as 8-bit RGBA. As in Pillow, 16-bit color values are
 // reduced to their upper 8 bits, while 16-bit grayscale values are clipped to 255.
 func (c *codec) lines(m image.Image) (readLine, error) {
 	switch m := m.(type) {
@@ -60,7 +60,7 @@ func clipped(m image.Image) bool {
 	return false
 }
 
-// canvasReader wraps read, which reads the lines of the frame, in a lineReader for the whole canvas. Pixels outside
+// line wraps read, which reads the lines of the frame, in a lineReader for the whole canvas. Pixels outside
 // the frame are black.
 func (p onCanvas) line(read readLine) readLine {
 	return func(line []byte, x, y int) []byte {

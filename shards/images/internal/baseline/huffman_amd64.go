@@ -34,7 +34,7 @@ type prefix struct {
 	// bits is the bit pattern of the prefix, and width is its length in bits.
 	bits, width int
 	// length is the total number of bits in the code and its value. step is the zigzag distance from the previous
-	// coefficient. Adding bias to those bits, read as an integer, yields the coefficient.
+	// coefficient. Adding base to those bits, read as an integer, yields the coefficient.
 	length, step, base int
 }
 

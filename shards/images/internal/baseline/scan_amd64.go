@@ -92,7 +92,7 @@ func (s *scan) endsWith(marker int) bool {
 	return (s.position+7)/8 == len(s.data) && int(s.rest[1]) == marker
 }
 
-// readMCU decodes the coefficients of the next MCU, and reports whether its data is valid. Each element of dst has
+// readMCU decodes the coefficients of the next MCU, and reports whether its data is valid. Each output pair has
 // space for two blocks, and half (0 or 1) selects which one to write. Coefficients that the file omits are left
 // unchanged.
 func (s *scan) next(to *[maxBlocks]pair, half int) bool {

@@ -43,14 +43,14 @@ type Canvas struct {
 }
 
 // Reset prepares the canvas for a new image of the given size, which s decodes on demand, and seeds c.Rand. If strict
-// is true, [Canvas.FailIfStrict] returns errors.
+// is true, [Canvas.Doubt] returns errors.
 func (c *Canvas) Reset(s Scaler, size image.Point, seed uint64, strict bool) {
 	c.Begin(s, size)
 	c.Rand.Seed(seed)
 	c.strict = strict
 }
 
-// ResetUnseeded is like Reset in strict mode, but does not seed c.Rand. Use it for operations that need no random
+// Begin is like Reset in strict mode, but does not seed c.Rand. Use it for operations that need no random
 // numbers.
 func (c *Canvas) Begin(s Scaler, size image.Point) {
 	c.Channels = 3
@@ -62,7 +62,7 @@ func (c *Canvas) Begin(s Scaler, size image.Point) {
 	c.floats.reset()
 }
 
-// AllocPixels returns an uninitialized image for the caller to fill, which the canvas then uses instead of decoding a
+// Blank returns an uninitialized image for the caller to fill, which the canvas then uses instead of decoding a
 // file. Call it right after Reset.
 func (c *Canvas) Blank() *pixels.Image {
 	c.current.Reset(c.Size().X, c.Size().Y)
@@ -76,7 +76,7 @@ func unchanged(size image.Point) pixels.Resizing {
 	return pixels.Resizing{Part: whole, Size: size, Window: whole}
 }
 
-// FailIfStrict is called by operations whose result might differ from torchvision's. It returns an error containing
+// Doubt is called by operations whose result might differ from torchvision's. It returns an error containing
 // reason if the canvas is in strict mode, and nil otherwise.
 func (c *Canvas) Doubt(reason string) error {
 	if !c.strict {
@@ -178,7 +178,7 @@ func (c *Canvas) Pixels() (*pixels.Image, error) {
 
 func (c *Canvas) swap() { c.current, c.spare = c.spare, c.current }
 
-// Modify applies any pending operations, and then calls change to edit the image in place.
+// Change applies any pending operations, and then calls change to edit the image in place.
 func (c *Canvas) Change(change func(m *pixels.Image)) error {
 	m, err := c.Pixels()
 	if err != nil {

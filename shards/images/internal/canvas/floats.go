@@ -85,7 +85,7 @@ func (c *Canvas) StoreFloats(dst []byte) {
 	}
 }
 
-// AllocValues returns a buffer of length n for use as Patch.Values. It is valid until the next Reset.
+// Values returns a buffer of length n for use as Patch.Values. It is valid until the next Reset.
 func (c *Canvas) Values(n int) []float32 {
 	c.values = slices.Grow(c.values, n)[:len(c.values)+n]
 	return c.values[len(c.values)-n:]

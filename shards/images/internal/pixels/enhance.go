@@ -50,7 +50,7 @@ func blend(base, value byte, factor float32) byte {
 	return byte(min(max(int32(blended), 0), 255))
 }
 
-// luma returns the gray value of an RGB pixel, as computed by Pillow's convert("L").
+// gray returns the gray value of an RGB pixel, as computed by Pillow's convert("L").
 func gray(pixel []byte) byte {
 	return byte((19595*uint32(pixel[0]) + 38470*uint32(pixel[1]) + 7471*uint32(pixel[2]) + 0x8000) >> 16)
 }

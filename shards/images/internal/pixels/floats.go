@@ -8,7 +8,7 @@ import (
 // Norm contains the per-channel parameters of torchvision's Normalize.
 type Norm struct{ Mean, Std [3]float32 }
 
-// Apply returns (value-mean)/std, using the mean and standard deviation of the given channel.
+// Of returns (value-mean)/std, using the mean and standard deviation of the given channel.
 func (n *Norm) Of(value float32, channel int) float32 {
 	return (value - n.Mean[channel]) / n.Std[channel]
 }

@@ -62,7 +62,7 @@ func WholeArea(size image.Point) Area { return Area{Right: float32(size.X), Bott
 // and with decoding is faster than running them separately.
 type Resizing struct {
 	Part   image.Rectangle // the first crop; source pixels outside it never affect the output
-	Area   Area            // the box within Region to resize, or zero for all of it; the filter may read beyond the box
+	Area   Area            // the box within Part to resize, or zero for all of it; the filter may read beyond the box
 	Size   image.Point     // the size that Area is resized to
 	Window image.Rectangle // the second crop, applied to the resized image
 	Filter Filter
