@@ -49,7 +49,8 @@ func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
 	unsigned, _, _ := strings.Cut(list.address, "?")
 	dir, _ := path.Split(unsigned)
 	for i, f := range before[0] {
-		if f.listing = list.listing; web.IsURL(f.Name) {
+		f.listing = list.listing
+		if web.IsURL(f.Name) {
 			f.address = dir + names[i] + list.address[len(unsigned):]
 		}
 		files[i] = f

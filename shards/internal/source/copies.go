@@ -62,9 +62,11 @@ func (s *copies) acquire(key fileKey) *fileCopy {
 func (s *copies) release(c *fileCopy) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.users--; c.users > 0 {
+	c.users--
+	if c.users > 0 {
 		return
-	} else if c.file == nil || s.files[c.key] != c {
+	}
+	if c.file == nil || s.files[c.key] != c {
 		s.remove(c)
 		return
 	}
@@ -88,7 +90,8 @@ func (s *copies) wake(c *fileCopy) {
 // remove deletes c from the cache and closes its file. If c is still in use, the last call to release closes the file
 // instead. The caller must hold s.mu.
 func (s *copies) remove(c *fileCopy) {
-	if s.wake(c); s.files[c.key] == c {
+	s.wake(c)
+	if s.files[c.key] == c {
 		delete(s.files, c.key)
 	}
 	if c.users == 0 && c.file != nil {

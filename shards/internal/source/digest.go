@@ -22,7 +22,8 @@ func Digest(files []File) (sum string, local []string, err error) {
 		f := &files[i]
 		dir, name := "", f.Name
 		if !IsRemote(name) {
-			if dir, name = filepath.Split(name); dir != lastDir || absolute == "" {
+			dir, name = filepath.Split(name)
+			if dir != lastDir || absolute == "" {
 				if absolute, err = filepath.Abs(dir + "x"); err != nil {
 					return "", nil, err
 				}

@@ -59,12 +59,17 @@ func (f *diskFile) fetchAll(sections []io.Reader) bool {
 	return err == nil && total < budget && !mayPause // a failed prefetch is retried when the section is read
 }
 
+// benefitsFromReadAhead reports whether f is on slow storage other than a mounted object store, which already prefetches.
+func (f *diskFile) benefitsFromReadAhead() bool { return f.requests.Slow() && !f.mount.Bucket }
+
 func (a *diskAhead) Read(b []byte) (n int, err error) {
-	// stay within the cached header: buffered readers request more than they need
+	// Stay within the cached header, because buffered readers request more than they need.
 	if a.inARow == 0 && a.file.remembered() == headBytes {
 		b = b[:min(len(b), headBytes)]
 	}
-	if len(a.rest) == 0 && a.inARow+int64(len(b)) >= longRead && a.file.requests.Slow() && !a.file.mount.Bucket {
+	isLongRead := a.inARow+int64(len(b)) >= longRead
+	needsRefill := isLongRead && len(a.rest) == 0
+	if needsRefill && a.file.benefitsFromReadAhead() {
 		if err := a.fill(min(max(4*a.inARow, aheadRequest), a.most)); err != nil {
 			return 0, err
 		}
@@ -73,7 +78,8 @@ func (a *diskAhead) Read(b []byte) (n int, err error) {
 		n, err = a.SectionReader.Read(b)
 	} else {
 		n = copy(b, a.rest)
-		if a.rest = a.rest[n:]; len(a.rest) == 0 {
+		a.rest = a.rest[n:]
+		if len(a.rest) == 0 {
 			freeBuffer(a.buffer)
 		}
 	}

@@ -89,7 +89,8 @@ func (f *diskFile) handleAt(off int64, failed *handle) (*handle, error) {
 		failed.Close()
 		f.handle = nil
 	case f.mount.Bucket:
-		if f.handle = f.reuse(off); f.handle != nil {
+		f.handle = f.reuse(off)
+		if f.handle != nil {
 			return f.handle, nil
 		}
 	}
@@ -150,7 +151,11 @@ func (f *diskFile) fetch(b []byte, off int64) (n int, err error) {
 				return err
 			})
 		}
-		if err == nil || err == io.EOF || !f.mount.Remote || errors.Is(err, remote.ErrChanged) {
+		if err == nil || err == io.EOF {
+			break
+		}
+		mayBeStaleHandle := f.mount.Remote && !errors.Is(err, remote.ErrChanged)
+		if !mayBeStaleHandle {
 			break
 		}
 	}

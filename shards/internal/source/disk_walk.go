@@ -119,6 +119,7 @@ func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others 
 	prefix, root := strings.TrimSuffix(filepath.Join(w.Base, rel, "x"), "x"), filepath.Clean(w.Root(rel+"x"))
 	whole := w.Elems == nil || w.Selects(strings.TrimSuffix(rel, "/")) // if so, all files share root
 	isSelected := func(name string) bool { return whole && name[0] != '.' && name[0] != '_' || w.Selects(rel+name) }
+	needsVisit := func(name string) bool { return isSelected(name) || w.Reaches(rel+name) || w.Hides(rel+name+"/") }
 	chunks := slices.Collect(slices.Chunk(names, walkedOnce))
 	left := make([][]string, len(chunks))
 	runs, err = w.each(len(chunks), func(i int) ([][]File, error) {
@@ -139,7 +140,7 @@ func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others 
 			})
 		})
 		for k, name := range names {
-			if files[k].Tag == "" && (isSelected(name) || w.Reaches(rel+name) || w.Hides(rel+name+"/")) {
+			if files[k].Tag == "" && needsVisit(name) {
 				left[i] = append(left[i], rel+name)
 			}
 		}

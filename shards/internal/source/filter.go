@@ -9,7 +9,8 @@ import (
 func Filter(files []File, keep func(*File) bool) []File {
 	kept, n := make([]bool, len(files)), 0
 	for i := range files {
-		if kept[i] = keep(&files[i]); kept[i] {
+		kept[i] = keep(&files[i])
+		if kept[i] {
 			n++
 		}
 	}

@@ -124,12 +124,25 @@ func (v *Inventory) Check() error {
 	return v.checkNames()
 }
 
+// isValidBase reports whether base is a directory path or URL that ends in a slash and does not contain "/../".
+// A web URL must also be free of secrets.
+func isValidBase(base string) bool {
+	isDir := strings.HasSuffix(base, "/") && strings.HasPrefix(base, storeOf(base))
+	if !isDir || strings.Contains(base, "/../") {
+		return false
+	}
+	hasSecret := web.IsURL(base) && web.Name(base) != base
+	return !hasSecret
+}
+
 func (v *Inventory) checkNames() error {
-	if !strings.HasSuffix(v.Base, "/") || !strings.HasPrefix(v.Base, storeOf(v.Base)) || strings.Contains(v.Base, "/../") || web.IsURL(v.Base) && web.Name(v.Base) != v.Base {
+	if !isValidBase(v.Base) {
 		return fmt.Errorf("the index has an invalid base directory %q", web.Name(v.Base))
 	}
 	for i, name := range v.Names {
-		if !fs.ValidPath(name) || !filepath.IsLocal(name) || v.Depths[i] < 0 || v.Depths[i] > strings.Count(name, "/")+1 {
+		isInsideBase := fs.ValidPath(name) && filepath.IsLocal(name)
+		hasValidDepth := v.Depths[i] >= 0 && v.Depths[i] <= strings.Count(name, "/")+1
+		if !isInsideBase || !hasValidDepth {
 			return fmt.Errorf("the index entry for file %q does not describe a valid path inside the dataset directory", name)
 		}
 	}

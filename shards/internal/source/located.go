@@ -77,7 +77,8 @@ func (l *Located) directories() (dirs []string) {
 		if store != "" {
 			dir = store + path.Join("/", strings.TrimPrefix(here, store), step)[1:]
 		}
-		if dir = strings.TrimSuffix(dir, "/") + "/"; !slices.Contains(dirs, dir) {
+		dir = strings.TrimSuffix(dir, "/") + "/"
+		if !slices.Contains(dirs, dir) {
 			dirs = append(dirs, dir)
 		}
 	}
@@ -154,7 +155,8 @@ func (l *Located) dirOfFile(ctx context.Context, i int) (other *dataDir, err err
 	for k := range l.candidates {
 		f := l.file(&l.candidates[k], i)
 		var found File
-		if f.indexed = nil; web.IsURL(f.Name) {
+		f.indexed = nil
+		if web.IsURL(f.Name) {
 			found, err = only(Backends.web.find(ctx, nil, f.address))
 		} else {
 			found, err = Beside(ctx, f, path.Base(f.Name))

@@ -60,7 +60,10 @@ func Witnesses(i, n int) (numbers []int) {
 		candidates = append(candidates, k*n/spread)
 	}
 	for _, k := range candidates {
-		if k >= 0 && k < n && k != i && !slices.Contains(numbers, k) {
+		if k < 0 || k >= n {
+			continue
+		}
+		if k != i && !slices.Contains(numbers, k) {
 			numbers = append(numbers, k)
 		}
 	}

@@ -50,7 +50,8 @@ func (l *listing) findOrRecall(ctx context.Context, path string, names []string)
 	if missing != nil || !remote.Unreachable(err) {
 		return found, err
 	}
-	if found = loadListing(file, names); found == nil {
+	found = loadListing(file, names)
+	if found == nil {
 		return nil, err
 	}
 	if !errors.Is(err, remote.ErrOffline) {

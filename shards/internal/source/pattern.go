@@ -67,7 +67,8 @@ func alternatives(text string) (parts []string, end int) {
 			parts = append(parts, text[start:i])
 			start = i + 1
 		case c == '}':
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return append(parts, text[start:i]), i + 1
 			}
 		}
@@ -80,12 +81,15 @@ func numbers(text string) (all []string, err error) {
 	first, last, ok := strings.Cut(text, "..")
 	a, errA := strconv.ParseUint(first, 10, 32)
 	b, errB := strconv.ParseUint(last, 10, 32)
-	if !ok || errA != nil || errB != nil || a > b || b-a >= maxNames {
+	isWellFormed := ok && errA == nil && errB == nil
+	hasValidBounds := a <= b && b-a < maxNames
+	if !isWellFormed || !hasValidBounds {
 		return nil, fmt.Errorf("invalid brace expression {%s}: expected a form like {000..099} or {a,b}; "+
 			"a range must be ascending and have at most %d values", text, maxNames)
 	}
 	width := 0
-	if len(first) > 1 && first[0] == '0' || len(last) > 1 && last[0] == '0' {
+	isPadded := func(number string) bool { return len(number) > 1 && number[0] == '0' }
+	if isPadded(first) || isPadded(last) {
 		width = max(len(first), len(last))
 	}
 	for ; a <= b; a++ {

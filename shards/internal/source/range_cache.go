@@ -110,7 +110,8 @@ func (k *rangeCache) add(file fileKey, b []byte, off int64, peeked bool) {
 
 func (k *rangeCache) remove(p *piece) {
 	_, at := k.within(p.file, Span{p.off, p.end()})
-	if k.pieces[p.file] = slices.Delete(k.pieces[p.file], at, at+1); len(k.pieces[p.file]) == 0 {
+	k.pieces[p.file] = slices.Delete(k.pieces[p.file], at, at+1)
+	if len(k.pieces[p.file]) == 0 {
 		delete(k.pieces, p.file)
 	}
 	k.ages.Remove(p.age)
@@ -127,7 +128,9 @@ func (k *rangeCache) read(file fileKey, b []byte, off int64, last bool) (missing
 	at, end := off, off+int64(len(b))
 	pieces, _ := k.within(file, Span{off, end})
 	for _, p := range pieces {
-		if last && !p.peeked && p.off >= off && p.end() <= end {
+		isEvictable := last && !p.peeked
+		isFullyRead := p.off >= off && p.end() <= end
+		if isEvictable && isFullyRead {
 			k.remove(p)
 		}
 		if p.end() < end && int64(len(p.data))*128 < p.off-at {

@@ -47,7 +47,8 @@ func openRemote(ctx context.Context, s remote.Server, f File, p *latency) *remot
 		if r.stored != nil {
 			r.stored.Close()
 		}
-		if all.copies.release(pinned); alone {
+		all.copies.release(pinned)
+		if alone {
 			Release(ctx)
 		}
 	})
@@ -147,7 +148,11 @@ func (r *remoteFile) fetch(ctx context.Context, b []byte, off int64) error {
 		if err := c.Lock(ctx); err != nil {
 			return err
 		}
-		if refused || c.file != nil || web.IsURL(r.file.Name) && !r.host.Ranges.Load() && int64(len(b)) < r.file.Size {
+		if refused || c.file != nil {
+			break
+		}
+		mayIgnoreRange := web.IsURL(r.file.Name) && !r.host.Ranges.Load()
+		if mayIgnoreRange && int64(len(b)) < r.file.Size {
 			break
 		}
 		c.Unlock()
@@ -247,8 +252,10 @@ func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileC
 			return err
 		}
 		n, err := io.ReadFull(remote.Watched(ctx, resp.Body), b[done:])
-		if done += n; err != nil {
-			if err = remote.BrokeOff(int64(done), int64(len(b)), err); done >= most+remote.LeastProgress {
+		done += n
+		if err != nil {
+			err = remote.BrokeOff(int64(done), int64(len(b)), err)
+			if done >= most+remote.LeastProgress {
 				most, err = done, remote.PartialProgress(err)
 			}
 			return err

@@ -72,11 +72,20 @@ func (t *transfer) free() {
 func newSequentialReader(file *remoteFile, spans ...Span) *sequentialReader {
 	size := file.file.Size
 	s := &sequentialReader{file: file, spans: spans, whole: len(spans) == 1 && spans[0] == Span{0, size}}
-	if s.whole && file.stored == nil && file.purpose != peeking && (size > file.firstRangeSize() || file.hasKept()) {
+	if s.whole && file.needsChecksumRequest() {
 		s.asking.Go(func() { s.sum, s.sumErr = file.checksum() })
 	}
 	s.ask()
 	return s
+}
+
+// needsChecksumRequest reports whether a sequential read of the whole file must request the checksum separately.
+// A download includes the checksum only if a single request fetches the entire file.
+func (r *remoteFile) needsChecksumRequest() bool {
+	if r.stored != nil || r.purpose == peeking {
+		return false
+	}
+	return r.file.Size > r.firstRangeSize() || r.hasKept()
 }
 
 // firstRangeSize returns the size in bytes of the first request of a sequential read. Header reads use firstPeekSize
@@ -108,7 +117,8 @@ func (s *sequentialReader) ask() {
 		size = min(size, next.size())
 		s.pending = append(s.pending, s.file.start(Span{next.Begin, next.Begin + size}, nil))
 		s.asked += size
-		if next.Begin += size; next.size() == 0 {
+		next.Begin += size
+		if next.size() == 0 {
 			s.spans = s.spans[1:]
 		}
 	}
@@ -133,7 +143,8 @@ func (s *sequentialReader) Read(b []byte) (int, error) {
 func (s *sequentialReader) next() error {
 	s.current.free()
 	s.current = nil
-	if s.ask(); len(s.pending) == 0 {
+	s.ask()
+	if len(s.pending) == 0 {
 		if s.whole && s.file.purpose == using {
 			s.file.settings.copies.forget(s.file.file.key())
 		}
@@ -147,7 +158,8 @@ func (s *sequentialReader) next() error {
 	s.asking.Wait()
 	sum, err := s.sum, s.sumErr
 	if sum != nil && err == nil {
-		if sum.Write(s.rest); len(s.pending)+len(s.spans) == 0 {
+		sum.Write(s.rest)
+		if len(s.pending)+len(s.spans) == 0 {
 			err = sum.Check()
 		}
 	}

@@ -121,7 +121,8 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 	if IsRemote(path) {
 		files = withoutUnclean(ctx, redact.Path(path), files)
 		for i := range files {
-			if files[i].listing = l; files[i].address != "" {
+			files[i].listing = l
+			if files[i].address != "" {
 				l.web = append(l.web, files[i])
 			}
 		}

@@ -44,7 +44,10 @@ func WatchFailures(ctx context.Context, failed func(error)) context.Context {
 // reportFailure passes a storage error to the callback registered with WatchFailures, if any, and returns err
 // unchanged.
 func failure(ctx context.Context, err error) error {
-	if err == nil || err == io.EOF || ctx.Err() != nil || errors.Is(err, ErrDecoded) {
+	if err == nil || err == io.EOF {
+		return err
+	}
+	if ctx.Err() != nil || errors.Is(err, ErrDecoded) { // not a storage failure
 		return err
 	}
 	if failed, ok := ctx.Value(failuresKey{}).(func(error)); ok {

@@ -117,7 +117,9 @@ func (w azureWrite) commit(ctx context.Context, query url.Values, header http.He
 	}
 	err := w.upload(ctx, query, header, body)
 	if r, refused := errors.AsType[*remote.Refusal](err); refused {
-		if r.Code == "BlobAlreadyExists" || r.Code == "ConditionNotMet" || r.Code == "BlobNotFound" && w.over != nil {
+		wasWritten := r.Code == "BlobAlreadyExists" || r.Code == "ConditionNotMet"
+		wasRemoved := r.Code == "BlobNotFound" && w.over != nil
+		if wasWritten || wasRemoved {
 			return remote.ErrTaken
 		}
 	}

@@ -123,7 +123,9 @@ func (u *gcsUpload) sendChunk(ctx context.Context) error {
 	if err := readJSON(ctx, resp, &stored); err != nil {
 		return err
 	}
-	if stored.Size != size || stored.CRC32C != u.crc32c && stored.CRC32C != "" || stored.Generation == "" {
+	hasWrongChecksum := stored.CRC32C != u.crc32c && stored.CRC32C != ""
+	isCorrupt := stored.Size != size || hasWrongChecksum
+	if isCorrupt || stored.Generation == "" {
 		return &remote.Refusal{Text: fmt.Sprintf("upload is corrupt: the server stored %d bytes with CRC-32C %q, "+
 			"but expected %d bytes with %q; remove the object", stored.Size, stored.CRC32C, size, u.crc32c)}
 	}

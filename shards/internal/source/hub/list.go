@@ -153,11 +153,15 @@ func (s snapshot) list(ctx context.Context, p glob.Pattern) (files []File, err e
 	}
 	for _, e := range all {
 		rel, inside := strings.CutPrefix(e.Path, p.Base)
-		if inside && e.Type == "file" && (p.Selects(rel) || p.Hides(rel)) {
+		if !inside {
+			continue
+		}
+		isUnlistedDir := e.Type == "directory" && len(p.Elems) == 1 // the listing above was not recursive
+		if e.Type == "file" && (p.Selects(rel) || p.Hides(rel)) {
 			f := s.describe(e, p.Root(rel))
 			f.Hidden = p.Hides(rel)
 			files = append(files, f)
-		} else if inside && e.Type == "directory" && len(p.Elems) == 1 && (p.Reaches(rel) || p.Hides(rel+"/")) {
+		} else if isUnlistedDir && (p.Reaches(rel) || p.Hides(rel+"/")) {
 			below, err := s.list(ctx, glob.Pattern{Base: e.Path + "/"})
 			if err != nil {
 				return nil, err

@@ -50,10 +50,12 @@ func (s *links) count(key string, l *link) {
 	}
 	size := len(key) + len(l.address) + len(l.content)
 	s.bytes += size - s.sizes[key]
-	for s.sizes[key] = size; s.bytes > maxLinks; s.order = s.order[1:] {
+	s.sizes[key] = size
+	for s.bytes > maxLinks {
 		s.Forget(s.order[0])
 		s.bytes -= s.sizes[s.order[0]]
 		delete(s.sizes, s.order[0])
+		s.order = s.order[1:]
 	}
 }
 
@@ -153,7 +155,8 @@ func (h *Hub) read(ctx context.Context, l *link, f remote.File, off, end int64) 
 		return nil, err
 	}
 	header.Set("Content-Range", resp.Header.Get("Content-Range"))
-	if resp.Header = header; resp.ContentLength < 0 {
+	resp.Header = header
+	if resp.ContentLength < 0 {
 		resp.ContentLength = f.Size
 	}
 	return resp, nil
@@ -171,7 +174,8 @@ func hubTag(resp *http.Response) string {
 // checkETag returns an error if tag differs from f.Tag but has the same length, and so is the same kind of hash. This
 // happens after a push if a mirror does not report commit hashes.
 func sameObject(f remote.File, tag string) error {
-	if tag = strings.Trim(strings.TrimPrefix(tag, "W/"), `"`); len(tag) == len(f.Tag) && tag != f.Tag {
+	tag = strings.Trim(strings.TrimPrefix(tag, "W/"), `"`)
+	if len(tag) == len(f.Tag) && tag != f.Tag {
 		return fmt.Errorf("%w: expected ETag %q, but got %q", remote.ErrChanged, f.Tag, tag)
 	}
 	return nil

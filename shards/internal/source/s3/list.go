@@ -56,8 +56,7 @@ func (s *s3Store) Page(ctx context.Context, bucket, prefix, delimiter, token str
 	var at s3Position
 	at.by, at.value, _ = strings.Cut(token, ":")
 	listed, err := s.listAt(ctx, bucket, prefix, delimiter, at)
-	// The server doesn't support start-after.
-	if at.by == byStartAfter && (remote.Rejected(err) || err == nil && listed.endsBy(at.value)) {
+	if at.by == byStartAfter && isStartAfterUnsupported(at.value, listed, err) {
 		at.by = byMarker
 		listed, err = s.listAt(ctx, bucket, prefix, delimiter, at)
 	}
@@ -78,6 +77,15 @@ func (s *s3Store) Page(ctx context.Context, bucket, prefix, delimiter, token str
 		found.Next = at.by + ":" + at.value
 	}
 	return found, err
+}
+
+// isStartAfterUnsupported reports whether the server rejected or ignored the start-after parameter. page and err are
+// the result of a listing request with start-after set to key.
+func isStartAfterUnsupported(key string, page *s3Listing, err error) bool {
+	if err != nil {
+		return remote.Rejected(err)
+	}
+	return page.endsBy(key)
 }
 
 // fetchPage requests and parses the listing page that starts at pos.

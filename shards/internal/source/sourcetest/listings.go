@@ -48,7 +48,8 @@ func TestUncleanKeys(t *testing.T, root string, keys ...string) {
 		if folder, name := path.Split(key); name != "" { // follow the warning's advice
 			files, err := source.List(ctx, dir+"{,"+folder+"}")
 			at := slices.IndexFunc(files, func(f source.File) bool { return f.Name == dir+key })
-			if err != nil || len(files) != 2 || at < 0 || said.Len() > 0 {
+			foundBoth := len(files) == 2 && at >= 0
+			if err != nil || !foundBoth || said.Len() > 0 {
 				t.Fatalf("%s spelled out: %v, %v, and the warnings %q", key, files, err, said)
 			}
 			Read(t, files[at], Content("b", 10))

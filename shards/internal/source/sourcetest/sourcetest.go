@@ -72,7 +72,11 @@ func TestBackend(t *testing.T, root string, lists bool, put func(name string, co
 			continue
 		}
 		files, err := source.List(ctx, root+c.path)
-		if c.want == nil && (!errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), root)) || c.want != nil && err != nil {
+		isExpected := err == nil
+		if c.want == nil {
+			isExpected = errors.Is(err, fs.ErrNotExist) && strings.Contains(err.Error(), root)
+		}
+		if !isExpected {
 			t.Errorf("%s: %v", c.path, err)
 		}
 		var got []string

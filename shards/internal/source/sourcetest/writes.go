@@ -70,7 +70,9 @@ func TestWrites(t *testing.T, root string) {
 	has := func(name string, want []byte) source.File {
 		t.Helper()
 		got, f, err := source.Get(ctx, root+name)
-		if err != nil || !bytes.Equal(got, want) || f.Name != root+name || f.Size != int64(len(want)) || f.Tag == "" {
+		contentMatches := err == nil && bytes.Equal(got, want)
+		metadataMatches := f.Name == root+name && f.Size == int64(len(want)) && f.Tag != ""
+		if !contentMatches || !metadataMatches {
 			t.Fatalf("%s: %+v, want %d other bytes: %v", name, f, len(want), err)
 		}
 		return f
@@ -135,7 +137,12 @@ func TestRace(t *testing.T, url string, size int) {
 		t.Fatal(err)
 	}
 	for i, err := range errs {
-		if won := bytes.Equal(got, Content(fmt.Sprint(i), size)); won && err != nil || !won && !errors.Is(err, fs.ErrExist) {
+		won := bytes.Equal(got, Content(fmt.Sprint(i), size))
+		wantErr := fs.ErrExist
+		if won {
+			wantErr = nil
+		}
+		if !errors.Is(err, wantErr) {
 			t.Errorf("writer %d has won: %v, and gets %v", i, won, err)
 		}
 	}
@@ -147,7 +154,8 @@ func TestMissingBucket(t *testing.T, root string) {
 	url := scheme + "://typo/x"
 	_, listed := source.Objects(patient(t), url)
 	for _, err := range []error{listed, source.Create(patient(t), url, SectionOf(nil))} {
-		if err == nil || errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), url) || !strings.Contains(err.Error(), "no such") {
+		hasClearMessage := err != nil && strings.Contains(err.Error(), url) && strings.Contains(err.Error(), "no such")
+		if !hasClearMessage || errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("a missing bucket: %v", err)
 		}
 	}

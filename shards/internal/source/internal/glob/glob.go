@@ -122,7 +122,8 @@ func (p Pattern) step(at []int, name string, hidden bool) (next []int) {
 	tried := -1
 	for _, i := range at {
 		for ; i > tried && i < len(p.Elems); i++ {
-			if tried = i; p.Elems[i] != anyDepth {
+			tried = i
+			if p.Elems[i] != anyDepth {
 				if ok, _ := path.Match(p.Elems[i], name); ok && (!hidden || p.Elems[i][0] == name[0]) {
 					next = append(next, i+1)
 				}
@@ -145,7 +146,9 @@ func (p Pattern) Hides(rel string) bool {
 			return false
 		}
 		log := name == "_delta_log" || name == ".hoodie"
-		if (log || strings.HasPrefix(name, "_") && !strings.HasPrefix(name, "__")) && !p.Reaches(rel[:begin]+name) {
+		hasOneUnderscore := strings.HasPrefix(name, "_") && !strings.HasPrefix(name, "__")
+		isHiddenDir := log || hasOneUnderscore
+		if isHiddenDir && !p.Reaches(rel[:begin]+name) {
 			if begin == 0 {
 				return log || p.Elems == nil
 			}

@@ -125,8 +125,15 @@ func temporary(err error) bool {
 	}
 	_, local := errors.AsType[*fs.PathError](err) // such as a full disk
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	return !local && !untrusted && !errors.Is(err, ErrNoHost) && !errors.Is(err, ErrOffline) && !errors.Is(err, ErrIncomplete) &&
-		!errors.Is(err, ErrChanged) && !errors.Is(err, ErrTaken) && !errors.Is(err, ErrNoRanges) && !errors.Is(err, ErrBadRedirect)
+	if local || untrusted {
+		return false
+	}
+	for _, permanentErr := range []error{ErrNoHost, ErrOffline, ErrIncomplete, ErrChanged, ErrTaken, ErrNoRanges, ErrBadRedirect} {
+		if errors.Is(err, permanentErr) {
+			return false
+		}
+	}
+	return true
 }
 
 // MarkMaybeSpurious marks a 400, 401 or 403 error as worth a few retries, and returns err. Use it for files that are
@@ -140,8 +147,13 @@ func Doubted(err error) error {
 
 // IsUnavailable reports whether the status indicates that the server is overloaded or failing.
 func (r *Refusal) Unavailable() bool {
-	return r.Status >= 500 && r.Status != http.StatusNotImplemented && r.Status != http.StatusInsufficientStorage ||
-		r.Status == http.StatusTooManyRequests || r.Status == http.StatusRequestTimeout
+	switch r.Status {
+	case http.StatusTooManyRequests, http.StatusRequestTimeout:
+		return true
+	case http.StatusNotImplemented, http.StatusInsufficientStorage:
+		return false
+	}
+	return r.Status >= 500
 }
 
 // IsRejected reports whether err means that the server is working but rejected the request.

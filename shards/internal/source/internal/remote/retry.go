@@ -172,8 +172,10 @@ func (b *backoff) next(ctx context.Context, err error, late bool) (pause time.Du
 	if kind == permanent {
 		return 0, err
 	}
-	if kind == throttled || reachable || b.hasUserTimeout() && !b.fallback {
-		b.maxFailures = Tries // the address is correct, or the user wants to wait anyway
+	isAddressCorrect := kind == throttled || reachable
+	userWantsToWait := b.hasUserTimeout() && !b.fallback
+	if isAddressCorrect || userWantsToWait {
+		b.maxFailures = Tries
 	}
 	if r, _ := errors.AsType[*Refusal](err); kind == throttled && r.After > 0 {
 		return b.requestedWait(ctx, err, r)
@@ -200,7 +202,9 @@ func (b *backoff) exhausted(kind failureKind, late bool, elapsed time.Duration) 
 	if kind == doubtful {
 		return b.failures >= FewTries
 	}
-	return b.failures >= b.maxFailures || late && elapsed > 2*Deadline || b.hasUserTimeout() && elapsed >= b.timeout()
+	stalledTooLong := late && elapsed > 2*Deadline
+	userTimeoutExpired := b.hasUserTimeout() && elapsed >= b.timeout()
+	return b.failures >= b.maxFailures || stalledTooLong || userTimeoutExpired
 }
 
 // honorRetryAfter returns the delay before retrying a response that specified a retry time, or a non-nil fatal error
@@ -313,7 +317,8 @@ func (w *watchedBody) Read(b []byte) (int, error) {
 	if n > 0 {
 		w.stalled.Advance()
 	}
-	if w.bytes += n; w.bytes >= LeastProgress {
+	w.bytes += n
+	if w.bytes >= LeastProgress {
 		w.bytes = 0
 		w.timer.Reset(w.deadline)
 	}

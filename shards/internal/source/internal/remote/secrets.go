@@ -19,7 +19,9 @@ func TextOf(file string) string {
 func Redirect(req *http.Request, via []*http.Request) error {
 	req.Header.Del("Referer")
 	from, to := via[0].URL, req.URL
-	if upgrade := from.Scheme == "http" && to.Scheme == "https"; from.Host != to.Host || from.Scheme != to.Scheme && !upgrade {
+	isUpgrade := from.Scheme == "http" && to.Scheme == "https"
+	isSafeScheme := from.Scheme == to.Scheme || isUpgrade
+	if from.Host != to.Host || !isSafeScheme {
 		req.Header.Del("Authorization")
 	}
 	if len(via) >= maxRedirects {
