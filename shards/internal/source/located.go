@@ -206,7 +206,7 @@ func (p *indexEntry) beside(name string) (File, error) {
 	return p.file(p.at, i), nil
 }
 
-// OriginalName returns the name that the file had when it was listed or indexed.
+// FirstName returns the name that the file had when it was listed or indexed.
 func (f File) FirstName() string {
 	if f.indexed == nil {
 		return f.Name

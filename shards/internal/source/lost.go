@@ -152,7 +152,7 @@ func Absent(beside File, name string, size int64) File {
 	return f
 }
 
-// IsPlaceholder reports whether f was created by NewPlaceholder.
+// Absent reports whether f is a placeholder for a missing file, created by NewPlaceholder.
 func (f File) Absent() bool { return f.absent }
 
 // placeholderError returns the "file does not exist" error for an attempt to open the placeholder f.

@@ -38,7 +38,7 @@ type File struct {
 	indexed     *indexEntry // the file's index entry, or nil if it did not come from an index
 }
 
-// RelPath returns the path of the file relative to Root. If Root is the file itself, it returns the base name.
+// Below returns the path of the file relative to Root. If Root is the file itself, it returns the base name.
 func (f File) Below() string {
 	if f.Root == f.Name {
 		return path.Base(f.Name)
