@@ -21,7 +21,11 @@ const bucketChunk = 4 * source.BucketAhead
 // shouldJoinParts reports whether consecutive parts of a file should be decoded as one chunk, which saves downloads
 // on a bucket mount. numParts and decodedBytes are totals for the dataset, which must fit in the cache.
 func (d *dataset) joinsParts(parts int, bytes int64) bool {
-	if d.meta.Groups.All || parts <= d.meta.Groups.Len(d.len()) || d.opts.survey != nil || !source.MountOf(d.ctx, d.nameOf(0)).Bucket {
+	hasMultipartFiles := !d.meta.Groups.All && parts > d.meta.Groups.Len(d.len())
+	if !hasMultipartFiles || d.opts.survey != nil {
+		return false
+	}
+	if !source.MountOf(d.ctx, d.nameOf(0)).Bucket {
 		return false
 	}
 	account, err := cachedir.OpenAccount(d.dir, d.opts.Size)

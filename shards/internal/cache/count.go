@@ -166,7 +166,8 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*chunkCount) 
 // keepDownloads saves local copies of the remote files of chunk i, because nested JSON is decoded a second time if it
 // is later read as flattened columns. It skips the copies if the chunks counted so far had no nested values.
 func (s *scan) keepDownloads(ctx context.Context, i int) error {
-	if s.opts.downloads == nil || !s.opts.KeepDownloads || !s.opts.Read.Whole || s.meta.Groups.All {
+	wantsCopies := s.opts.downloads != nil && s.opts.KeepDownloads && s.opts.Read.Whole
+	if !wantsCopies || s.meta.Groups.All {
 		return nil
 	}
 	chunk := s.meta.Chunks[i]

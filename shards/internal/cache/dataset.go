@@ -149,7 +149,9 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		local = local[:min(len(local), 8)] // recording every name could take more disk space than the rows
 	}
 	whole := opts.Read.WholeColumns()
-	if opts.Read.Whole && in.format.IsFlat(in.files) && (in.index == nil || in.index.Whole == nil) {
+	wholeHasNoEffect := opts.Read.Whole && in.format.IsFlat(in.files)
+	indexHasWholeView := in.index != nil && in.index.Whole != nil
+	if wholeHasNoEffect && !indexHasWholeView {
 		whole = ipcfile.Whole{}
 	}
 	d.identity = identityOf(in.format.Name, d.opts, whole, plan, where)
@@ -201,7 +203,8 @@ func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 	case d.opts.CopyFiles:
 		*refs = false
 	case d.index != nil:
-		if *refs = !d.remote() && d.where() == d.index.Files.Base; *refs { // a copied dataset has different modification times
+		*refs = !d.remote() && d.where() == d.index.Files.Base // a copied dataset has different modification times
+		if *refs {
 			files, err = d.index.Located.Files(ctx, d.index.Groups.Of(0, d.len()))
 		}
 	default:

@@ -150,7 +150,11 @@ func (s *scan) fromIndex(ctx context.Context) error {
 		has, ok := x.Options.Categories[column]
 		missing, filled := r.Missing[column]
 		before, same := x.Options.Missing[column]
-		return ok && slices.Equal(has, names) && (!filled || same && before == missing || slices.Contains(has, missing))
+		if !ok || !slices.Equal(has, names) {
+			return false
+		}
+		hasSameFillValue := same && before == missing
+		return !filled || hasSameFillValue || slices.Contains(has, missing)
 	})
 	ctx, warnings := format.Collect(ctx)
 	if len(r.Categories) > 0 {
@@ -196,7 +200,8 @@ func (d *dataset) indexKey(first, last partAddress) string {
 // referencedFile returns the source file in which the chunk's large values may be read in place, or nil if there is
 // none.
 func (d *dataset) original(p chunkInfo) (*source.File, error) {
-	if d.index == nil || !d.format.Refs || d.remote() || sum(p.Rows) == 0 {
+	refersToIndexedFile := d.index != nil && d.format.Refs && !d.remote()
+	if !refersToIndexedFile || sum(p.Rows) == 0 {
 		return p.File, nil
 	}
 	ctx := context.WithoutCancel(d.ctx)

@@ -19,7 +19,11 @@ import (
 // the shard boundaries but no rows. openInPlace returns nil if the data has to be decoded.
 func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, opts Options, types []format.Column) (*mapped.Table, error) {
 	isTokens := d.format.Takes&format.TakesTokens != 0 && len(types) == 1 && types[0].Name == format.TokenColumn && !types[0].Ragged()
-	if !isTokens || d.remote() || opts.CopyFiles || opts.Retype.Any() || opts.Read.Checksums || !d.isAsIndexed(ctx) {
+	if !isTokens || d.remote() {
+		return nil, nil
+	}
+	optionsNeedDecoding := opts.CopyFiles || opts.Retype.Any() || opts.Read.Checksums
+	if optionsNeedDecoding || !d.isAsIndexed(ctx) {
 		return nil, nil
 	}
 	if d.decodesMountedTokens(ctx, account) {

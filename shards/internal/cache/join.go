@@ -26,7 +26,11 @@ func joinSmall(parts []listedPart, earlier func(first int) int) (joined []partRa
 	for r := (partRange{}); r.first < len(parts); r.first = r.end {
 		first, size := &parts[r.first], parts[r.first].Bytes
 		fits := func(p *listedPart) bool {
-			return size+p.Bytes <= limit && first.File.Name == "" && p.File.Name == "" && (first.Rows < 0) == (p.Rows < 0) && slices.EqualFunc(first.Columns, p.Columns, sameInFile)
+			refersToFile := first.File.Name != "" || p.File.Name != ""
+			if refersToFile || size+p.Bytes > limit {
+				return false
+			}
+			return (first.Rows < 0) == (p.Rows < 0) && slices.EqualFunc(first.Columns, p.Columns, sameInFile)
 		}
 		r.end += earlier(r.first)
 		if r.end == r.first {

@@ -51,7 +51,8 @@ func Loss(ctx context.Context, r mapped.Reader, row int, err error) error {
 		return err
 	}
 	for i, chunk := range d.meta.Chunks {
-		if row -= sum(chunk.Rows); row < 0 {
+		row -= sum(chunk.Rows)
+		if row < 0 {
 			return d.loss(ctx, i, err)
 		}
 	}

@@ -55,7 +55,8 @@ var Small = int64(256 << 20)
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
 	opts.Format = opts.Chosen(f)
 	in := listedInput(path, f, files)
-	if opts.downloads = newDownloads(in, opts); opts.downloads != nil {
+	opts.downloads = newDownloads(in, opts)
+	if opts.downloads != nil {
 		ctx = source.WithStored(ctx, opts.downloads.Open)
 	}
 	a := planner{in, opts}.open(ctx)

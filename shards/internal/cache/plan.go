@@ -63,9 +63,14 @@ func (p planner) open(ctx context.Context) planAttempt {
 	} else if a.err != nil {
 		return a
 	}
+	missing := a.absent(names)
+	if len(missing) == 0 {
+		return a
+	}
 	// A missing column may be inside a JSON object that is used as a map, or may contain only nulls. More often its
 	// name is a typo, which does not justify rereading a large dataset.
-	if absent := a.absent(names); len(absent) > 0 && (a.size() <= Small || a.plan != nil && slices.ContainsFunc(absent, a.plan.Hides)) {
+	isWorthRereading := a.size() <= Small || a.plan != nil && slices.ContainsFunc(missing, a.plan.Hides)
+	if isWorthRereading {
 		if only := p.planned(ctx, plain.dataset, names); only.err == nil && len(only.absent(names)) == 0 {
 			return only
 		}

@@ -36,7 +36,8 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 	whole, err := d.openWhole(opts.Read, cachedir.Checked)
 	cached := whole != nil || allChunks(d.dir, d.meta.Chunks, cachedir.Exists)
 	over := false
-	if whole == nil && err == nil && d.eager(types) && d.bytes() <= Small {
+	isUnopened := whole == nil && err == nil
+	if isUnopened && d.eager(types) && d.bytes() <= Small {
 		err = d.fill(ctx, account, types)
 		over = !cached && account.Reserve(nil, cachedir.Idle) > 0
 		if err == nil && !over {

@@ -54,12 +54,19 @@ func (d *dataset) useEquivalentEntry() {
 	suffix := versionSuffix(entryVersion(d.format))
 	for _, dir := range d.relatedEntries() {
 		a, err := readMetadata(dir)
-		if err != nil || a.OptionsKey != d.optionsKey || a.Listing != d.listing || !strings.HasSuffix(a.VariantKey, suffix) || len(a.VariantKey) != len(d.variantKey) {
+		if err != nil {
+			continue
+		}
+		sameInput := a.OptionsKey == d.optionsKey && a.Listing == d.listing
+		sameVersion := strings.HasSuffix(a.VariantKey, suffix) && len(a.VariantKey) == len(d.variantKey)
+		if !sameInput || !sameVersion {
 			continue
 		}
 		// The other entry's Flat and Clean flags apply only to the columns that it stores.
 		covers := a.Wanted == nil || d.wanted != nil && !slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) })
-		if covers && (a.Flat || a.VariantKey == d.variantKey) && (a.Clean || a.Skips == d.skips()) {
+		sameValues := a.Flat || a.VariantKey == d.variantKey
+		sameRows := a.Clean || a.Skips == d.skips()
+		if covers && sameValues && sameRows {
 			d.variantKey = a.VariantKey
 			d.dir = d.entry(d.wanted, a.Skips)
 			if _, err := os.Stat(d.metadataFile()); err == nil {
@@ -80,8 +87,13 @@ func (d *dataset) useWiderEntry() {
 		if d.index != nil {
 			a.Chunks = d.meta.Chunks
 		}
-		return a.Wanted, err == nil && a.VariantKey == d.variantKey && a.Listing == d.listing && (a.Clean || a.Skips == d.skips()) &&
-			!slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) }) && allChunks(dir, a.Chunks, cachedir.Exists)
+		sameInput := err == nil && a.VariantKey == d.variantKey && a.Listing == d.listing
+		sameRows := a.Clean || a.Skips == d.skips()
+		if !sameInput || !sameRows {
+			return a.Wanted, false
+		}
+		lacksColumn := slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) })
+		return a.Wanted, !lacksColumn && allChunks(dir, a.Chunks, cachedir.Exists)
 	}
 	for _, dir := range append([]string{d.entry(nil, d.skips())}, d.relatedEntries()...) {
 		if wanted, ok := complete(dir); ok {
@@ -124,7 +136,11 @@ func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
 				from := filepath.Join(dir, e.Name(), name)
 				key, _ := os.ReadFile(filepath.Join(from, decode.KeyFile))
 				i, ok := wanted[string(key)]
-				if ok && (a.Skips == d.skips() || s.isClean(i)) && hasTypes(from, s.types) && link(from, d.chunkDir(i)) == nil {
+				sameRows := ok && (a.Skips == d.skips() || s.isClean(i))
+				if !sameRows || !hasTypes(from, s.types) {
+					continue
+				}
+				if err := link(from, d.chunkDir(i)); err == nil {
 					delete(wanted, string(key))
 				}
 			}

@@ -82,7 +82,9 @@ func (s *scan) run(ctx context.Context) (err error) {
 		if s.opts.Retype.Any() {
 			m.Part = s.retyper().Part(m.Part)
 		}
-		if counted = counted || m.counted(); !m.counted() {
+		if m.counted() {
+			counted = true
+		} else {
 			s.types = decode.Merge(s.types, m.Columns, format.Merge, m.Name)
 		}
 	}
@@ -148,7 +150,11 @@ type joinRecord struct {
 // there was no such chunk. Reusing that grouping keeps a new file from shifting the boundaries of all later chunks.
 func (s *scan) joinedBefore(first int) int {
 	var j joinRecord
-	if s.opts.survey != nil || !s.log.Get("joined-"+s.parts[first].key, &j) || first+j.Parts > len(s.parts) || j.Key != s.keyOf(partRange{first, first + j.Parts}) {
+	if s.opts.survey != nil || !s.log.Get("joined-"+s.parts[first].key, &j) {
+		return 0
+	}
+	end := first + j.Parts
+	if end > len(s.parts) || j.Key != s.keyOf(partRange{first, end}) { // the parts have changed
 		return 0
 	}
 	return j.Parts

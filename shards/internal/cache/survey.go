@@ -108,7 +108,11 @@ func (s *scan) rowsByShard() [][]int {
 	byShard := make([][]int, len(s.parts))
 	ownFooters := s.opts.Counts == nil && s.opened.all == nil // only this process's footers were read
 	for k := range s.parts {
-		if m := &s.parts[k]; !m.counted() && m.Rows > 0 && (ownFooters || s.isMine(k)) {
+		m := &s.parts[k]
+		if m.counted() || m.Rows <= 0 {
+			continue
+		}
+		if ownFooters || s.isMine(k) {
 			byShard[k] = []int{m.Rows}
 		}
 	}

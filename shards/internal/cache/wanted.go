@@ -38,7 +38,11 @@ func (o Options) wantsFileNames(f *format.Format) bool {
 // suggestFileNameColumn extends an error about an unknown column with a hint that the optional file name column is
 // available too. It returns other errors unchanged.
 func (d *dataset) offerFileNames(err error) error {
-	if err == nil || !d.format.FileNames || d.opts.Format.FileNames || len(d.absent(planner{opts: d.opts}.names())) == 0 {
+	canAddFileNames := d.format.FileNames && !d.opts.Format.FileNames
+	if err == nil || !canAddFileNames {
+		return err
+	}
+	if missing := d.absent(planner{opts: d.opts}.names()); len(missing) == 0 {
 		return err
 	}
 	return fault.Optionf("%w; column %q is also available if you add it to Options.Columns", err, format.FileName)

@@ -49,7 +49,9 @@ func (one Merger) column(a, b format.Column, where string) format.Column {
 		return format.Faulty(a.Name, 0, fmt.Errorf("%s: %w", where, err))
 	}
 	wide := func(c format.Column) bool { return c.Type == batch.Int64 || c.Type == batch.Uint64 }
-	mayChange := a.Kind == b.Kind && (a.Unit != b.Unit && to.Unit != 0 || to.Type == batch.Float64 && (wide(a) || wide(b)))
+	changesUnit := a.Unit != b.Unit && to.Unit != 0
+	mayRound := to.Type == batch.Float64 && (wide(a) || wide(b))
+	mayChange := a.Kind == b.Kind && (changesUnit || mayRound)
 	to.Index, to.Unsure = a.Index || b.Index, a.Unsure || b.Unsure || mayChange
 	return to
 }
@@ -101,7 +103,12 @@ func StoredType(c format.Column) format.Column {
 // provides.
 func misfit(rows, have format.Column) error {
 	need, err := format.Merge(have, rows)
-	if err == nil && (need.Kind != have.Kind || !slices.Equal(need.Shape, have.Shape) || need.Type != have.Type && have.Kind != "" && have.Type.Size() < 8) {
+	if err != nil {
+		return err
+	}
+	sameLayout := need.Kind == have.Kind && slices.Equal(need.Shape, have.Shape)
+	changesType := need.Type != have.Type && have.Kind != ""
+	if !sameLayout || changesType && have.Type.Size() < 8 {
 		err = fmt.Errorf("column %q has type %v in some rows, but type %v in others; "+
 			"use the same type in all rows, and the same length for all nested lists",
 			have.Name, need, have)

@@ -26,14 +26,17 @@ func Group(pieces []Shard, rows []int) [][]Shard {
 		}
 	}
 	for _, p := range pieces {
-		if skipFull(); p.Rows == 0 {
+		skipFull()
+		if p.Rows == 0 {
 			continue
-		} else if i == len(rows) || p.Rows > rows[i]-have {
+		}
+		if i == len(rows) || p.Rows > rows[i]-have {
 			return nil
 		}
 		groups[i], have = append(groups[i], p), have+p.Rows
 	}
-	if skipFull(); i < len(rows) {
+	skipFull()
+	if i < len(rows) {
 		return nil
 	}
 	return groups

@@ -82,7 +82,8 @@ func Format(shards []Shard) []byte {
 		var last Counts
 		for _, name := range slices.Sorted(maps.Keys(s.Columns)) {
 			// For example, labels usually has the same lengths as input_ids.
-			if text([]byte(name)); bytes.Equal(s.Columns[name], last) {
+			text([]byte(name))
+			if bytes.Equal(s.Columns[name], last) {
 				text(nil)
 			} else {
 				last = s.Columns[name]

@@ -75,7 +75,9 @@ func (m *manager) reserveForReader(absent []int, needed int) bool {
 	m.lastStarved = now
 	m.timedOut = m.timedOut || now.Sub(m.stalledSince) > patience || waited > longPatience
 	nothingToEvict := others.Active == 0 && len(m.open)+len(absent) == needed
-	if m.jobs > 0 || len(m.queue) > 0 || !nothingToEvict && !m.timedOut {
+	hasPendingJobs := m.jobs > 0 || len(m.queue) > 0
+	waitingMayHelp := !nothingToEvict && !m.timedOut
+	if hasPendingJobs || waitingMayHelp {
 		return false
 	}
 	m.Account.Recount() // a table that was just closed may have left evictable chunks
@@ -157,7 +159,9 @@ func (m *manager) evictForOthers() (evicted bool) {
 func (m *manager) released(chunks []int) {
 	m.advance()
 	for _, i := range chunks {
-		if chunk := m.open[i]; m.singleEpoch && chunk != nil && chunk.decoded && m.schedule.done(i) {
+		chunk := m.open[i]
+		isSingleUse := m.singleEpoch && chunk != nil && chunk.decoded
+		if isSingleUse && m.schedule.done(i) {
 			m.closeChunk(i, true)
 		}
 	}

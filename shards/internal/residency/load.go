@@ -100,8 +100,12 @@ func (m *manager) unmap(i int) error {
 // maybeMapCombined starts mapping all chunks as a single table in the background, if they are all open and unlikely
 // to be evicted.
 func (m *manager) mapWhole() {
-	staying := !m.singleEpoch && m.lastShortage.IsZero()
-	if !m.allOpen() || !staying || 2*m.Process.mappings.Load() > m.MaxMappings() || m.whole.Load() != nil {
+	expectsEviction := m.singleEpoch || !m.lastShortage.IsZero()
+	if !m.allOpen() || expectsEviction {
+		return
+	}
+	mayExceedLimit := 2*m.Process.mappings.Load() > m.MaxMappings()
+	if mayExceedLimit || m.whole.Load() != nil {
 		return
 	}
 	var whole *Mapping

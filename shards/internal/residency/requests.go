@@ -36,7 +36,9 @@ func (m *manager) admit() bool {
 		if r.admitted {
 			continue
 		}
-		if first := m.requests[0]; !m.served && r != first && r.step != nil && first.step != nil {
+		first := m.requests[0]
+		isLaterStep := r != first && r.readsStep() && first.readsStep()
+		if !m.served && isLaterStep {
 			continue // give the first batch all of the network bandwidth
 		}
 		absent := slices.DeleteFunc(slices.Clone(r.chunks), m.present)

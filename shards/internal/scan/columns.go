@@ -124,13 +124,16 @@ const splitAdvice = "open the files with and without this column as separate str
 // some rows have. Otherwise it returns an error.
 func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
 	isKey := h.exact && c.Name != "" // a shards.Table would include this key, even if it is always null
-	if !h.wanted.Has(c.Name) || c.Kind == "" && c.Fault == "" && !isKey {
+	isIgnorable := c.Kind == "" && c.Fault == "" && !isKey
+	if !h.wanted.Has(c.Name) || isIgnorable {
 		return nil
 	}
 	if _, isNeeded := h.needed.Load(c.Name); isNeeded {
 		return fault.Optionf("shards: %s: cannot stream column %q because it is missing from the first rows of %s; "+splitAdvice, b.path, c.Name, h.first)
 	}
-	if mayDiffer || h.whole && h.mixes && !h.exact && (b.row > 0 || slices.Contains(c.Null, true)) {
+	allowsOptionalKeys := h.whole && h.mixes && !h.exact
+	isMissingInSomeRows := func() bool { return b.row > 0 || slices.Contains(c.Null, true) }
+	if mayDiffer || allowsOptionalKeys && isMissingInSomeRows() {
 		h.leftOut.Do(c.Name, func() {
 			advice := fmt.Sprintf("specify the column type in Options.Types (%s)", h.typeNames())
 			if slices.Contains(h.reading.Optional, c.Name) {
@@ -203,11 +206,13 @@ func convert(c, to format.Column) (format.Column, bool) {
 // typeMismatchError returns the error for column c of block b, whose type is incompatible with the expected type
 // want.
 func (h *columns) mismatch(c, to format.Column, b block) error {
+	bothNumeric := c.Kind == ipcfile.Number && to.Kind == ipcfile.Number
+	bothPlainScalars := bothNumeric && len(c.Shape)+len(to.Shape) == 0 && c.Unit+to.Unit == 0
 	switch {
 	case c.Kind == to.Kind && !slices.Equal(c.Classes, to.Classes):
 		return fault.Optionf("shards: %s: column %q has classes %q in this file, but %q in %s; "+
 			"list all class names for the column in Options.Categories", b.path, c.Name, c.Classes, to.Classes, h.first)
-	case to.Kind == "" || c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape)+len(to.Shape) == 0 && c.Unit+to.Unit == 0:
+	case to.Kind == "" || bothPlainScalars:
 		return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
 			"use Options.Types to specify a type that can represent all values of the column", b.path, c.Name, c, to, h.first)
 	}

@@ -117,7 +117,8 @@ func irregular(types []format.Column) (names []string) {
 		}
 	}
 	for _, c := range types {
-		if c.Kind == ipcfile.JSON || c.Fault != "" || objects[c.Name] && c.Kind != "" {
+		isSometimesObject := objects[c.Name] && c.Kind != ""
+		if c.Kind == ipcfile.JSON || c.Fault != "" || isSometimesObject {
 			names = append(names, c.Name)
 		}
 	}
@@ -150,8 +151,9 @@ func (s *Stream) survey(ctx context.Context, u *Unit) (*survey, error) {
 		}
 		return v.add(b)
 	})
-	_, failed := errors.AsType[storeError](err)
-	if err == nil || v.rows > 0 && !failed && ctx.Err() == nil {
+	_, isStorageErr := errors.AsType[storeError](err)
+	hasUsableSample := v.rows > 0 && !isStorageErr && ctx.Err() == nil
+	if err == nil || hasUsableSample {
 		return v, nil
 	}
 	return v, s.skipRest(ctx, u.Name, 0, err)

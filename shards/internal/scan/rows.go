@@ -34,7 +34,8 @@ func measure(columns []format.Column, first, end int, limit Limit) (_ int, size 
 				n += sizes[k]
 			}
 		}
-		if size += max(n, 1); size >= limit.Bytes {
+		size += max(n, 1)
+		if size >= limit.Bytes {
 			return row + 1, size
 		}
 	}

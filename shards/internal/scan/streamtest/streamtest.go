@@ -156,7 +156,9 @@ func Resume(t *testing.T, s *shards.Stream, limit shards.WindowLimit) []Window {
 			rows += span.Rows
 		}
 		full := rows == limit.Rows || limit.Bytes > 0 && w.Size >= limit.Bytes
-		if rows != len(w.Rows) || !full && i < len(all)-1 || limit.Rows > 0 && rows > limit.Rows {
+		tooSmall := !full && i < len(all)-1
+		tooLarge := limit.Rows > 0 && rows > limit.Rows
+		if rows != len(w.Rows) || tooSmall || tooLarge {
 			t.Fatalf("window %d has an unexpected size: %d rows, %d bytes, %d rows in its spans (limit %+v)",
 				i, len(w.Rows), w.Size, rows, limit)
 		}
