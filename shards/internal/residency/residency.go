@@ -18,7 +18,7 @@ type Config struct {
 	Store   Store
 	Account Account // closed when the table is closed
 
-	// Combined is an existing mapping of all chunks, or nil. The table takes ownership of it.
+	// Whole is an existing mapping of all chunks, or nil. The table takes ownership of it.
 	Whole *Mapping
 	// OverBudget is true if the cache might already be over its size limit.
 	OverBudget bool
