@@ -44,13 +44,20 @@ func Retry(ctx context.Context, requests *inflight.Limiter, read func() error) e
 	for {
 		err := read()
 		e, ok := errors.AsType[*Error](err)
-		if !ok || e.from == nil || !fault.IsPassing(err) || slices.Contains(tried, e.from) {
+		if !ok || e.from == nil {
 			return err
 		}
 		file := e.from
+		if !fault.IsPassing(err) || slices.Contains(tried, file) {
+			return err
+		}
 		m := file.data()
 		stale := file.stale.Load()
-		if !m.Mount.Remote || stale != nil && *stale == file.errRewritten() || requests.Do(ctx, m.Name, 0, m.reconnect) != nil {
+		wasRewritten := stale != nil && *stale == file.errRewritten()
+		if !m.Mount.Remote || wasRewritten {
+			return err
+		}
+		if requests.Do(ctx, m.Name, 0, m.reconnect) != nil {
 			return err
 		}
 		file.stale.CompareAndSwap(stale, nil)
@@ -68,8 +75,11 @@ func (s *File) Recheck(path string) {
 		return // restoring a valid file under the same name does not repair the mapping
 	}
 	info, err := os.Stat(path)
-	if err == nil && s.file.differs(info) && (disk.VersionOf(info).Inode == s.Version().Inode || disk.Shared(filepath.Dir(path))) {
-		err = s.errRewritten()
+	if err == nil && s.file.differs(info) {
+		isSameInode := disk.VersionOf(info).Inode == s.Version().Inode
+		if isSameInode || disk.Shared(filepath.Dir(path)) {
+			err = s.errRewritten()
+		}
 	}
 	if err == s.errRewritten() || fault.IsPassing(err) {
 		s.stale.Store(&err)

@@ -298,7 +298,9 @@ func tensors(offsets []byte, width int, first, n, size int64) (int64, error) {
 	}
 	at := offsetsOf(offsets, width)
 	begin, end := at(first), at(first+n)
-	if begin < 0 || end < begin || (end-begin)/size != n || (end-begin)%size != 0 {
+	isValidRange := 0 <= begin && begin <= end
+	hasExpectedLength := isValidRange && (end-begin)/size == n && (end-begin)%size == 0
+	if !hasExpectedLength {
 		return 0, errors.New("malformed tensor column: rows differ in shape or are null; write all tensors with the same shape")
 	}
 	return begin, nil

@@ -161,8 +161,11 @@ func arrayShape(field table) []int {
 	}
 	text := valueOf(field, metaOf, ExtensionData) // [[28, 28], "uint8"]
 	var parts []json.RawMessage
+	if len(text) > 1000 || json.Unmarshal(text, &parts) != nil {
+		return nil
+	}
 	var sizes []int // a null dimension is decoded as 0
-	if len(text) > 1000 || json.Unmarshal(text, &parts) != nil || len(parts) == 0 || json.Unmarshal(parts[0], &sizes) != nil {
+	if len(parts) == 0 || json.Unmarshal(parts[0], &sizes) != nil {
 		return nil
 	}
 	for i := range sizes {
@@ -310,11 +313,13 @@ func checkFields(t table, fields, values flatbuffers.VOffsetT, depth int, left *
 	wrong := errors.New("the Arrow schema is corrupt or nested too deeply to read")
 	n, field := t.tables(fields)
 	pairs, pair := t.tables(values)
-	if *left -= 16 * (n + pairs); *left < 0 || depth == 0 {
+	*left -= 16 * (n + pairs)
+	if *left < 0 || depth == 0 {
 		return wrong
 	}
 	for i := range pairs {
-		if *left -= len(pair(i).bytes(4)) + len(pair(i).bytes(6)); *left < 0 {
+		*left -= len(pair(i).bytes(4)) + len(pair(i).bytes(6))
+		if *left < 0 {
 			return wrong
 		}
 	}

@@ -46,7 +46,8 @@ func WithOldTypes(message []byte) (old []byte, unsupported map[int]string, err e
 			visit(field(i), i)
 		}
 		changed := len(old) > len(meta)
-		if old = append(order.AppendUint32([]byte(marker), uint32(len(old))), old...); changed {
+		old = append(order.AppendUint32([]byte(marker), uint32(len(old))), old...)
+		if changed {
 			_, err = ReadSchema(old, nil) // in a malformed message, tables may overlap
 		}
 		return err

@@ -152,7 +152,8 @@ func (p *Packing) Pack(dst []byte, columns []batch.Column) {
 // metadata, and last is its innermost nesting level.
 func (s *schema) addPacked(p partialColumn, last level, text []byte) {
 	var in packed
-	if s.namesLeft -= len(text); s.namesLeft < 0 || len(text) > 1000 {
+	s.namesLeft -= len(text)
+	if s.namesLeft < 0 || len(text) > 1000 {
 		p.fail(errors.New("malformed packed column: metadata is too long"))
 	} else if err := json.Unmarshal(text, &in); err != nil {
 		p.fail(fmt.Errorf("malformed packed column: invalid metadata: %w", err))
@@ -180,7 +181,7 @@ func (f *File) findRows(last table) {
 	var rows *Column
 	if string(valueOf(last, metaOf, packedKey)) == packedRows {
 		c := f.fields[len(f.fields)-1]
-		if c.err == nil && len(c.column.levels) == 2 && c.column.levels[0].kind == fixedSizeList && c.column.Field.Type == batch.Uint8 {
+		if c.err == nil && c.column.isFixedSizeListOf(batch.Uint8) {
 			rows, f.fields = &c.column, f.fields[:len(f.fields)-1]
 		}
 	}
@@ -193,10 +194,27 @@ func (f *File) findRows(last table) {
 		size, offset := c.column.Field.RowBytes(), c.column.offset
 		if rows == nil {
 			c.err = errors.New("the Arrow file is corrupt: the data that its schema declares for this column is missing or invalid")
-		} else if all := rows.Field.RowBytes(); size < 1 || offset < 0 || size > all || offset > all-size || offset%c.column.Field.Type.Size() != 0 || all%packedUnit != 0 {
-			c.err = fmt.Errorf("malformed packed column: invalid size %d or offset %d for a row of %d bytes", size, offset, all)
+		} else if rowSize := rows.Field.RowBytes(); !c.column.fitsPackedRow(rowSize) {
+			c.err = fmt.Errorf("malformed packed column: invalid size %d or offset %d for a row of %d bytes", size, offset, rowSize)
 		}
 	}
+}
+
+// fitsPackedRow reports whether the column's byte range lies within a packed row of rowSize bytes, and both the
+// column and the row are correctly aligned.
+func (c Column) fitsPackedRow(rowSize int) bool {
+	size := c.Field.RowBytes()
+	isValidSize := 1 <= size && size <= rowSize
+	isValidOffset := 0 <= c.offset && c.offset <= rowSize-size
+	if !isValidSize || !isValidOffset {
+		return false
+	}
+	return c.offset%c.Field.Type.Size() == 0 && rowSize%packedUnit == 0
+}
+
+// isFixedSizeListOf reports whether the column is a one-dimensional fixed-size list with elements of type typ.
+func (c Column) isFixedSizeListOf(typ batch.Type) bool {
+	return len(c.levels) == 2 && c.levels[0].kind == fixedSizeList && c.Field.Type == typ
 }
 
 // packedValues locates the values of the packed column c in record batch r. nulls holds the column's validity

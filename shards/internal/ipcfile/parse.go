@@ -149,11 +149,14 @@ func (s *File) readBlocks(footer table, end int64) error {
 	left := end
 	for i := 0; len(blocks) > 0; i, blocks = i+1, blocks[24:] {
 		offset, meta, body := int64(binary.LittleEndian.Uint64(blocks)), int64(int32(binary.LittleEndian.Uint32(blocks[8:]))), int64(binary.LittleEndian.Uint64(blocks[16:]))
-		if offset < 8 || meta < 8 || body < 0 || offset > end || meta > end-offset || body > end-offset-meta {
+		isTooSmall := offset < 8 || meta < 8 || body < 0
+		isPastEnd := offset > end || meta > end-offset || body > end-offset-meta
+		if isTooSmall || isPastEnd {
 			return fmt.Errorf("malformed Arrow footer: record batch %d (offset %d, metadata size %d, "+
 				"body size %d) is out of range for a file of %d bytes", i, offset, meta, body, len(s.Data))
 		}
-		if left -= meta + body; left < 0 {
+		left -= meta + body
+		if left < 0 {
 			return fmt.Errorf("malformed Arrow footer: record batches 0 to %d overlap", i)
 		}
 		s.batches = append(s.batches, batchLocation{int(offset), s.Data[offset:][:meta], int(body)})

@@ -155,7 +155,8 @@ func compact(buffers []byte, old int64) (spans []source.Span, size int64, err er
 	order := binary.LittleEndian
 	for b := range slices.Chunk(buffers, 16) {
 		begin, n := int64(order.Uint64(b)), int64(order.Uint64(b[8:]))
-		if order.PutUint64(b, 0); n == 0 {
+		order.PutUint64(b, 0)
+		if n == 0 {
 			continue
 		} else if begin < 0 || n < 0 || n > old-begin {
 			return nil, 0, fmt.Errorf("malformed record batch: a buffer of %d bytes at offset %d is out of range for a "+

@@ -154,7 +154,11 @@ func (s *File) record(b batchLocation) (r record, err error) {
 	r.nodes, r.buffers, r.variadic = header.vector(6, 16), header.vector(8, 16), header.vector(12, 8)
 	// With incorrect counts, a column would be read from another column's buffers.
 	buffers, err := r.buffersOf(s.total)
-	if err == nil && s.unknown == nil && (len(r.nodes)/16 != s.total.nodes || len(r.buffers)/16 != buffers) {
+	if err != nil {
+		return r, err
+	}
+	matchesSchema := len(r.nodes)/16 == s.total.nodes && len(r.buffers)/16 == buffers
+	if s.unknown == nil && !matchesSchema {
 		err = fmt.Errorf("the Arrow data is corrupt: a record batch has %d arrays and %d buffers, but the schema requires %d and %d",
 			len(r.nodes)/16, len(r.buffers)/16, s.total.nodes, buffers)
 	}
@@ -168,7 +172,8 @@ func (r record) buffersOf(columns counts) (buffers int, err error) {
 		return 0, fmt.Errorf("the Arrow data is corrupt: a record batch describes %d string view or binary view columns, expected %d",
 			len(r.variadic)/8, columns.views)
 	}
-	if buffers = columns.buffers; r.version < 4 { // use the message's version; the footer's may differ
+	buffers = columns.buffers
+	if r.version < 4 { // use the message's version; the footer's may differ
 		buffers += columns.unions // unions had a validity bitmap before V5
 	}
 	for i := range columns.views {
@@ -406,7 +411,9 @@ func (r record) node(i int, want int64) (length, nulls int64, err error) {
 		return 0, 0, errors.New("the Arrow data is corrupt: the metadata of a column is missing")
 	}
 	length, nulls = int64(binary.LittleEndian.Uint64(r.nodes[at:])), int64(binary.LittleEndian.Uint64(r.nodes[at+8:]))
-	if length < 0 || want >= 0 && length != want || nulls < 0 {
+	isNegative := length < 0 || nulls < 0
+	hasWrongLength := want >= 0 && length != want
+	if isNegative || hasWrongLength {
 		return 0, 0, fmt.Errorf("malformed record batch: found %d values and %d nulls, expected %d values",
 			length, nulls, max(want, 0))
 	}
@@ -420,7 +427,9 @@ func (r record) buffer(i int, what string) ([]byte, error) {
 		return nil, errors.New("the Arrow data is corrupt: a data buffer of a column is missing")
 	}
 	offset, length := int64(binary.LittleEndian.Uint64(r.buffers[at:])), int64(binary.LittleEndian.Uint64(r.buffers[at+8:]))
-	if offset < 0 || length < 0 || offset > int64(len(r.body)) || length > int64(len(r.body))-offset {
+	isNegative := offset < 0 || length < 0
+	isPastEnd := offset > int64(len(r.body)) || length > int64(len(r.body))-offset
+	if isNegative || isPastEnd {
 		return nil, fmt.Errorf("malformed record batch: the %d-byte %s buffer at offset %d is out of range for a "+
 			"body of %d bytes", length, what, offset, len(r.body))
 	}

@@ -22,7 +22,9 @@ const (
 // markAsRefs marks c as a reference column, whose rows are byte ranges in another file. It does nothing unless kind
 // is Image or Bytes and the column's stored type is int64[2].
 func (c *Column) setRefs(kind Kind) {
-	if (kind == Image || kind == Bytes) && len(c.levels) == 2 && c.levels[0].kind == fixedSizeList && c.levels[0].size == 2 && c.Field.Type == batch.Int64 {
+	isBinary := kind == Image || kind == Bytes
+	isInt64Pair := c.isFixedSizeListOf(batch.Int64) && c.levels[0].size == 2
+	if isBinary && isInt64Pair {
 		c.Field.Type, c.Field.Shape, c.Kind, c.refs = batch.Uint8, []int{-1}, kind, true
 	}
 }

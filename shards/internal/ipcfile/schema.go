@@ -148,7 +148,8 @@ type partialColumn struct {
 func (s *schema) add(t table, p partialColumn) error {
 	name := t.bytes(nameOf)
 	inList := len(p.levels) > 0 && p.levels[len(p.levels)-1].kind != structOf
-	if s.namesLeft -= len(p.name) + len(name); s.namesLeft < 0 {
+	s.namesLeft -= len(p.name) + len(name)
+	if s.namesLeft < 0 {
 		return errors.New("malformed schema: the total length of the column names exceeds the size of the schema")
 	}
 	switch {
@@ -161,7 +162,8 @@ func (s *schema) add(t table, p partialColumn) error {
 	}
 	p.path = append(slices.Clip(p.path), string(name))
 	s.fieldsLeft--
-	if s.levelsLeft -= len(p.levels); s.fieldsLeft < 0 || s.levelsLeft < 0 || len(p.levels) > maxDepth {
+	s.levelsLeft -= len(p.levels)
+	if s.fieldsLeft < 0 || s.levelsLeft < 0 || len(p.levels) > maxDepth {
 		return fmt.Errorf("column %q: the type is nested too deeply", p.name)
 	}
 	meaning := value.ParseMeaning(string(valueOf(t, metaOf, MeaningKey)))
@@ -313,7 +315,8 @@ func (s *schema) addStruct(p partialColumn, n int, child func(i int) table, asBy
 		if err != nil {
 			return err
 		}
-		if kind = feature.kind(); asBytes {
+		kind = feature.kind()
+		if asBytes {
 			kind = Bytes
 		}
 	}
@@ -440,7 +443,7 @@ func (f *File) measure(c *Column) error {
 	dimension := 0
 	for i := range c.levels {
 		l := &c.levels[i]
-		if l.kind != list && l.kind != largeList && l.kind != fixedSizeList {
+		if !l.isList() {
 			continue
 		}
 		if l.measured {
@@ -511,7 +514,7 @@ func numberOf(f table) (batch.Type, string) {
 		}
 	case kind == date && f.table(typeOf).has(4) && f.table(typeOf).int16(4) == 0, kind == timeOf && !f.table(typeOf).has(6):
 		return batch.Int32, kinds[kind].name // date32 and time32
-	case kind == date || kind == timeOf || kind == timestamp || kind == duration:
+	case isTemporal(kind):
 		return batch.Int64, kinds[kind].name
 	case int(kind) < len(kinds) && kind > 0:
 		return 0, kinds[kind].name
@@ -519,10 +522,15 @@ func numberOf(f table) (batch.Type, string) {
 	return 0, fmt.Sprintf("number %d", kind)
 }
 
+// isTemporal reports whether the Arrow type ID kind denotes a date, time, timestamp or duration.
+func isTemporal(kind byte) bool {
+	return kind == date || kind == timeOf || kind == timestamp || kind == duration
+}
+
 // timeUnit returns the unit of a date, time, timestamp or duration field, or 0 for any other type.
 func unitOf(f table) time.Duration {
 	kind := f.byte(kindOf)
-	if kind != date && kind != timeOf && kind != timestamp && kind != duration {
+	if !isTemporal(kind) {
 		return 0
 	}
 	unit, typ := 1, f.table(typeOf) // the default is milliseconds, except for timestamps
@@ -621,7 +629,8 @@ func (s *schema) count(f table) error {
 // skipField adds the arrays and buffers of field f and its children to the running totals, without creating columns.
 // depth is the nesting depth of f.
 func (s *schema) skip(f table, depth int) error {
-	if s.fieldsLeft--; s.fieldsLeft < 0 || depth > maxDepth {
+	s.fieldsLeft--
+	if s.fieldsLeft < 0 || depth > maxDepth {
 		return errors.New("the column type is nested too deeply")
 	}
 	if err := s.count(f); err != nil {

@@ -190,7 +190,8 @@ func (w *Writer) begin(fields []batch.Field, opts Options) error {
 
 func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 	w.packing.packed = make([]*packed, len(fields))
-	if w.typed = opts.Typed; w.typed != nil {
+	w.typed = opts.Typed
+	if w.typed != nil {
 		metadata := withIndex(w.typed.Schema.Metadata(), opts.Index)
 		w.schema = arrow.NewSchema(w.typed.Schema.Fields(), &metadata)
 		return nil

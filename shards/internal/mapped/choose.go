@@ -117,7 +117,8 @@ func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcf
 				c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
 		}
 	}
-	if columns = withRows(columns); !slices.EqualFunc(columns, t.columns, samePackedOffset) {
+	columns = withRows(columns)
+	if !slices.EqualFunc(columns, t.columns, samePackedOffset) {
 		return nil, fmt.Errorf("shards: files %s and %s cannot be read as one dataset because they have different row layouts; "+
 			"open them separately, or rewrite both with shardfeed convert",
 			t.shards[0].Name, file.Name)

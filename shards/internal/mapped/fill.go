@@ -24,7 +24,8 @@ func (t *Table) setFill(columns []ipcfile.Column) (err error) {
 	t.fills = make([]schema.Filling, len(columns))
 	for i := range columns {
 		c := &columns[i]
-		if delete(unused, c.Field.Name); o.Nested(string(c.Kind)) {
+		delete(unused, c.Field.Name)
+		if o.Nested(string(c.Kind)) {
 			maps.DeleteFunc(unused, func(name string, _ bool) bool { return strings.HasPrefix(name, c.Field.Name+".") })
 		} else if t.fills[i], err = o.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)}); err != nil {
 			return err
@@ -92,10 +93,13 @@ func allNulls(ctx context.Context, err error, files Files, opts Options) error {
 		for _, r := range t.records {
 			nulls += r.values[i].Nulls
 		}
-		if nulls == 0 || fill.Value != nil || (opts.Nulls || opts.nullsAreBadRows()) && fill.Misfit == nil {
+		allowsNulls := (opts.Nulls || opts.nullsAreBadRows()) && fill.Misfit == nil
+		handlesNulls := fill.Value != nil || allowsNulls
+		if nulls == 0 || handlesNulls {
 			continue
 		}
-		if first.All = append(first.All, fmt.Sprintf("%q (%d)", name, nulls)); fill.Misfit != nil {
+		first.All = append(first.All, fmt.Sprintf("%q (%d)", name, nulls))
+		if fill.Misfit != nil {
 			first.Misfit, misfits = fill.Misfit, append(misfits, name)
 		}
 	}

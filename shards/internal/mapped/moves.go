@@ -130,7 +130,9 @@ func (g *gather) addMoves(i int, f batch.Field, columns []ipcfile.Column, member
 		at += c.Values() * f.Type.Size()
 		if n := len(g.moves); n > 0 {
 			last := &g.moves[n-1]
-			if last.fields[0] == i && last.typ == next.typ && last.piece == next.piece && last.from+last.size == next.from {
+			isCompatible := last.fields[0] == i && last.typ == next.typ
+			isAdjacent := last.piece == next.piece && last.from+last.size == next.from
+			if isCompatible && isAdjacent {
 				last.size += next.size
 				continue
 			}
@@ -147,7 +149,9 @@ func (g *gather) joinMoves(sizes []int) {
 	for g.moves = nil; len(moves) > 0; {
 		first := moves[0]
 		beside := func(i int, m move) bool {
-			return m.piece == first.piece && m.from == first.from+i*first.size && m.size == first.size && m.size == sizes[m.fields[0]] && m.typ == 0
+			isAdjacent := m.piece == first.piece && m.from == first.from+i*first.size
+			isPlainColumnCopy := m.size == sizes[m.fields[0]] && m.typ == 0
+			return isAdjacent && m.size == first.size && isPlainColumnCopy
 		}
 		n := 0
 		for n < min(strips.Columns(first.size), len(moves)) && beside(n, moves[n]) {

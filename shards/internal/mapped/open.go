@@ -99,7 +99,8 @@ func Open(ctx context.Context, files Files, opts Options) (t *Table, err error) 
 		size = t.ShardBytes()
 	}
 	// Kernel read-ahead only helps if neighboring rows stay in memory until they are used.
-	if t.onDisk = size > Memory(); t.onDisk {
+	t.onDisk = size > Memory()
+	if t.onDisk {
 		t.cold.Store(alwaysCold)
 	} else if files.inMemory == nil {
 		t.cold.Store(probing)

@@ -135,7 +135,8 @@ func (t *Table) readOnce(ctx context.Context, step batch.Step, subtables *Subtab
 	if err != nil {
 		return nil, err
 	}
-	if err = r.copyRows(ctx, b); err == nil && copied != nil && !copied.intact() {
+	err = r.copyRows(ctx, b)
+	if err == nil && copied != nil && !copied.intact() {
 		err = errCopyLost
 	}
 	if err != nil || !t.opts.Whole {
@@ -201,7 +202,8 @@ func (r *reader) at(sample int, p *rowLocation) error {
 		return r.outOfRange(sample)
 	}
 	t := r.Table
-	if p.before = 0; r.subtables != nil {
+	p.before = 0
+	if r.subtables != nil {
 		subtable := r.subtables.Of(sample)
 		t, p.before = subtable.Table, subtable.First
 	}
@@ -392,7 +394,9 @@ func (r *reader) copyRows(ctx context.Context, b *batch.Batch) error {
 // advanceTo makes next the current row. Pass the zero location after the last row. When it moves away from a file,
 // advanceTo returns an error if that file has been truncated or modified.
 func (r *reader) enter(next rowLocation) error {
-	if last := r.record; last != nil && last != next.record && (next.record == nil || last.file != next.record.file) {
+	leavesRecord := r.record != nil && r.record != next.record
+	leavesFile := leavesRecord && (next.record == nil || r.record.file != next.record.file)
+	if leavesFile {
 		if err := r.leave(r.rowLocation); err != nil {
 			return err
 		}
@@ -470,13 +474,13 @@ func (r *reader) copyRun(targets []target, k int, n *run) error {
 				width := len(t.Data) / t.Rows
 				dst = t.Data[(k+row)*width : (k+row+1)*width]
 			}
-			n := (end - begin) * size
-			if n > len(dst) {
+			rowBytes := (end - begin) * size
+			if rowBytes > len(dst) {
 				return r.changed() // the rows have grown since batchLayout measured them
 			}
 			if values.InFolder() {
-				if n > 0 {
-					r.reads = append(r.reads, fileRead{folder: r.record.file.Folder(), number: begin, to: dst[:n], sample: r.before + r.record.first + r.row})
+				if rowBytes > 0 {
+					r.reads = append(r.reads, fileRead{folder: r.record.file.Folder(), number: begin, to: dst[:rowBytes], sample: r.before + r.record.first + r.row})
 				}
 			} else if values.Converted != nil {
 				values.Copy(dst, begin, end, size)
@@ -484,10 +488,11 @@ func (r *reader) copyRun(targets []target, k int, n *run) error {
 				copy(dst, values.Data[begin*size:end*size])
 			}
 			if t.Offsets == nil {
-				repeat(dst[n:], r.lists[i].Pad)
+				repeat(dst[rowBytes:], r.lists[i].Pad)
 				continue
 			}
-			if t.items += end - begin; begin == end {
+			t.items += end - begin
+			if begin == end {
 				t.items += copy(dst, r.fillText(i, values, r.row))
 			}
 			t.Offsets[k+row+1] = int32(t.items)

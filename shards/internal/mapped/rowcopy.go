@@ -120,7 +120,8 @@ func (c *rowCopy) open(ctx context.Context, f *os.File) (err error) {
 	if c.file, err = mmap.Map(f); err != nil {
 		return err
 	}
-	if c.data = c.file.Bytes(); len(c.data) == c.size+sealSize {
+	c.data = c.file.Bytes()
+	if len(c.data) == c.size+sealSize {
 		mmap.Huge(c.data)
 		c.seal, err = c.sealOf(ctx, func(begin, end int, _ *[]byte) ([]byte, error) { return c.data[begin:end], nil })
 		valid := false

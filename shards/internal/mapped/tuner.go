@@ -98,7 +98,12 @@ func (t *Table) AwaitCopy() bool {
 // recordRead counts randomly accessed rows. Once the count reaches the threshold, it starts the background
 // optimization.
 func (c *tuner) count(samples []int) {
-	if c != nil && c.left.Load() > 0 && scattered(samples) && c.left.Add(-int64(len(samples))) <= 0 {
+	isCounting := c != nil && c.left.Load() > 0
+	if !isCounting || !scattered(samples) {
+		return
+	}
+	remaining := c.left.Add(-int64(len(samples)))
+	if remaining <= 0 {
 		c.start.Do(func() { c.running.Go(c.run) })
 	}
 }

@@ -43,7 +43,8 @@ func (w *Writer) Unfinished() (u Unfinished, err error) {
 			return u, w.err
 		}
 	}
-	if u.PendingRows = w.record.rows; u.PendingRows == 0 {
+	u.PendingRows = w.record.rows
+	if u.PendingRows == 0 {
 		return u, nil
 	}
 	w.completeNulls()

@@ -23,7 +23,8 @@ func (t *Table) warningsOf(file *ipcfile.File) (all []string) {
 		if warning := file.ShapeWarning(c.Field.Name); warning != "" {
 			all = append(all, file.Name+": "+warning)
 		}
-		if types[c.Field.Name] = string(c.Kind); c.Kind == ipcfile.Number {
+		types[c.Field.Name] = string(c.Kind)
+		if c.Kind == ipcfile.Number {
 			types[c.Field.Name] = c.Field.Type.String()
 		}
 	}

@@ -15,7 +15,8 @@ import (
 
 // WholeColumns returns the columns that keep their nested structure because Options.Whole is set.
 func (o Options) WholeColumns() (w ipcfile.Whole) {
-	if w.All = o.Whole; !o.Whole {
+	w.All = o.Whole
+	if !o.Whole {
 		return w
 	}
 	w.Flat = slices.Clone(o.Categories)
@@ -25,7 +26,8 @@ func (o Options) WholeColumns() (w ipcfile.Whole) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Matrices)) {
-		if w.Flat = append(w.Flat, o.Matrices[name]...); len(o.Matrices[name]) == 0 { // this matrix takes all remaining columns
+		w.Flat = append(w.Flat, o.Matrices[name]...)
+		if len(o.Matrices[name]) == 0 { // this matrix takes all remaining columns
 			w.All, w.Only = false, o.Columns
 		}
 	}
@@ -102,7 +104,8 @@ func (r *reader) encode(flat, rest *batch.Batch) (*batch.Batch, error) {
 			} else if err := ipcfile.Guard(func() error { return r.addValue(&values, i, from, k) }); err != nil {
 				return nil, r.fail(fmt.Errorf("column %q: %w", from.Name, err))
 			}
-			if offsets[k+1] = int32(len(values)); int(offsets[k+1]) != len(values) {
+			offsets[k+1] = int32(len(values))
+			if int(offsets[k+1]) != len(values) {
 				return nil, fmt.Errorf("shards: column %q exceeds the limit of 2 GiB per batch; use a smaller batch size", from.Name)
 			}
 		}
@@ -146,7 +149,8 @@ func (r *reader) addValue(to *value.Buffer, i int, from batch.Column, k int) err
 			item = item.Item()
 		}
 		null := v.Null(r.row, c.Field.Values())
-		switch nulls = v.NullsIn(r.row, item.Values()); {
+		nulls = v.NullsIn(r.row, item.Values())
+		switch {
 		case matrix && (null || nulls != nil):
 			to.Add(value.Bad, fmt.Appendf(nil, "matrix column %q contains a null; set a replacement value with fill", c.Field.Name))
 			return nil

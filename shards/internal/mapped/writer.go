@@ -120,7 +120,8 @@ func (w *Writer) WriteJoined(columns []batch.Column, null []ipcfile.Null, ends [
 	}
 	all := sizeOf(columns)
 	endsShard := w.shard.add(all).reaches(w.shardLimit)
-	if w.Config.Volatile && !endsShard && len(columns) >= wide && all.bytes >= len(columns)*columnBytes/4 {
+	isWideAndLarge := len(columns) >= wide && all.bytes >= len(columns)*columnBytes/4
+	if w.Config.Volatile && !endsShard && isWideAndLarge {
 		w.err = w.writeBatch(columns, null, all)
 		return w.err
 	}

@@ -90,7 +90,9 @@ func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) err
 // checkRagged validates the offsets and row sizes of the variable-length column c. itemSize is the size of one list
 // item in bytes.
 func checkRagged(c *batch.Column, item int) error {
-	if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 || int(c.Offsets[c.Rows])*item != len(c.Data) || !slices.IsSorted(c.Offsets) {
+	hasAllOffsets := len(c.Offsets) == c.Rows+1
+	coversData := hasAllOffsets && c.Offsets[0] == 0 && int(c.Offsets[c.Rows])*item == len(c.Data)
+	if !coversData || !slices.IsSorted(c.Offsets) {
 		return fmt.Errorf("shards: column %s has invalid offsets: "+
 			"expected %d non-decreasing values from 0 to the number of items, which is len(Data) / %d",
 			c.Name, c.Rows+1, item)

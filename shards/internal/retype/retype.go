@@ -99,7 +99,7 @@ func (t Retyper) Columns(columns []format.Column) []format.Column {
 		if t.codes[c.Name] != nil && c.Fault == "" {
 			c, err = t.encode(c)
 		}
-		if err == nil && (c.Kind == ipcfile.Number || c.Kind == ipcfile.Bool) && c.WithoutLooseUnit().Unit == 0 && slices.Contains(t.Floats, c.Name) {
+		if err == nil && t.wantsFloat(&c) {
 			c.Kind, c.Unsure = ipcfile.Number, false
 			to := c.Empty()
 			to.Type = batch.Float64
@@ -112,6 +112,13 @@ func (t Retyper) Columns(columns []format.Column) []format.Column {
 		retyped[i] = c
 	}
 	return retyped
+}
+
+// wantsFloat reports whether c should be converted to float64: it is listed in t.Floats, and contains numbers or
+// booleans rather than dates or times.
+func (t Retyper) wantsFloat(c *format.Column) bool {
+	isNumeric := c.Kind == ipcfile.Number || c.Kind == ipcfile.Bool
+	return isNumeric && c.WithoutLooseUnit().Unit == 0 && slices.Contains(t.Floats, c.Name)
 }
 
 // encodeCategories converts c to an int64 column of category codes. It returns an error if c contains an unknown

@@ -48,14 +48,17 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 	case !isNumber && !named:
 		return Filling{Value: []byte{0}}, nil
 	}
-	if f.Value = value.Of(c.Type, v); f.Value == nil || c.Kind == "bool" && v > 1 && !named {
+	f.Value = value.Of(c.Type, v)
+	wildcardOverflowsBool := c.Kind == "bool" && v > 1 && !named
+	if f.Value == nil || wildcardOverflowsBool {
 		err := fault.Optionf("Options.Fill: cannot fill column %s with %v: the value is not valid for type %v", c.Name, v, c.Type)
 		if named && !o.LooseFill {
 			return f, fmt.Errorf("shards: %w", err)
 		}
 		return Filling{Misfit: err}, nil
 	}
-	if f.Warning = rounded("Fill", c, v); !isNumber && v != 0 {
+	f.Warning = rounded("Fill", c, v)
+	if !isNumber && v != 0 {
 		f.Warning = fmt.Sprintf("Options.Fill: column %q is not numeric, "+
 			"so its nulls are replaced with empty values instead of %v", c.Name, v)
 	}
@@ -70,7 +73,9 @@ func rounded(option string, c Column, v float64) string {
 		got = batch.Append[float64](nil, batch.Column{Field: batch.Field{Type: c.Type}, Rows: 1, Data: value.Of(c.Type, v)})[0]
 	}
 	printed, _ := strconv.ParseFloat(strconv.FormatFloat(got, 'g', -1, 32), 64)
-	if got == v || printed == v || math.IsNaN(v) || v != math.Trunc(v) && math.Abs(got/v-1) < 1e-7 {
+	isPreserved := got == v || printed == v || math.IsNaN(v)
+	isCloseFraction := v != math.Trunc(v) && math.Abs(got/v-1) < 1e-7
+	if isPreserved || isCloseFraction {
 		return ""
 	}
 	return fmt.Sprintf("Options.%s: column %q has type %v, which rounds %v to %v; "+

@@ -154,7 +154,8 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 			return nil, fault.Optionf("shards: Options.Pad cannot be applied to column %q, "+
 				"which does not contain variable-length lists", name)
 		}
-		if lists[i].Pad = value.Of(columns[i].Type, o.Pad[name]); lists[i].Pad == nil {
+		lists[i].Pad = value.Of(columns[i].Type, o.Pad[name])
+		if lists[i].Pad == nil {
 			return nil, fault.Optionf("shards: Options.Pad: cannot pad column %q with %v: the value is not valid for type %v",
 				name, o.Pad[name], columns[i].Type)
 		}

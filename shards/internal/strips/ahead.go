@@ -7,7 +7,7 @@ type Ahead struct {
 	Size int // number of bytes to prefetch from each row
 }
 
-// rowsPerStep returns how many rows to prefetch per step in order to cover a.Rows in the given number of steps.
+// pace returns how many rows to prefetch per step in order to cover a.Rows in the given number of steps.
 func (a Ahead) pace(steps int) int { return (len(a.Rows) + steps - 1) / steps }
 
 // interleave splits [0, n) into consecutive ranges and calls f on each one. Before each call, it prefetches the next

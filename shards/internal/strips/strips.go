@@ -33,10 +33,10 @@ func At(b []byte) Row { return Row{unsafe.Pointer(unsafe.SliceData(b))} }
 // Add returns the row that begins n bytes later.
 func (r Row) Add(n int) Row { return Row{unsafe.Add(r.at, n)} }
 
-// Bytes returns size bytes of the row, starting at the given offset.
+// Bytes returns size bytes of the row, starting at byte offset from.
 func (r Row) Bytes(from, size int) []byte { return values[byte](r, from, size) }
 
-// Split copies the strip at the given byte offset of each row into separate columns. size is the width of a value,
+// Split copies the strip at byte offset from in each row into separate columns. size is the width of a value,
 // either 4 or 8 bytes. If bypass is set, the writes may bypass the CPU caches, and the caller must call Fence after
 // the last Split.
 func Split(columns [][]byte, rows []Row, from, size int, bypass bool, ahead Ahead) {
@@ -102,7 +102,7 @@ func spreadValues[T uint8 | uint16 | uint32 | uint64](dst []byte, stride int, co
 	}
 }
 
-// Copy copies size bytes from the given offset of each row to positions stride bytes apart in dst.
+// Copy copies size bytes of each row, starting at offset from, to positions stride bytes apart in dst.
 func Copy(dst []byte, stride int, rows []Row, from, size int, ahead Ahead) {
 	if !copyVectors(dst, stride, rows, from, size, ahead) {
 		ahead.during(len(rows), func(begin, end int) { copyPlain(dst[begin*stride:], stride, rows[begin:end], from, size) })
@@ -134,7 +134,7 @@ func copyValues[T uint8 | uint16 | uint32 | uint64](dst []byte, stride int, rows
 	}
 }
 
-// rowSlice reinterprets size bytes of row, starting at the given byte offset, as a []T without copying.
+// rowSlice reinterprets the byte range [from, from+size) of row as a []T without copying.
 func values[T any](row Row, from, size int) []T {
 	return unsafe.Slice((*T)(unsafe.Add(row.at, from)), size/int(unsafe.Sizeof(*new(T))))
 }
