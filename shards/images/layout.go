@@ -22,8 +22,8 @@ func (d Decoder) keepsSize() bool { return d.Height == 0 && d.Width == 0 && d.Cr
 // Layout returns an error if Column does not contain files, or if an option is invalid.
 func (d Decoder) Layout(files batch.Layout) (batch.Layout, error) { return d.layout(files, 0) }
 
-// layout returns the layout that a batch of image files has after decoding. If images keep their original size, it
-// reserves space for a total of numValues channel values.
+// layout returns the layout that a batch of image files has after decoding. If images keep their original size,
+// values is the total number of elements to reserve for their pixels.
 func (d Decoder) layout(files batch.Layout, values int) (batch.Layout, error) {
 	if err := d.validate(); err != nil {
 		return batch.Layout{}, err
