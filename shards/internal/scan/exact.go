@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// SavedSchema is a serializable form of the schema that a stream inferred from its first rows. It lets another
+// Known is a serializable form of the schema that a stream inferred from its first rows. It lets another
 // process read any of the files without opening the first one.
 type Known struct {
 	Shared *format.Shared
