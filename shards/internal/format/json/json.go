@@ -290,6 +290,7 @@ var errMisfit = errors.New("cannot combine JSON rows: their keys or value types 
 
 // decodeSegment decodes each JSON record in p, and appends it to o.rows as one row.
 func (o *Objects) read(ctx context.Context, p *text.Passage) error {
+	defersConflicts := o.apart && o.mode.Plan == nil // the caller resolves conflicts between rows
 	for i := range p.Ends {
 		text := bytes.TrimRight(p.Record(i), "\r\n") // so that an error at the end of the record reports the right line
 		o.line = p.Lines[i]
@@ -303,7 +304,7 @@ func (o *Objects) read(ctx context.Context, p *text.Passage) error {
 				return errMisfit // padding the whole segment with nulls would take too much memory
 			}
 			err = o.rows.End()
-		} else if mayBeConflict := o.apart && o.mode.Plan == nil && err != errPlan; mayBeConflict && o.isValidAlone(text) {
+		} else if defersConflicts && err != errPlan && o.isValidAlone(text) {
 			return errMisfit // the row conflicts with an earlier row, which may be the bad one
 		} else {
 			err = o.rows.Skip(ctx, o.mode, o.rows.ErrAt(p.Lines[i]+bytes.Count(text[:o.at], newline), err))
