@@ -1,89 +1,107 @@
-"""Record what a Dataset does with Pillow and torchvision, and have Go compute it for a whole batch.
+"""Record a Dataset's calls to Pillow and torchvision, and compute them in Go for a whole batch.
 
-_native replaces transforms that it recognizes: Go draws their random numbers, and their Python code doesn't run. But
-most programs have a custom Dataset or custom transforms, which cannot be recognized. They all end in the same few
-functions, though: Image.crop, Image.resize, to_tensor and so on. So here all of the program's code runs, and draws its
-own random numbers. Only those functions are replaced, by handlers that record the call and compute no pixels.
+_native replaces the transforms that it recognizes: Go generates their random numbers, and their Python code
+doesn't run. Most programs, however, have a custom Dataset or custom transforms, which cannot be recognized. That
+code still ends up calling the same few functions: Image.crop, Image.resize, to_tensor and so on. So this package
+lets all user code run, including its random number generation. It intercepts only those functions, with handlers
+that record the call without computing any pixels.
+
+
+Terms
+
+  - A reader is the object that loads batches, in a worker or in the main process: a Loader's BatchBuilder, or a
+    DataLoader's MapReader or IterableReader.
+  - A spec (ImageSpec) describes how to compute an image. It consists of a source, which is a JPEG file or a copy
+    of some pixels, and a list of operations.
+  - A deferred image is a Pillow image that has a spec instead of pixels. A pending tensor is a tensor whose values
+    have not been computed yet. Images and tensors that hold real data are called ordinary.
+  - A core is the C object in which Pillow stores an image's pixels.
+  - To divert a library function is to intercept its calls and pass them to a handler.
+  - To force a value is to compute it before the batch ends, because user code needs it.
+  - To replay a spec is to compute it with Pillow instead of Go.
 
 
 From the call to the pixels
 
-A reader is whatever loads batches, in a worker or in the training loop: a Loader's BatchBuilder, or a DataLoader's
-MapReader or IterableReader. Each makes its batches within Recorder.batch (recorder.py). That starts a Recording
-(recording.py) for this thread, and diverts the functions to their handlers (handlers.py) until the batch ends. Suppose
-that a Dataset returns
+A reader loads each batch inside Recorder.batch (recorder.py). That starts a Recording (recording.py) for the
+current thread, and diverts the functions to their handlers (handlers.py) until the batch ends. Suppose that a
+Dataset returns
 
     to_tensor(Image.open(path).convert("RGB").crop((100, 40, 500, 440)).resize((224, 224)))
 
-for a JPEG file of 640×480 pixels, and that a batch has 32 samples.
+for a 640×480 JPEG file, and that a batch has 32 samples.
 
  1. Image.open runs as usual, and reads only the header.
- 2. The handler of convert loads the image. The handler of load reads the file's bytes, and jpeg.py checks that Pillow
-    would decode them without an error. The image then gets an ImageSpec (specs.py) instead of pixels: those bytes, and
-    no operations. It remains an ordinary Image object with the right mode, size and info (images.py). convert has
-    nothing to add for RGB.
- 3. crop and resize each return a new such image, whose spec has one more ImageOperation: ("crop", (100, 40, 500, 440)),
-    and then ("resize", (224, 224, 3)), where 3 is the bicubic filter.
- 4. to_tensor returns a pending tensor (tensors.py), which has a shape and no memory. It holds the spec, and a
-    LookupTable (tables.py) with the float that each of a channel's 256 values becomes. A later normalize would only
+ 2. The convert handler loads the image. The load handler reads the file's bytes, and jpeg.py checks that Pillow
+    would decode them without an error. Instead of pixels, the image then gets an ImageSpec (specs.py) with those
+    bytes and no operations. It remains a normal Image object with the correct mode, size and info (images.py).
+    convert adds no operation, since the image is already RGB.
+ 3. crop and resize each return a new deferred image, whose spec has one more ImageOperation:
+    ("crop", (100, 40, 500, 440)), and then ("resize", (224, 224, 3)), where 3 is the bicubic filter.
+ 4. to_tensor returns a pending tensor (tensors.py), which has a shape but no memory. It holds the spec, and a
+    LookupTable (tables.py) that maps each of a channel's 256 values to a float. A later normalize would only
     change the table.
- 5. The collator's torch.stack returns another pending tensor, which says where each of the 32 images goes.
- 6. The batch ends, and Recording.finish finds the deferred images and tensors that are still alive. That is only the
-    stack, so the images in between are never computed. The stack gets shared memory for 32×3×224×224 floats. One
-    Request (request.py) sends the 32 files, their operations and the table through NativeRunner.compute to the reader's
-    Go process.
- 7. There, images.Replayer decodes each file, crops and resizes it with Pillow's rounding, looks up the floats, and
-    writes them into the sample's row of the stack. Go's package internal/deferred describes the request.
- 8. The pending stack becomes an ordinary tensor in place. A worker's tensor is that shared memory, which the loop gets
-    without a copy. Without workers it is copied once.
+ 5. The collate function calls torch.stack, which returns another pending tensor. It records the position of each
+    of the 32 images.
+ 6. The batch ends, and Recording.finish finds the deferred images and tensors that are still alive. Only the
+    stacked tensor is, so the intermediate images are never computed. Shared memory is allocated for its
+    32×3×224×224 floats. One Request (request.py) sends the 32 files, their operations and the table through
+    NativeRunner.compute to the reader's Go process.
+ 7. There, images.Replayer decodes each file, crops and resizes it with Pillow's rounding, looks up the floats,
+    and writes them to the sample's row of the stacked tensor. The Go package internal/deferred describes the
+    request.
+ 8. The stacked tensor is converted to an ordinary tensor in place. In a worker, it uses the shared memory
+    directly, so the training loop receives it without a copy. Without workers, it is copied once.
 
-If the Dataset returned the resized image instead of a tensor, Recording.finish would compute it, and give it ordinary
-pixels. Without convert, the handler of crop would load the JPEG file, which defers it, and then record the crop.
-Loading a PNG file decodes it, so Pillow would crop that at once.
+If the Dataset returned the resized image instead of a tensor, Recording.finish would compute its pixels and attach
+them to the image. Without convert, the crop handler would load the JPEG file, which defers it, and then record the
+crop. Loading a PNG file decodes it, so Pillow would crop that image immediately.
 
-Recording continues through tensors. decoding.py returns a pending tensor for decode_image. tensor_values.py explains
-how a pending tensor knows its values, and tensors.py lists the calls on it that are recorded. Those that only move
-values end as the strides with which Go writes an image (tensor_views.py, tensor_copies.py). Arithmetic ends in the
-table (tensor_arithmetic.py).
+Tensor operations are recorded too. decoding.py returns a pending tensor for decode_image. tensor_values.py
+explains how a pending tensor describes its values, and tensors.py lists the calls that are recorded. Calls that
+only move values are folded into the strides with which Go writes an image (tensor_views.py, tensor_copies.py).
+Arithmetic is folded into the lookup table (tensor_arithmetic.py).
 
-Image.new returns a lazy canvas, so that the paste of a deferred image on it is only a crop and a padding. The image
-processors of transformers would begin with numpy.array(image). processors.py explains how they keep an image deferred.
+Image.new returns a lazy canvas, so that pasting a deferred image onto it reduces to cropping and padding. The
+image processors in transformers start by calling numpy.array(image). processors.py explains how the image stays
+deferred nevertheless.
 
 
 When Pillow does the work
 
-  - A handler records a call only if it is certain to succeed, and to match Pillow bit for bit. Any other call runs as
-    usual, and raises its own errors. So Pillow decodes PNG files and progressive or corrupt JPEG files. A costly
-    operation on such an image, such as resize, can still be deferred: its spec then begins with a copy of the pixels.
-  - Any other use of the pixels, such as numpy.asarray(image), computes them at once, with a call to Go for that image
-    alone. This is called forcing. The program's image or tensor stays the same object.
-  - Go rejects a result that might not match Pillow exactly. specs.replay then runs the same operations in Pillow, and
-    the result goes into the same memory. Pillow also does that if the Go process fails, and if another thread or a fork
-    needs the pixels. It then computes all live images of that source at once, so that a pool of threads doesn't decode
-    an image for each tile.
-  - A build of Pillow may round some operations differently than Go. rounding.py finds them, and their handlers record
+  - A handler records a call only if it is certain to succeed, and to match Pillow bit for bit. Any other call runs
+    as usual, and raises its usual errors. So Pillow decodes PNG files and progressive or corrupt JPEG files. An
+    expensive operation on one of those images, such as resize, can still be deferred, with a copy of the pixels as
+    its source.
+  - Any other use of the pixels, such as numpy.asarray(image), forces them, with a call to Go for that image alone.
+    The user's image or tensor remains the same object.
+  - Go rejects a result that might not match Pillow exactly. specs.replay then runs the same operations in Pillow,
+    and the result is written to the same memory. Pillow also takes over if the Go process fails, or if another
+    thread or a forked process needs the pixels. It then computes all live images with that source together, so
+    that a thread pool doesn't decode an image once per tile.
+  - A Pillow build may round some operations differently than Go. rounding.py finds them, and their handlers record
     nothing.
-  - Nothing is deferred if SHARDFEED_NATIVE is 0 or a library is patched. The same applies if Go and Pillow differ in a
-    comparison of each kind of operation, which runs before the first image is deferred (check.py).
-  - That comparison and the start of Go delay the first batch, and small files gain little. So they aren't deferred
-    among a loader's first samples (recorder.py).
-  - Recording takes time too. cost.py estimates whether a batch is certain to save or to lose time, and after a loss the
-    Recorder pauses. In all other cases, trials.py measures the CPU time of batches with recording and without, and
-    chooses the faster way.
+  - Nothing is deferred if SHARDFEED_NATIVE is 0 or a library is monkey-patched. The same applies if the self-check
+    fails, which compares each kind of operation in Go and Pillow before the first image is deferred (check.py).
+  - Starting Go and running the self-check delay the first batch, and small files benefit little. So small files
+    aren't deferred during a loader's first samples (recorder.py).
+  - Recording has overhead. cost.py estimates whether it is certain to speed up or slow down a batch, and the
+    Recorder pauses after a slowdown. In all other cases, trials.py measures the CPU time of batches with and
+    without recording, and chooses the faster mode.
 
 
-What must stay true
+Invariants
 
-  - The program can't tell: it gets Pillow's bits, and Pillow's errors at the same call.
-  - A spec never changes, and owns a copy of its source. So the program may change or delete the file or the first
+  - Deferral is invisible to user code, which gets exactly Pillow's pixels, and Pillow's errors at the same call.
+  - A spec is immutable, and owns a copy of its source. So user code may modify or delete the file or the original
     image.
   - Pillow can replay every spec.
-  - The total size of the sources waiting for Go is limited. At the limit, Go computes the live images in mid-batch. A
-    pending tensor stays pending, with its computed image as its new source.
-  - Nothing deferred outlives its batch: all that is alive at the end is computed.
+  - The total size of the sources waiting for Go is limited. At the limit, Go computes the live images in
+    mid-batch. A pending tensor stays pending, with its computed image as its new source.
+  - Nothing stays deferred beyond its batch: every value that is alive at the end is computed.
 
-tensors.py and the files that only it uses import torch, so handlers.py imports them only when the program converts an
-image to a tensor.
+tensors.py and its helper modules import torch, so handlers.py imports them only when user code converts an image
+to a tensor.
 """
 
 from .recorder import Recorder, all_diversions

@@ -1,10 +1,12 @@
-"""Stand in for the numpy array of a deferred image, within an image processor of transformers (processors.py).
+"""Placeholders for the numpy arrays of deferred images, used inside transformers image processors.
 
-A real array has memory, so it can't be deferred. A StandIn has only a shape and a dtype, and passes for an array in
-isinstance. Its values are described in two ways. Its spec and its Steps describe them to Go, which computes the tensor
-that the processor returns. It also stores the library call that created it. Any use that isn't recorded repeats that
-call with a real array, so the result has the library's values and strides, and the StandIn forwards everything to that
-result from then on.
+A real array needs memory, so it can't be deferred. A StandIn has only a shape and a dtype, but isinstance treats
+it as an array. Its ImageSpec and PixelwiseSteps describe its values to Go, which computes the tensor that the
+processor returns (see processors.py).
+
+A StandIn also stores the library call that created it. Any use that isn't recorded repeats that call with a real
+array, so the result has the library's values and strides. From then on, the StandIn forwards everything to that
+result.
 """
 
 from __future__ import annotations
@@ -29,13 +31,16 @@ from .specs import ImageSpec, pillow
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-_SIDE = 16  # of the image on which Steps tries a function
-_MOST_RESULTS = 16  # that Steps remembers
+_SIDE = 16  # side length of the test image that PixelwiseSteps runs functions on
+_MOST_RESULTS = 16  # per PixelwiseSteps object
 _TYPES = ("uint8", "float16", "float32", "float64")
 
 
 class Steps:
-    """Calls that convert an RGB image to an array and treat all pixels alike. They may move the channel axis."""
+    """A chain of calls that converts an RGB image to an array, treating every pixel the same way.
+
+    The calls may also move the channel axis.
+    """
 
     def __init__(
         self, apply: Callable[[Image], Array], dtype: numpy.dtype[Any], is_planar: bool, keeps_values: bool
@@ -43,11 +48,14 @@ class Steps:
         self.apply = apply
         self.dtype = dtype
         self.is_planar = is_planar  # whether the channels come first
-        self.keeps_values = keeps_values  # whether the array still has the bytes of the image
+        self.keeps_values = keeps_values  # whether the array still holds the image's original uint8 values
         self._results: dict[object, Steps] = {}
 
     def after(self, function: Callable[..., Array], options: dict[str, object]) -> Steps | None:
-        """Return the steps with one more call, or None if it fails, changes the size, or has unusual options."""
+        """Return a chain that runs these steps and then function(array, **options).
+
+        Return None if an option has an unsupported type, or if the call fails or changes the image size.
+        """
         if not all(map(_is_plain, options.values())):
             return None
         key = function, repr(options)
@@ -59,10 +67,12 @@ class Steps:
         return result
 
     def to_tensor(self, image: Image) -> Any:
-        """Return the contiguous tensor of an image."""
+        """Apply the steps to image, and return the result as a contiguous tensor."""
         return sys.modules["torch"].from_numpy(numpy.ascontiguousarray(self.apply(image)))
 
     def _try(self, function: Callable[[Array], Array]) -> Steps | None:
+        """Return these steps extended by function, or None if a run on a test image shows it is unsupported."""
+
         def apply(image: Image) -> Array:
             return function(self.apply(image))
 
@@ -70,7 +80,7 @@ class Steps:
             image = pillow().frombytes("L", (_SIDE, _SIDE), bytes(range(256))).convert("RGB")
             try:
                 array = apply(image)
-            except Exception:  # the program gets the error or the warning for its own array
+            except Exception:  # the error or warning will be raised when the call runs on the real array
                 return None
             is_planar = array.shape == (3, _SIDE, _SIDE)
             if array.dtype.name not in _TYPES or not (is_planar or array.shape == (_SIDE, _SIDE, 3)):
@@ -85,14 +95,20 @@ _PIXELS = Steps(numpy.array, numpy.dtype("uint8"), is_planar=False, keeps_values
 
 
 def _is_plain(value: object) -> bool:
-    """Report whether the repr of an option tells all about it. A class stands for a dtype."""
+    """Return whether repr(value) identifies the value completely, so that it can be a cache key.
+
+    Classes are accepted because they are used as dtypes.
+    """
     if isinstance(value, (list, tuple)):
         return all(map(_is_plain, value))
     return value is None or type(value) in (bool, int, float) or isinstance(value, (str, type))
 
 
 class StandIn:
-    """The array of a deferred RGB image. Its family is the stand-in of that image, and all that were made from it."""
+    """A placeholder for the numpy array of an RGB image whose pixels have not been computed yet.
+
+    family is a list shared by the image's first placeholder and all placeholders derived from it.
+    """
 
     __slots__ = ("__weakref__", "_array", "_family", "_make", "recording", "spec", "steps")
 
@@ -115,11 +131,11 @@ class StandIn:
     def then(
         self, function: Callable[..., Array], options: dict[str, object], spec: ImageSpec, steps: Steps
     ) -> StandIn:
-        """Return the stand-in for function(array, **options), whose values are those of spec and steps."""
+        """Return a placeholder for function(self, **options). spec and steps describe the result's values."""
         return StandIn(self.recording, spec, steps, lambda: function(self._array, **options), self._family)
 
     def is_deferred(self) -> bool:
-        """Report whether the spec and the steps still tell the values."""
+        """Return whether the real array has yet to be computed, so that spec and steps are still valid."""
         return self._array is None
 
     def get(self) -> Array:
@@ -166,7 +182,7 @@ def _forward(name: str) -> Callable[..., object]:
     return lambda self, *args, **kwargs: getattr(self.get(), name)(*real(args), **kwargs)
 
 
-# Python looks for these in the class.
+# Python looks up special methods on the class, so __getattr__ cannot forward them.
 _OPERATORS = {name for name in vars(operator) if name.startswith("__") and name != "__doc__"}
 for _name in {
     *_OPERATORS,
@@ -183,12 +199,15 @@ for _name in {
 
 
 def of_image(recording: Recording, spec: ImageSpec) -> StandIn:
-    """Return the stand-in for numpy.array of an RGB image."""
+    """Return a placeholder for numpy.array(image), where spec describes the RGB image."""
     return StandIn(recording, spec, _PIXELS, lambda: numpy.array(images.new_image(recording, spec)), [])
 
 
 def real(value: Any) -> Any:
-    """Return a value with real arrays in place of all stand-ins. Lists and dictionaries are changed in place."""
+    """Return value with every StandIn placeholder replaced by its real array, recursively.
+
+    Lists and dictionaries are modified in place.
+    """
     if type(value) is StandIn:
         return value.get()
     if type(value) is tuple:

@@ -1,4 +1,4 @@
-"""Compare each kind of operation in Go and Pillow before using deferred images with the installed libraries."""
+"""A self-check that compares each kind of operation in Go and Pillow before any image is deferred."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ from .specs import ENHANCERS, has_torchvision, pillow
 
 ImageCall = Callable[[Any], Sample]  # takes a Pillow image
 
-SIZE = 67, 53  # of the pictures
+SIZE = 67, 53  # width and height of the test images
 
 
 def difference(runner: NativeRunner, differing: frozenset[str], calls: dict[str, ImageCall] | None = None) -> str:
-    """Name a call whose deferred result differs from its usual one, or return "". The functions must be diverted.
+    """Run test calls with and without deferral, and describe the first mismatch, or return "".
 
-    By default, the calls are those of Pillow and torchvision. differing is as in a Recording.
+    The library functions must already be intercepted (see interception.diverting). calls defaults to a set of
+    Pillow and torchvision calls. mismatched_ops names the operations that are known to differ in Go, and must run
+    in Pillow.
     """
     calls = calls or {**_pillow_calls(), **(_torchvision_calls() if has_torchvision() else {})}
     with recording_into(None):
@@ -31,11 +33,11 @@ def difference(runner: NativeRunner, differing: frozenset[str], calls: dict[str,
         usual = _results(calls, pictures)
     recording = Recording(runner, lambda: "")
     recording.differing = differing
-    recording.cost.insist()  # or the later calls would compare Pillow with itself
+    recording.cost.insist()  # otherwise the later calls would compare Pillow with itself
     with recording_into(recording):
         try:
             deferred = _results(calls, pictures)
-            recording.settle_strays = None  # it would take the program's pending tensors for strays
+            recording.settle_strays = None  # the cleanup would mistake the user's pending tensors for untracked ones
             recording.finish()
         except Exception as error:
             return f"the native implementation raised {type(error).__name__}, but Pillow did not: {error}"
@@ -46,7 +48,7 @@ def difference(runner: NativeRunner, differing: frozenset[str], calls: dict[str,
 
 
 def files() -> list[bytes]:
-    """Return an RGB and a gray JPEG file, with metadata."""
+    """Return two JPEG test files with metadata, one RGB and one grayscale."""
     colors = numpy.random.RandomState(0).randint(10, 240, (13, 17, 3), "uint8")
     picture = pillow().fromarray(colors).resize(SIZE)
     files = []
@@ -62,13 +64,14 @@ def _results(calls: dict[str, ImageCall], files: list[bytes]) -> list[tuple[str,
     results = [
         (f"{name} in mode {picture.mode}", call(picture)) for picture in pictures for name, call in calls.items()
     ]
-    for picture in pictures:  # the ways from a spec to pixels, and back
+    for picture in pictures:  # test the round trip from a spec to pixels and back
         ordinary = pillow().frombytes(picture.mode, picture.size, picture.copy().tobytes())
         results.append((f"tobytes and frombytes in mode {picture.mode}", ordinary.resize((90, 90))))
     return results
 
 
 def _content(value: Sample) -> tuple[object, ...]:
+    """Return a tuple of the metadata and bytes of an image, array or tensor, for exact comparison."""
     if isinstance(value, pillow().Image):
         return type(value), value.mode, value.size, value.info, value.tobytes()
     if isinstance(value, numpy.ndarray):

@@ -1,10 +1,10 @@
-"""Record calls to the decoders of torchvision and torchcodec.
+"""Record calls to the image decoders of torchvision and torchcodec.
 
-A plain JPEG file becomes a pending tensor whose source is the file.
+Decoding a plain JPEG file returns a pending tensor whose source is the file.
 
-decode_image and decode_jpeg check their arguments, may warn, and then call a torch operator. A handler passes them the
-file's bytes in a subclass of Tensor, whose hook gets that last call. So all the rest runs as usual, in each version of
-the libraries.
+decode_image and decode_jpeg check their arguments, may warn, and then call a torch operator. The handler passes
+them the file's bytes as a Tensor subclass, whose __torch_function__ intercepts that operator. Everything else
+therefore runs as usual, in every version of the libraries.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _UNCHANGED, _GRAY, _RGB = 0, 1, 3  # values of ImageReadMode
 
 
 class _File(torch.Tensor):
-    """The bytes of a file, on their way to an operator."""
+    """A tensor of encoded image bytes that intercepts the torch operator that would decode them."""
 
     @classmethod
     def __torch_function__(
@@ -48,16 +48,20 @@ class _File(torch.Tensor):
 
 
 def _ordinary(argument: Any) -> Any:
-    """Return an argument without _Files. The decoder for GPUs gets its files in a list."""
+    """Convert an _EncodedFile argument back to a plain tensor, and return other values unchanged.
+
+    Lists are converted item by item, because the GPU decoder takes a list of files.
+    """
     if type(argument) is list:
         return list(map(_ordinary, argument))
     return argument.as_subclass(torch.Tensor) if type(argument) is _File else argument
 
 
 def decode(recording: Recording, original: Callable[..., object], data: Any, *args: object, **kwargs: object) -> object:
-    """Return the result of decode_image or decode_jpeg, or NotImplemented.
+    """Call original (decode_image or decode_jpeg) on data, deferring the decoding if possible.
 
-    original is the library's function, which may also accept a path.
+    data is the encoded file, or a path if original accepts one. Return NotImplemented if the caller should run
+    original normally instead.
     """
     if recording.cost.is_hopeless() or not tensors.may_be_pending():
         return NotImplemented
@@ -73,7 +77,11 @@ def decode(recording: Recording, original: Callable[..., object], data: Any, *ar
 def _spec_of(
     recording: Recording, decoder: Callable[[bytes], Image], data: torch.Tensor, mode: object, applies_exif: object
 ) -> ImageSpec | None:
-    """Return the spec of a file, if it is certain that the operator would decode it as Go does."""
+    """Return an ImageSpec for the encoded file in data, or None if the library should decode it.
+
+    A file is accepted only if Go is certain to produce the same pixels as decoder. mode is the requested
+    ImageReadMode, and applies_exif is whether the library would apply the EXIF orientation.
+    """
     file = data.numpy().tobytes() if data[:2].tolist() == list(jpeg.START) else b""
     frame = jpeg.frame_of(file)
     if (
@@ -109,7 +117,7 @@ def _by_torchvision(file: bytes) -> Image:
 
 
 def _as_decoded(image: Image) -> torch.Tensor:
-    """Return the pixels of an image in a tensor with the strides that the operators choose."""
+    """Convert image to a CHW uint8 tensor with the same strides as the output of torch's JPEG decoders."""
     return (
         torch.frombuffer(bytearray(image.tobytes()), dtype=torch.uint8)
         .view(image.height, image.width, -1)

@@ -1,11 +1,12 @@
-"""The functions of Pillow and torchvision that are recorded.
+"""Handlers that record calls to Pillow and torchvision functions instead of running them.
 
-Each handler has the parameters of its function. It returns NotImplemented for all but the simplest arguments, and the
-function then runs as usual, and raises its own errors. Other functions, such as rotate, ImageOps.fit, exif_transpose
-and most of torchvision, end in these, so they need no handler.
+Each handler takes the Recording, followed by the parameters of the function that it intercepts. It returns
+NotImplemented for all but the simplest arguments. The original function then runs, and raises its usual errors.
+Other functions, such as rotate, ImageOps.fit, exif_transpose and most of torchvision, are built on the intercepted
+ones, so they need no handler.
 
-Cheap operations are recorded only for an image that is deferred already. A costly one also copies the pixels of an
-ordinary image.
+Cheap operations are recorded only if the image is already deferred. Expensive operations are also recorded for an
+ordinary image, whose pixels are then copied.
 """
 
 from __future__ import annotations
@@ -32,28 +33,28 @@ from .specs import DEPTHS, ENHANCERS, LARGEST, ImageOperation, ImageSpec, has_to
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-_FEWEST_PIXELS = 80 * 80  # of an ordinary image that is worth a copy
+_FEWEST_PIXELS = 80 * 80  # below this, copying an already decoded image for Go does not pay off
 _REALS = frozenset({int, float, numpy.float64, numpy.int64})
 _RESIZE_FILTERS = range(6)
 _AFFINE_FILTERS = (0, 2, 3)
-_DECODERS = (
-    "torchvision.io.image"  # which torchvision has deprecated. If they are gone or patched, all else is still recorded.
-)
-_CODECS = "torchcodec.decoders._image_decoders"  # their successors, of which the same holds
+# torchvision has deprecated these decoders. If they are missing or patched, all other calls are still recorded.
+_DECODERS = "torchvision.io.image"
+_CODECS = "torchcodec.decoders._image_decoders"  # their replacements, which are optional in the same way
 _NEAREST = 0
 _BICUBIC = 3
-_TURNING = (2, 4, 5, 6)  # the methods of transpose that exchange width and height
+_TURNING = (2, 4, 5, 6)  # the Image.transpose methods that swap width and height
 
 
 def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageSpec | None:
-    """Load an image, and return its spec, or None if Pillow should do the next operation.
+    """Load image and return its ImageSpec, or None if the next operation should run in Pillow.
 
-    work is the number of pixels that the operation reads and writes: 0 for a cheap one, and None for the whole image.
-    An ordinary image gets a spec only if that work is worth a copy of its pixels.
+    work is the number of pixels that the operation reads or writes: 0 for a cheap operation, or None for the whole
+    image. An already decoded image must be copied, so it is accepted only if there is enough work to justify the
+    copy.
     """
     cls: Any = type(image)
-    # The cache of _is_pillows must not keep a pending tensor's class alive, or the batch would end with a search for
-    # leftover tensors.
+    # The cache of _is_pillow_class must not keep a pending tensor's class alive, or the batch would end with a
+    # search for leftover tensors.
     if not issubclass(cls, pillow().Image) or not _is_pillows(cls) or recording.cost.is_hopeless():
         return None
     pixels = images.pixels_of(image)
@@ -77,7 +78,10 @@ def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageS
 
 
 def _differs(recording: Recording, spec: ImageSpec) -> bool:
-    """Report whether this build of Pillow gives other pixels than Go for an operation of a spec."""
+    """Return whether spec contains an operation for which Go and the installed Pillow differ.
+
+    If so, the reason is saved in recording.refused.
+    """
     if not recording.differing:
         return False
     name = next((name for name in map(rounding.name_of, spec.operations) if name in recording.differing), "")
@@ -87,7 +91,10 @@ def _differs(recording: Recording, spec: ImageSpec) -> bool:
 
 
 def _result(recording: Recording, spec: ImageSpec, like: Image | None = None) -> object:
-    """Return a handler's result: a deferred image, unless Pillow must compute it."""
+    """Return a deferred image for spec, or NotImplemented if Go's pixels would differ from Pillow's.
+
+    The new image copies its info dictionary from like, if given.
+    """
     return NotImplemented if _differs(recording, spec) else images.new_image(recording, spec, like)
 
 
@@ -101,6 +108,7 @@ def _integer(value: object) -> int | None:
 
 
 def _integers(values: Any, count: int) -> tuple[Any, ...] | None:
+    """Convert a list or tuple of count integers to a tuple, or return None if invalid or out of range."""
     if type(values) not in (tuple, list) or len(values) != count:
         return None
     numbers: tuple[Any, ...] = tuple(map(_integer, values))
@@ -108,7 +116,11 @@ def _integers(values: Any, count: int) -> tuple[Any, ...] | None:
 
 
 def _reals(values: Any, count: int) -> tuple[float, ...] | None:
-    """Return some numbers, if they are of moderate size, which NaN is not."""
+    """Convert a list or tuple of count numbers to floats.
+
+    Return None if values has the wrong type or length, or if a number is NaN or its magnitude exceeds
+    MAX_MAGNITUDE.
+    """
     if type(values) not in (tuple, list) or len(values) != count:
         return None
     for value in values:
@@ -118,7 +130,7 @@ def _reals(values: Any, count: int) -> tuple[float, ...] | None:
 
 
 def _color(fill: Any, mode: str) -> tuple[int, ...] | None:
-    """Return the red, green and blue of a plain fill."""
+    """Convert a Pillow fill color for the given image mode to (red, green, blue), or None if unsupported."""
     if fill is None or (type(fill) is int and fill == 0):
         return 0, 0, 0
     if type(fill) is int and mode == "L":
@@ -134,7 +146,10 @@ def _load(recording: Recording, self: Image) -> object:
 
 
 def _load_file(recording: Recording, self: Any) -> object:
-    """Read a JPEG file's bytes and attach their spec to the image. Set its other attributes as loading would."""
+    """Handle ImageFile.load by reading a JPEG file's bytes and deferring the decoding.
+
+    The image's other attributes are updated as if it had been loaded.
+    """
     if has_core(self):
         return _load(recording, self)
     mode, size = self.mode, self.size
@@ -159,7 +174,7 @@ def _load_file(recording: Recording, self: Any) -> object:
     if not self._exclusive_fp and len(file) > self.decodermaxblock and not file.endswith(jpeg.END):
         return NotImplemented
     if type(file) is not bytes or not jpeg.will_load(file, mode, size):
-        if self._exclusive_fp and type(file) is bytes:  # Pillow decodes what we have read
+        if self._exclusive_fp and type(file) is bytes:  # let Pillow decode the bytes already read
             self.fp.close()
             self.fp = io.BytesIO(file)
         recording.refused = (
@@ -176,9 +191,12 @@ def _load_file(recording: Recording, self: Any) -> object:
 
 
 def _tobytes(recording: Recording, self: Image, *args: object, **kwargs: object) -> object:
-    """Have Go make the bytes, which is faster than making an image first. numpy calls this."""
+    """Handle Image.tobytes, which numpy also calls to convert an image to an array.
+
+    Go produces the bytes directly, which is faster than creating a Pillow image first.
+    """
     pixels = images.pixels_of(self)
-    # A raw mode such as RGBX shows the fourth byte of a pixel, which Go doesn't compute.
+    # A raw mode such as RGBX exposes the fourth byte of each pixel, which Go doesn't compute.
     if pixels is not None and (args or kwargs):
         recording.replay(pixels, "PIL.Image.tobytes")
         return NotImplemented
@@ -278,7 +296,7 @@ def _transform(
     ):
         return NotImplemented
     mode = self.mode
-    # Pillow copies the info before it loads the image, which may add to it.
+    # Pillow copies image.info before loading the image, and loading may add entries.
     unloaded = self._new(pillow().core.new("L", (1, 1)))
     spec = _spec_of(recording, self, work=area(size))
     if spec is None or spec.mode != mode:
@@ -291,7 +309,7 @@ def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> 
     if spec is None:
         return NotImplemented
     bands = len(spec.mode)
-    if callable(lut):  # which must run only once for each value
+    if callable(lut):  # the function must be called only once per value
         return self.point([lut(level) for level in range(256)] * bands)
     if type(lut) is not list or len(lut) != 256 * bands:
         return NotImplemented
@@ -302,7 +320,7 @@ def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> 
         lut = list(map(round, lut))
     try:
         table = bytes(lut) * (3 // bands)
-    except ValueError:  # Pillow clips such values
+    except ValueError:  # a value is outside 0-255, and Pillow would clip it
         return NotImplemented
     return _result(recording, spec.then(ImageOperation("point", table=table)), self)
 
@@ -321,7 +339,10 @@ def _filter(recording: Recording, self: Image, filter: Any) -> object:
 
 
 def _enhancer(op: str) -> Handler:
-    """Return the handler for an enhancer's __init__, which creates the factor-0 image that enhance blends with."""
+    """Return a handler for the __init__ of the ImageEnhance class that implements op.
+
+    __init__ creates the "degenerate" image (the result for factor 0), which enhance() later blends with the input.
+    """
 
     def initialize(recording: Recording, self: Any, image: Image) -> object:
         spec = _spec_of(recording, image) if images.pixels_of(image) is not None else None
@@ -341,7 +362,10 @@ def _enhancer(op: str) -> Handler:
 
 
 def _blend(recording: Recording, im1: Image, im2: Image, alpha: object) -> object:
-    """Record the blend of an image with the one that its enhancer has made."""
+    """Record an Image.blend call made by an ImageEnhance class, and return NotImplemented for any other.
+
+    im2 is the image being enhanced, and im1 must be the same image enhanced with factor 0.
+    """
     factor = _reals((alpha,), 1)
     if factor is None or images.pixels_of(im1) is None or images.pixels_of(im2) is None:
         return NotImplemented
@@ -392,7 +416,10 @@ def _new(recording: Recording, mode: object, size: Any, color: object = 0) -> ob
 
 
 def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: object = None) -> object:
-    """Record the paste of a deferred image on a canvas of one color. That crops what overhangs, and pads the rest."""
+    """Handle Image.paste of a deferred image onto a solid-color background.
+
+    The call is recorded as a crop of any overhang, followed by padding with the background color.
+    """
     box = (0, 0) if box is None else box
     corners = _integers(box, len(box)) if type(box) is tuple and len(box) in (2, 4) else None
     if corners is None or mask is not None or images.canvas_of(self) is None or self.palette is not None:
@@ -436,7 +463,10 @@ def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
 
 @functools.cache
 def _wraps_hue() -> bool:
-    """Report whether a negative shift works. With numpy 2, torchvision before 0.20 raises an error for it."""
+    """Return whether torchvision's adjust_hue accepts a negative factor.
+
+    With numpy 2, torchvision before 0.20 raises OverflowError.
+    """
     function = _diversion("torchvision.transforms._functional_pil", "adjust_hue").original
     try:
         function(pillow().new("RGB", (1, 1)), -0.25)
@@ -453,12 +483,17 @@ def _to_grayscale(recording: Recording, img: Image, num_output_channels: object)
 
 
 def spec_to_convert(recording: Recording, image: Image) -> ImageSpec | None:
-    """Return the spec of an image that is to become a tensor, or None if the library should convert it."""
+    """Return the ImageSpec of an image that is about to be converted to a tensor.
+
+    Return None if the conversion should not be deferred.
+    """
     try:
         spec = _spec_of(recording, image, work=None)
-    except AttributeError:  # as after verify. The library loads through numpy, which may turn it into another error.
+    # This happens after Image.verify, for example. Let the library raise the error: it loads the image through
+    # numpy, which may change the exception type.
+    except AttributeError:
         return None
-    if spec is None or min(spec.size) < 2:  # the strides of a single line follow other rules
+    if spec is None or min(spec.size) < 2:  # strides follow different rules for a single row or column
         return None
     recording.cost.add_tensor(spec.size)
     return spec
@@ -492,7 +527,7 @@ def _decoder(module: str, name: str) -> Handler:
 
 
 def _parameter(recording: Recording, cls: type, data: object = None, requires_grad: object = True) -> object:
-    """Make the tensor ordinary, since Parameter tests its class with `is`."""
+    """Compute a pending tensor before nn.Parameter receives it, since Parameter checks its exact type."""
     if is_pending(data):
         _tensors().make_ordinary(data, "torch.nn.Parameter")
     return NotImplemented
@@ -529,7 +564,7 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
         "expand": _expand,
     },
     "torch.nn.parameter": {"Parameter.__new__": _parameter},
-    _CODECS: {"decode_jpeg": _decoder(_CODECS, "decode_jpeg")},  # which decode_image calls
+    _CODECS: {"decode_jpeg": _decoder(_CODECS, "decode_jpeg")},  # torchcodec's decode_image calls this too
     _DECODERS: {name: _decoder(_DECODERS, name) for name in ("decode_image", "decode_jpeg")},
     "torchvision.transforms._functional_pil": {"adjust_hue": _adjust_hue, "to_grayscale": _to_grayscale},
     "torchvision.transforms.functional": {
@@ -544,7 +579,10 @@ _ONLY_IN_WORKERS = frozenset({"normalize"})
 
 
 def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
-    """Return the diversions of the unpatched functions, and a reason naming a patched or missing one, or ""."""
+    """Return a Diversion (call interceptor) for each unpatched library function that has a handler.
+
+    The second result is a message naming a required function that is patched or missing, or "" if there is none.
+    """
     possible, obstacle = [], ""
     for module, path in _diverted(has_torchvision()):
         if path in _ONLY_IN_WORKERS and not in_worker:
@@ -562,6 +600,7 @@ def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
 
 @functools.cache
 def _diverted(with_torchvision: bool) -> list[tuple[str, str]]:
+    """Import the required Pillow modules, and return (module, path) for each function to intercept."""
     for module in ("ImageColor", "ImageEnhance", "ImageFile", "ImageFilter", "ImageOps", "JpegImagePlugin"):
         importlib.import_module(f"PIL.{module}")
     return [
@@ -578,7 +617,10 @@ def _diversion(module: str, path: str) -> Diversion:
 
 @functools.cache
 def diversion_to(handler: Handler, module: str, path: str) -> Diversion:
-    """Return the diversion of a library's function. Raise LookupError if the function is patched or missing."""
+    """Return the cached Diversion that redirects calls of the function module.path to handler.
+
+    Raise LookupError if the function is patched or missing.
+    """
     cls, _, name = path.rpartition(".")
     function = originals.member(sys.modules.get(module), path)
     if not originals.is_original(function, module, cls, name) or function.__closure__:

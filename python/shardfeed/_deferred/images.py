@@ -1,4 +1,4 @@
-"""Give a Pillow image a spec instead of its pixels. Such an image is lazy, as lazy_pixels explains."""
+"""Create deferred images: lazy Pillow images (see lazy_pixels) that hold a spec instead of pixels."""
 
 from __future__ import annotations
 
@@ -25,9 +25,8 @@ class Pixels(Deferred):
         self.source = spec.source
         self.mode = spec.mode
         self.size = spec.size
-        self.was_read = (
-            False  # by tobytes. The next use computes the image itself, so that Go doesn't compute it again and again.
-        )
+        # Whether tobytes was called. The next use computes and keeps the image, so that Go doesn't repeat the work.
+        self.was_read = False
 
     def outputs(self) -> list[Output]:
         return [Output.of_image(self.spec, self.recording.buffer)]
@@ -37,7 +36,7 @@ class Pixels(Deferred):
 
 
 class Canvas:
-    """A placeholder for the core of a solid-color image, which Pillow fills.
+    """A placeholder for the pixels of a solid-color image from Image.new, which Pillow fills on demand.
 
     It lets another image be pasted on top without computing any pixels.
     """
@@ -45,16 +44,16 @@ class Canvas:
     def __init__(self, mode: str, size: Size, fill: object, color: tuple[int, ...]) -> None:
         self.mode = mode
         self.size = size
-        self.color = color  # the red, green and blue of the fill
+        self.color = color  # the fill color as (red, green, blue)
         self._fill = fill
 
     def get(self) -> Core:
-        """Return a core with the color."""
+        """Create Pillow's C image object, filled with the canvas color."""
         return pillow().core.fill(self.mode, self.size, self._fill)
 
 
 class Bytes(Deferred):
-    """The result of tobytes."""
+    """The lazily computed result of calling Image.tobytes on a deferred image."""
 
     def __init__(self, recording: Recording, spec: ImageSpec) -> None:
         super().__init__(recording)
@@ -69,7 +68,10 @@ class Bytes(Deferred):
 
 
 class PixelAccess:
-    """What load returns for a deferred image. Most callers drop it."""
+    """A lazy version of the pixel access object that Image.load returns.
+
+    Most callers discard that object, so the image is computed only when a pixel is read or written.
+    """
 
     def __init__(self, pixels: Pixels) -> None:
         self._pixels = pixels
@@ -88,13 +90,16 @@ class PixelAccess:
 
 
 def pixels_of(image: Image) -> Pixels | None:
-    """Return the core of an image that is deferred, or None."""
+    """Return the Pixels placeholder of image, or None if image is not deferred or is already computed."""
     pixels = lazy_pixels.promise_of(image)
     return pixels if type(pixels) is Pixels and pixels.value is None else None
 
 
 def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Image:
-    """Return a deferred image. If like is an image, the new one gets its info."""
+    """Return a Pillow image whose pixels will be computed later from spec.
+
+    It copies its info dictionary from the image like, if given.
+    """
     recording.cost.add_image(spec, spec.size if like is None else like.size)
     pixels = Pixels(recording, spec)
     image: Image = (pillow().Image() if like is None else like)._new(pixels)
@@ -103,7 +108,7 @@ def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Image:
 
 
 def new_canvas(recording: Recording, canvas: Canvas) -> Image:
-    """Return a lazy image of one color."""
+    """Return a solid-color Pillow image whose pixels are allocated only on first use."""
     image: Image = pillow().Image()._new(canvas)
     lazy_pixels.make_lazy(image, canvas)
     recording.watch(image, pixels_of, lazy_pixels.make_ordinary)
@@ -111,19 +116,22 @@ def new_canvas(recording: Recording, canvas: Canvas) -> Image:
 
 
 def canvas_of(image: Image) -> Canvas | None:
-    """Return the core of an image that nothing has used since Image.new, or None."""
+    """Return the Canvas placeholder of a solid-color image that is unused since Image.new, or else None."""
     canvas = lazy_pixels.promise_of(image)
     return canvas if type(canvas) is Canvas and (image.mode, image.size) == (canvas.mode, canvas.size) else None
 
 
 def defer_canvas(recording: Recording, image: Image, spec: ImageSpec) -> None:
-    """Give a spec to an image that has a Canvas."""
+    """Turn a blank image from Image.new into a deferred image whose pixels are described by spec."""
     recording.cost.add_image(spec)
     _defer(image, Pixels(recording, spec))
 
 
 def defer_file(recording: Recording, image: Image, file: bytes) -> Pixels:
-    """Give an image that isn't loaded the spec of its file."""
+    """Defer the decoding of an opened JPEG image, and return the placeholder for its pixels.
+
+    file is the content of the JPEG file.
+    """
     recording.make_room(len(file))
     recording.cost.add_file(image.size)
     pixels = Pixels(recording, ImageSpec(SourceImage(file, image.mode, image.size), (), image.mode, image.size))

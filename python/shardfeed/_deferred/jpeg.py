@@ -1,8 +1,8 @@
-"""Tell, without decoding it, whether Pillow will load a JPEG file.
+"""Predict whether Pillow will load a JPEG file successfully, without decoding it.
 
-libjpeg fails for a bad header, for a file that is truncated, and for a marker that it doesn't expect. Other corruption
-within a scan only gives wrong pixels. So a file loads if libjpeg accepts its header, and its only scan runs up to the
-last marker.
+libjpeg fails on a bad header, a truncated file or an unexpected marker. Other corruption within a scan only
+produces wrong pixels. So a file loads if libjpeg accepts its header, and its only scan extends to the end-of-image
+marker.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import numpy
 
 from .specs import Size, pillow
 
-START = b"\xff\xd8"  # the markers
+START = b"\xff\xd8"  # the start-of-image and end-of-image markers
 END = b"\xff\xd9"
 
 _SEQUENTIAL_FRAMES = (0xC0, 0xC1)
@@ -24,22 +24,24 @@ _START_OF_SCAN = 0xDA
 _EXIF = 0xE1
 # An EXIF entry: the orientation tag, the 16-bit type, a count of one, and the value.
 _UPRIGHT = (0x112, 3, 1, 1)
-_MODES = {1: "L", 3: "RGB"}  # by the number of components
-_SHORT_HEADER = 1024  # bytes. The files of one encoder and size have the same header, unless it has metadata.
-_FIRST_RESTART = 0xD0  # of eight
+_MODES = {1: "L", 3: "RGB"}  # Pillow modes, keyed by the number of color components
+# Results are cached for headers up to this size in bytes. Files with the same encoder and dimensions have identical
+# headers, unless they contain metadata.
+_SHORT_HEADER = 1024
+_FIRST_RESTART = 0xD0  # the first of the eight restart markers
 _OTHER_SEGMENTS = frozenset({0xC4, 0xDB, 0xDD, 0xFE, *range(0xE0, 0xF0)})  # tables, the restart interval, and metadata
 
 
 class Frame(NamedTuple):
-    """What the header of a file says."""
+    """The image properties declared in a JPEG file's header."""
 
     mode: str
     size: Size
-    is_upright: bool  # whether it is certain that no decoder turns the image for its EXIF orientation
+    is_upright: bool  # True if no decoder would rotate or flip the image because of its EXIF orientation
 
 
 def frame_of(file: bytes) -> Frame | None:
-    """Return the frame of a gray or color file with 8 bits, or None."""
+    """Parse the header of a sequential 8-bit grayscale or color JPEG file. Return None for other files."""
     segments = list(_segments(file)) if file.startswith(START + b"\xff") else []
     frames = [file[start:end] for marker, start, end in segments if marker in _SEQUENTIAL_FRAMES]
     if len(frames) != 1 or len(frames[0]) < 6 or frames[0][0] != 8 or frames[0][5] not in _MODES:
@@ -53,7 +55,10 @@ def frame_of(file: bytes) -> Frame | None:
 
 
 def _is_upright(segment: bytes) -> bool:
-    """Report whether a segment is XMP, or valid EXIF whose first directory has the default orientation or none."""
+    """Return whether a JPEG APP1 segment is certain not to make a decoder rotate or flip the image.
+
+    That is true of XMP data, and of valid EXIF data whose first directory has the default orientation or none.
+    """
     if segment.startswith(b"http://ns.adobe.com/"):
         return True
     order = {b"Exif\0\0II*\0": "<", b"Exif\0\0MM\0*": ">"}.get(segment[:10])
@@ -68,19 +73,25 @@ def _is_upright(segment: bytes) -> bool:
 
 
 def will_load(file: bytes, mode: str, size: Size) -> bool:
-    """Report whether it is certain that a file loads. Its header has this mode and size."""
+    """Return whether Pillow is certain to decode a JPEG file without an error.
+
+    mode and size must be the values declared in the file's header.
+    """
     start = _start_of_pixels(file)
     takes = _libjpeg_takes_again if start <= _SHORT_HEADER else _libjpeg_takes
     return start > 0 and _ends_well(file, start) and takes(file[:start], mode, size)
 
 
 def _start_of_pixels(file: bytes) -> int:
-    """Return where the compressed pixels begin, or 0 unless the header is a plain list of segments."""
+    """Return the offset of the compressed pixel data in a JPEG file, or 0 if the header is unsupported."""
     return next((end for marker, _, end in _segments(file) if marker == _START_OF_SCAN), 0)
 
 
 def _segments(file: bytes) -> Iterator[tuple[int, int, int]]:
-    """Yield each header segment's marker, and the start and end of its content. Stop at an unusual segment."""
+    """Yield (marker, payload start, payload end) for each segment of a JPEG file's header.
+
+    Stop early at a malformed or unsupported segment.
+    """
     position = 2
     while position + 4 <= len(file) and file[position] == 0xFF:
         marker = file[position + 1]
@@ -94,17 +105,17 @@ def _segments(file: bytes) -> Iterator[tuple[int, int, int]]:
 
 
 def _ends_well(file: bytes, start: int) -> bool:
-    """Report whether the first marker after start, apart from restarts, ends the image."""
+    """Return whether the first JPEG marker after offset start, ignoring restarts, is end-of-image."""
     values = numpy.frombuffer(file, numpy.uint8)[start:]
     following = values[1:].take((values[:-1] == 0xFF).nonzero()[0])
-    for marker in following.tobytes().translate(None, b"\0"):  # 0xFF 0x00 is no marker
+    for marker in following.tobytes().translate(None, b"\0"):  # 0xFF 0x00 is an escaped byte, not a marker
         if marker & 0xF8 != _FIRST_RESTART:
             return bool(marker == END[1])
     return False
 
 
 def _libjpeg_takes(header: bytes, mode: str, size: Size) -> bool:
-    """Report whether libjpeg, given only the header, reads it all and waits for the pixels."""
+    """Return whether libjpeg parses the whole JPEG header without an error and then asks for more data."""
     width, _ = size
     decoder = pillow()._getdecoder(mode, "jpeg", (mode, ""))
     try:

@@ -1,4 +1,4 @@
-"""Remember what torch or another library has answered for a call, which later samples usually repeat."""
+"""Cache the results of calls to torch and other libraries, which later samples usually repeat."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ _Result = TypeVar("_Result")
 def recall(
     results: dict[object, _Result], most: int, key: object, compute: Callable[..., _Result], *args: Any
 ) -> _Result:
-    """Return the cached result for a key, or else compute(*args).
+    """Return cache[key], calling compute(*args) to fill the entry if it is missing or None.
 
-    A result of None is recomputed. Keys may be random, so the cache is cleared when it is full.
+    Keys may contain random values, so the cache is cleared when it reaches max_size entries.
     """
     result = results.get(key)
     if result is None:

@@ -17,9 +17,9 @@ import torch
 from .memo import recall
 from .pieces import Shape
 
-_LARGEST = 3  # size of a miniature. So an operand with a value for each channel fits it.
-_GAP = 4  # a stride grows this much at a gap. That leaves room for the stride of a dimension of size 1.
-_MOST_VALUES = 1 << 16  # in the memory of a miniature
+_LARGEST = 3  # the largest dimension of a miniature; 3, so that per-channel operands still broadcast
+_GAP = 4  # The factor by which a stride grows at a gap. It leaves space for the stride of a dimension of size 1.
+_MOST_VALUES = 1 << 16  # the maximum number of elements in a miniature's storage
 _MOST_OUTCOMES = 1024
 _TYPES = (
     torch.uint8,
@@ -34,7 +34,7 @@ _TYPES = (
 
 
 class Miniature(NamedTuple):
-    """The shape, the strides and the dtype of a small tensor."""
+    """The layout of a tiny tensor that is used in place of a large one to predict a result's strides."""
 
     shape: Shape
     strides: Shape
@@ -42,7 +42,7 @@ class Miniature(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What a function returns for some miniatures."""
+    """The result of running a torch function on tiny test tensors to learn its output layout."""
 
     result: Miniature
     is_input: bool  # whether the result is the first input itself
@@ -53,8 +53,11 @@ _outcomes: dict[object, Outcome | None] = {}
 
 @functools.lru_cache(256)
 def miniature_of(shape: Shape, strides: Shape, dtype: torch.dtype) -> Miniature | None:
-    """Return the miniature of a tensor, or None if its strides are unusual."""
-    small = {0: 0, 1: 1}  # by real stride
+    """Shrink a tensor layout to at most 3 elements per dimension, preserving stride order and gaps.
+
+    Return None if the strides cannot be represented, for example because elements overlap.
+    """
+    small = {0: 0, 1: 1}  # maps each real stride to the miniature's stride
     end = 1
     for stride, size in sorted((stride, size) for stride, size in zip(strides, shape) if stride and size > 1):
         if stride < end:
@@ -62,7 +65,7 @@ def miniature_of(shape: Shape, strides: Shape, dtype: torch.dtype) -> Miniature 
         small[stride] = small[end] * (1 if stride == end else _GAP)
         end = stride * size
         small[end] = small[stride] * min(size, _LARGEST)
-    for stride in sorted(set(strides) - set(small)):  # of dimensions of size 1
+    for stride in sorted(set(strides) - set(small)):  # the remaining strides belong to dimensions of size 1
         between = 2 * small[max(known for known in small if known < stride)]
         if any(value <= between for known, value in small.items() if known > stride):
             return None
@@ -75,7 +78,10 @@ def miniature_of(shape: Shape, strides: Shape, dtype: torch.dtype) -> Miniature 
 
 
 def outcome(key: object, function: Callable[..., torch.Tensor], inputs: Sequence[Miniature]) -> Outcome | None:
-    """Apply a function to miniatures, or return None if it fails. The key must fully describe the function."""
+    """Run function on zero-filled tensors with the layouts in inputs, and return its output layout.
+
+    Return None if the call fails. Results are cached, so key must uniquely identify the function's behavior.
+    """
     key = key, *inputs, torch.get_default_dtype()
     return recall(_outcomes, _MOST_OUTCOMES, key, _run, function, inputs)
 
@@ -87,7 +93,7 @@ def _run(function: Callable[..., torch.Tensor], inputs: Sequence[Miniature]) -> 
         tensors.append(torch.zeros(size, dtype=dtype, device="cpu").as_strided(shape, strides))
     try:
         result = function(*tensors)
-    except Exception:  # the program gets the error for its own tensor
+    except Exception:  # the error will be raised when the call runs on the real tensor
         return None
     if type(result) is not torch.Tensor or result.dtype not in _TYPES:
         return None
@@ -96,10 +102,13 @@ def _run(function: Callable[..., torch.Tensor], inputs: Sequence[Miniature]) -> 
 
 @functools.lru_cache(256)
 def scaled_strides(result: Miniature, shape: Shape) -> Shape | None:
-    """Return the strides of a tensor of this shape that is like a small one, or None unless that is dense."""
+    """Return strides for a full-size tensor of the given shape, in the same memory order as result.
+
+    Return None if result is not dense, or if the two shapes differ in which dimensions have size 1.
+    """
     if [size == 1 for size in shape] != [size == 1 for size in result.shape]:
         return None
-    real = {1: 1}  # by small stride
+    real = {1: 1}  # maps each of the miniature's strides to the real stride
     end = 1
     for stride, small_size, size in sorted(entry for entry in zip(result.strides, result.shape, shape) if entry[2] > 1):
         if stride != end:

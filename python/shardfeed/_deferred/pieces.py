@@ -34,7 +34,10 @@ _CACHE_SIZE = 256
 
 
 class Digit(NamedTuple):
-    """A loop over `length` indexes along one axis of a part, `step` apart. length is at least 2."""
+    """A loop over `length` indexes along one axis of a source image or tensor, `step` apart.
+
+    length is at least 2. Nested loops advance like the digits of an odometer, hence the name.
+    """
 
     length: int
     axis: int
@@ -45,7 +48,7 @@ Digits = tuple[Digit, ...]  # the nested loops of one dimension, outermost first
 
 
 class Piece(NamedTuple):
-    """A rectangular region of a tensor whose values all come from one part."""
+    """A rectangular region of a tensor whose values all come from one source image or tensor (its part)."""
 
     part: Any  # the image or ordinary tensor that supplies the values
     origin: Shape  # the index of the piece's first value in the part
@@ -65,18 +68,18 @@ class Dimension(NamedTuple):
 
 
 def whole(part: Any, shape: Sequence[int]) -> Piece:
-    """Return a piece that covers an entire part of the given shape."""
+    """Return a Piece (tensor region) that covers all of part, an image or tensor of the given shape."""
     zeros = (0,) * len(shape)
     return Piece(part, zeros, zeros, tuple([_digit(size, axis, 1) for axis, size in enumerate(shape)]))
 
 
 def _digit(length: int, axis: int, step: int) -> Digits:
-    """Return a tuple of one digit, or an empty tuple if the length is too short to need a loop."""
+    """Return a tuple with one Digit (index loop), or an empty tuple if length is too short to need a loop."""
     return (Digit(length, axis, step),) if length > 1 else ()
 
 
 def extent(digits: Digits) -> int:
-    """Return the size of a piece in the dimension that these digits describe."""
+    """Return the number of indexes that the nested loops in digits visit: the product of their lengths."""
     size = 1
     for digit in digits:
         size *= digit.length
@@ -94,9 +97,10 @@ def row_major(shape: Sequence[int]) -> Shape:
 
 
 def viewed(pieces: Sequence[Piece], first: Shape, dimensions: Sequence[Dimension]) -> list[Piece] | None:
-    """Return the pieces of a view that slices, selects, permutes or expands a base tensor.
+    """Map the regions of a base tensor into a view that slices, selects, permutes or expands it.
 
-    first is the index of the view's first value in the base tensor.
+    first is the index of the view's first value in the base tensor. Return None if the result cannot be
+    represented.
     """
     result = []
     for piece in pieces:
@@ -109,7 +113,10 @@ def viewed(pieces: Sequence[Piece], first: Shape, dimensions: Sequence[Dimension
 
 @functools.lru_cache(_CACHE_SIZE)
 def _viewed(box: _Box, first: Shape, dimensions: tuple[Dimension, ...]) -> list[_Box] | None:
-    """Map a box of the base tensor into a view. Return a list of one box, or [] if the view excludes the box."""
+    """Map a rectangular region (box) of the base tensor into a view that starts at index first.
+
+    Return a list of one box, [] if the view excludes the box, or None if the result cannot be represented.
+    """
     old_origin, old_starts, old_digits = box
 
     # Find the indexes that the view selects in each dimension of the base tensor.
@@ -128,7 +135,7 @@ def _viewed(box: _Box, first: Shape, dimensions: tuple[Dimension, ...]) -> list[
         view_starts.append(view_start)
         overlaps.append(overlap)
 
-    # Restrict the digits to those indexes. _sliced also updates origin.
+    # Restrict the digits to those indexes. _slice_digits also updates origin.
     origin = list(old_origin)
     sliced: list[Any] = [_sliced(digits, overlap, origin) for digits, overlap in zip(old_digits, overlaps)]
     if None in sliced:
@@ -158,7 +165,10 @@ def _intersect(wanted: range, start: int, size: int) -> tuple[int, range]:
 
 
 def _sliced(digits: Digits, indexes: range, origin: list[int]) -> Digits | None:
-    """Restrict one dimension's digits to the given indexes, and move origin in place to the first of them."""
+    """Restrict the nested index loops of one dimension (digits) to the given indexes.
+
+    origin is advanced in place to the first selected index. Return None if the slice cannot be expressed as loops.
+    """
     if not digits:
         return ()
     _, axis, step = digits[0]
@@ -182,7 +192,10 @@ def _sliced(digits: Digits, indexes: range, origin: list[int]) -> Digits | None:
 
 
 def reshaped(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | None:
-    """Return the pieces of a tensor after reshaping it from shape old to shape new."""
+    """Return the regions of a tensor after reshaping it from shape old to shape new.
+
+    Return None if a region cannot be represented in the new shape.
+    """
     result = []
     for piece in pieces:
         regrouped = _regrouped(piece.starts, piece.digits, old, new)
@@ -196,10 +209,10 @@ def reshaped(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | N
 def _regrouped(
     old_starts: Shape, old_digits: tuple[Digits, ...], old_shape: Shape, shape: Shape
 ) -> tuple[Shape, tuple[Digits, ...]] | None:
-    """Return the starts and digits of a piece after its tensor is reshaped.
+    """Return the start indexes and index loops (digits) of a tensor region after a reshape, or None.
 
-    Reshaping does not move values in the flattened tensor. So this function lists all digits with their strides in the
-    flattened tensor, and then assigns them to the new dimensions, from the innermost to the outermost.
+    Reshaping does not move values in the flattened tensor. So this function lists all digits with their strides in
+    the flattened tensor, and then assigns them to the new dimensions, from the innermost to the outermost.
     """
     old_strides = row_major(old_shape)
     flat_start = sum([start * stride for start, stride in zip(old_starts, old_strides)])
@@ -247,7 +260,10 @@ def _prepend(outer: Digit, digits: Digits) -> Digits:
 
 
 def with_strides(dimensions: Sequence[Digits], strides: Sequence[int]) -> list[tuple[Digit, int]]:
-    """Return all digits of a piece, outermost first, each with its stride in a tensor that has the given strides."""
+    """Pair each index loop in dimensions, outermost first, with its stride in the output tensor.
+
+    strides contains the output tensor's stride for each dimension.
+    """
     result = []
     for digits, stride in zip(dimensions, strides):
         stride *= extent(digits)
@@ -258,7 +274,10 @@ def with_strides(dimensions: Sequence[Digits], strides: Sequence[int]) -> list[t
 
 
 def flipped(piece: Piece, dimension: int, size: int) -> Piece:
-    """Return a piece after its tensor is flipped along a dimension. size is the tensor's size in that dimension."""
+    """Return the region that piece becomes when its tensor is flipped along dimension.
+
+    size is the tensor's size in that dimension.
+    """
     origin = list(piece.origin)
     digits = piece.digits[dimension]
     for length, axis, step in digits:
@@ -274,7 +293,7 @@ def flipped(piece: Piece, dimension: int, size: int) -> Piece:
 
 
 def repeated(pieces: Sequence[Piece], shape: Shape, repeats: Sequence[int]) -> list[Piece] | None:
-    """Return the pieces of a tensor after Tensor.repeat(*repeats)."""
+    """Return the regions of a tensor after Tensor.repeat(*repeats), or None if they can't be represented."""
     result = []
     for piece in pieces:
         new_digits = []
@@ -287,13 +306,13 @@ def repeated(pieces: Sequence[Piece], shape: Shape, repeats: Sequence[int]) -> l
 
 
 def moved(piece: Piece, dimension: int, distance: int) -> Piece:
-    """Return a piece shifted by distance along one dimension of its tensor."""
+    """Return a copy of the tensor region piece, shifted by distance along dimension."""
     starts = replaced(piece.starts, dimension, piece.starts[dimension] + distance)
     return Piece(piece.part, piece.origin, starts, piece.digits)
 
 
 def stacked(piece: Piece, dimension: int, index: int) -> Piece:
-    """Return a piece placed at the given index of a newly inserted dimension, as in torch.stack."""
+    """Return a copy of the tensor region piece, placed at index in a new dimension, as in torch.stack."""
     part, origin, starts, digits = piece
     starts = (*starts[:dimension], index, *starts[dimension:])
     digits = (*digits[:dimension], (), *digits[dimension:])

@@ -1,8 +1,8 @@
-"""Find the code that a method of an image processor can run, to tell whether all of it is the library's own.
+"""Find the code that an image processor's method can call, to check that none of it is user code.
 
-The search begins with the method, and follows each name in its code to the processor's methods and to the module's
-functions. It stays within the modules that work on images. A name may have other meanings, so it finds more than what
-runs.
+The search starts at the method, and resolves each name in its code against the processor's methods and the
+module's functions. It stays within the image processing modules. A name may refer to something else at run time,
+so the result is an overestimate.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ _SHARED_STEPS = ("transformers.image_transforms", "transformers.image_utils")
 
 
 def names_used(cls: type, method: FunctionType) -> set[str] | None:
-    """Return the names used by the code that a method can reach, excluding the shared steps.
+    """Return the global and attribute names used by method and by the image code that it can call.
 
-    Return None if the method can reach user code.
+    Names used in transformers' shared helper modules (_SHARED_STEPS) are excluded. Return None if method can reach
+    user code.
     """
     members: dict[str, list[object]] = {}
     for base in cls.__mro__[:-1]:
@@ -37,7 +38,7 @@ def names_used(cls: type, method: FunctionType) -> set[str] | None:
         function = function.__func__ if type(function) in (staticmethod, classmethod) else function
         function = function.fget if type(function) is property else function
         if not callable(function) and hasattr(function, "__get__") and not isinstance(function, GetSetDescriptorType):
-            return None  # such as a partialmethod, which may stand for any code
+            return None  # a descriptor such as partialmethod could run arbitrary code
         if id(function) in seen or not callable(function):
             continue
         seen.add(id(function))
@@ -57,6 +58,7 @@ def names_used(cls: type, method: FunctionType) -> set[str] | None:
 
 
 def _meanings(names: frozenset[str], members: dict[str, list[object]], module: dict[str, object]) -> Iterator[object]:
+    """Yield every class member and module global that one of names could refer to."""
     for name in members.keys() & names:
         yield from members[name]
     for name in module.keys() & names:

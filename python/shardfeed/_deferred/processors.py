@@ -1,16 +1,17 @@
-"""The functions of transformers that are recorded, so that its image processors keep an image deferred.
+"""Handlers for transformers functions, which keep an image deferred inside an image processor.
 
-A processor begins with numpy.array(image), which needs the pixels. All processors share that conversion and most later
-steps, so those are diverted, and nothing here knows any one model. _frameworks/patches.py declares them.
+A processor starts with numpy.array(image), which needs the pixels. All processors share that conversion and most
+later steps, so only those are intercepted, and nothing here is specific to a model. _frameworks/patches.py
+declares the intercepted functions.
 
-The torchvision backend of transformers 5 continues with tensors. Its conversion returns a pending tensor, and
-tensors.py does the rest.
+The torchvision backend of transformers 5 works on tensors. Its conversion returns a pending tensor, and tensors.py
+does the rest.
 
-The processors of transformers 4, and the PIL backend of 5, continue with arrays. Their conversion returns a StandIn
-(arrays.py). resize and center_crop add to its spec, the other steps add to its Steps, and BatchFeature makes a pending
-tensor of it. A StandIn cannot be passed to user code or C++ code. So it exists only while the processor's method
-preprocess runs, and only if that can reach neither (processor_code.py). Stand-ins in the result of preprocess are
-replaced by real arrays.
+The processors of transformers 4, and the PIL backend of version 5, work on arrays. Their conversion returns a
+StandIn (arrays.py). resize and center_crop extend its spec, the other steps extend its PixelwiseSteps, and
+BatchFeature turns it into a pending tensor. A StandIn cannot be passed to user code or C++ code. So it exists only
+while the processor's preprocess method runs, and only if that method can reach neither (processor_code.py).
+Stand-ins in the result of preprocess are replaced by real arrays.
 """
 
 from __future__ import annotations
@@ -45,16 +46,19 @@ _UTILS = "transformers.image_utils"
 
 _FIRST = "channels_first"
 _LAST = "channels_last"
-_SHORTEST_SIDE = 5  # the library may take a shorter one for the channels
+_SHORTEST_SIDE = 5  # transformers may mistake a shorter side for the channel axis
 _NEED_REAL_ARRAYS = frozenset({"Tensor", "as_tensor", "cv2", "from_numpy", "fromarray", "jnp", "scipy", "tensor", "tf"})
 
 
 class _Scope(threading.local):
-    has_stand_ins = False  # whether a conversion may return one
+    has_stand_ins = False  # whether converting an image to an array may return a StandIn
 
 
 class _Findings:
-    """What is known for one batch. The program may patch the library between two batches."""
+    """Cached results of checking whether transformers image processors are safe to intercept.
+
+    They are valid for one batch only, because user code may patch the library between batches.
+    """
 
     def __init__(self, is_trusted: bool) -> None:
         self.is_trusted = is_trusted  # whether the self-check has passed, or is running
@@ -87,7 +91,10 @@ def _findings_of(recording: Recording) -> _Findings:
 
 
 def _names_used(recording: Recording, processor: object, method: FunctionType) -> set[str] | None:
-    """Return the names a processor's method can use, or None if it can reach user code or must not be recorded."""
+    """Return the global and attribute names used by the code that an image processor's method can call.
+
+    Return None if the method can reach user code, or if recording is disabled or failed its self-check.
+    """
     findings = _findings_of(recording)
     if not findings.is_trusted or any(map(callable, vars(processor).values())):
         return None
@@ -98,7 +105,7 @@ def _names_used(recording: Recording, processor: object, method: FunctionType) -
 
 
 def _preprocess(method: FunctionType, recording: Recording, self: object, /, *args: object, **kwargs: object) -> object:
-    """Run a processor's method preprocess, with stand-ins if they are safe."""
+    """Call an image processor's preprocess method, allowing placeholder arrays inside it if that is safe."""
     uses_tensors = isinstance(self, getattr(sys.modules.get(_BACKENDS), "TorchvisionBackend", ()))
     names = (
         None if uses_tensors or any(map(callable, [*args, *kwargs.values()])) else _names_used(recording, self, method)
@@ -109,9 +116,9 @@ def _preprocess(method: FunctionType, recording: Recording, self: object, /, *ar
 
 
 def _spec_of(recording: Recording, image: Any, converts: object = False) -> ImageSpec | None:
-    """Return the spec of an image that is RGB, or that a backend converts to RGB.
+    """Return an RGB ImageSpec for image, or None if transformers should create the array itself.
 
-    Return None if the library should create the array.
+    A grayscale image is accepted only if convert_rgb is true.
     """
     spec = handlers.spec_to_convert(recording, image)
     if spec is None or min(spec.size) < _SHORTEST_SIDE or (converts and "transparency" in image.info):
@@ -125,7 +132,10 @@ def _to_numpy_array(recording: Recording, img: object) -> object:
 
 
 def _process_image(backend: str) -> Handler:
-    """Return the handler of a backend's conversion, whose result has the channels first."""
+    """Return a handler for the process_image method of the named transformers backend class.
+
+    That method converts an image to a channels-first array or tensor.
+    """
 
     def convert(
         recording: Recording,
@@ -166,7 +176,10 @@ def _layout(array: StandIn) -> str:
 
 
 def _is_deferred(recording: Recording, array: Any, layout: object = None) -> bool:
-    """Report whether a value is a stand-in that is still deferred and has the requested layout, if any."""
+    """Return whether array is a StandIn placeholder in recording that has not been computed yet.
+
+    If layout is given ("channels_first" or "channels_last"), the array must also have that layout.
+    """
     return (
         type(array) is StandIn
         and array.recording is recording
@@ -186,9 +199,9 @@ def _after(array: StandIn, function: Callable[..., Any], options: dict[str, obje
 
 
 def _by_pixel(name: str) -> Handler:
-    """Return the handler for a step that treats all pixels alike.
+    """Return a handler for the named per-pixel function of transformers.image_transforms.
 
-    pad qualifies if it adds nothing, which is usual for a single image.
+    pad counts as per-pixel if it adds no padding, which is usual for a single image.
     """
 
     def handle(recording: Recording, image: Any, *args: object, **kwargs: object) -> object:
@@ -213,7 +226,10 @@ def _resize(
     return_numpy: object = True,
     input_data_format: object = None,
 ) -> object:
-    """Give the library's function a deferred image, which it would otherwise make of the array."""
+    """Handle transformers' resize function for a placeholder array.
+
+    The function would convert the array to a Pillow image, so it is called with a deferred Pillow image instead.
+    """
     if (
         not _is_deferred(recording, image, input_data_format)
         or not image.steps.keeps_values
@@ -234,7 +250,7 @@ def _resize(
     layout = data_format or _layout(image)
     pixels = images.pixels_of(resized)
     if pixels is None or min(pixels.size) < _SHORTEST_SIDE:
-        return resize(resized, size, data_format=layout, input_data_format=_LAST)  # which only converts it
+        return resize(resized, size, data_format=layout, input_data_format=_LAST)  # only converts to an array
     return _with_channels(arrays.of_image(recording, pixels.spec), layout)
 
 
@@ -265,15 +281,16 @@ def _center_crop(
 def _convert_to_tensors(
     recording: Recording, self: Any, tensor_type: object = None, skip_tensor_conversion: Any = None
 ) -> object:
-    """Replace each list of stand-ins with a stack of pending tensors, and other stand-ins with arrays.
+    """Handle BatchFeature.convert_to_tensors by replacing the placeholder arrays in the BatchFeature.
 
-    The library converts the remaining values.
+    Where possible, a list of placeholders becomes one stacked, lazily computed tensor. Other placeholders become
+    real arrays. The original method then converts the remaining values.
     """
     if not _scope.has_stand_ins or tensor_type is None:
         return NotImplemented
     torch = sys.modules.get("torch")
     skips = skip_tensor_conversion or getattr(self, "skip_tensor_conversion", None)
-    # The program may have another default device.
+    # User code may have changed the default device.
     if torch is not None and tensor_type == "pt" and not skips and default_device_type() == "cpu":
         for key, value in list(self.items()):
             is_deferred = type(value) is list and all(_is_deferred(recording, array, _FIRST) for array in value)
@@ -298,9 +315,10 @@ HANDLERS: dict[str, dict[str, Handler]] = {
 
 
 def diversions() -> list[Diversion]:
-    """Return the diversions of the shared steps and of each imported processor's preprocess method.
+    """Return Diversions (call interceptors) for the transformers image functions and processors.
 
-    There are no diversions if a step is patched or missing.
+    They cover the functions in HANDLERS and each imported processor's preprocess method. The list is empty if one
+    of the functions is patched or missing.
     """
     try:
         steps = [
@@ -326,9 +344,10 @@ def _diversion(module: str, path: str) -> Diversion:
 
 @functools.cache
 def _scope_of(method: FunctionType) -> Diversion | None:
-    """Return the diversion of one of the library's preprocess methods.
+    """Return a Diversion that intercepts a preprocess method defined by transformers, or None.
 
-    A method that calls super has a closure, and leaves the work to its base class.
+    Methods with a closure are skipped. A method that calls super() has one, and delegates the work to its base
+    class.
     """
     function = inspect.unwrap(method, stop=lambda each: not getattr(each, "__closure__", None))
     if (
@@ -350,7 +369,7 @@ def _diverted_method(function: FunctionType) -> Diversion:
 
 
 def _compare(recording: Recording) -> Verdict:
-    """Run the shared steps with stand-ins and without."""
+    """Check that transformers' image functions return identical results with and without deferral."""
     steps = sys.modules[_TRANSFORMS]
 
     def prepare(image: Image) -> Sample:

@@ -1,4 +1,4 @@
-"""Decide whether to record a batch, and report what came of it."""
+"""Decide whether to record the image operations of each batch, and report the outcome."""
 
 from __future__ import annotations
 
@@ -22,50 +22,51 @@ from .recording import Recording
 from .specs import has_torchvision
 from .trials import Trials
 
-_LONGEST_PAUSE = 32  # batches
+_LONGEST_PAUSE = 32
 
 # Starting Go and comparing it with Pillow takes about 0.1 s, and a small file saves about 0.05 ms. So the library
-# decodes small files until the loader has made enough samples to suggest that the start will pay off.
+# decodes small files until the loader has produced enough samples to suggest that the startup cost will pay off.
 _SMALL_FILE_PIXELS = 80 * 80
 _SAMPLES_BEFORE_SMALL_FILES = 2048
 
 
 @dataclass
 class _Outcome:
-    """What has happened to the images of one batch."""
+    """Statistics on how the images of one batch were processed."""
 
     rows: int = 0
     has_failed: bool = False
-    deferred: int = 0  # how many sources Go has computed. A row usually has one.
-    reason: str = ""  # why the batch, or the next one, is left to Python
-    refused: str = ""  # as in a Report
-    forced: dict[str, int] = field(default_factory=dict)  # as in a Report
+    deferred: int = 0  # the number of source images that Go processed, usually one per row
+    reason: str = ""  # why this batch or the next one runs in Python
+    refused: str = ""  # why an individual file or operation fell back to Python
+    forced: dict[str, int] = field(default_factory=dict)  # early pixel accesses, counted by function name
 
 
 class Recorder:
-    """Records the batches of one reader, and shares its NativeRunner.
+    """Records the image operations of each batch that a worker or the main process loads, for Go to run.
 
-    Recording costs time too. After a batch that is certain to have gained nothing, the recorder pauses for one batch,
-    then for two, four and so on. Trials decides about all other batches. The results are the same either way.
+    Recording has overhead. After a batch on which it certainly saved no time, the recorder pauses for one batch,
+    then for two, four and so on. Otherwise, timing measurements (Trials) decide whether to record. The batches are
+    identical either way.
     """
 
     def __init__(self, runner: NativeRunner) -> None:
         self._runner = runner
         self._recording: Recording | None = None
         self._pause = 0  # the length of the last pause, in batches
-        self._batches_to_wait = 0  # until the pause ends
+        self._batches_to_wait = 0  # batches left in the current pause
         self._reason_to_pause = ""
         self._trials = Trials()
         self._lasting_obstacle = ""
-        self._has_seen_calls = False  # of diverted functions, in any batch
-        self._samples = runner.earlier_samples  # of the loader's earlier iterations, and of this reader's batches
+        self._has_seen_calls = False  # whether any batch has called an intercepted function
+        self._samples = runner.earlier_samples  # samples loaded so far, including the loader's earlier iterations
         self._last = _Outcome()
 
     def batch(self, rows: int) -> AbstractContextManager[None]:
-        """Return the context in which to make a batch.
+        """Return a context manager to wrap around the loading of one batch with the given number of rows.
 
-        When the batch ends, all deferred images and tensors that are alive are computed. So release the samples first,
-        and keep only the batch.
+        On exit, it computes every deferred image and tensor that is still referenced. So release the individual
+        samples first, and keep only the collated batch.
         """
         if thread.recording is not None:
             reason = "the loader is being iterated inside another loader's Dataset"
@@ -93,7 +94,7 @@ class Recorder:
         report.has_images = bool(self._has_seen_calls or report.reason or report.transforms)
         if report.reason or not report.transforms:
             report.forced = last.forced
-        if report.transforms:  # a plan has counted the samples, and says which transforms it leaves to Python
+        if report.transforms:  # _native has already counted the samples, and reported which transforms run in Python
             if report.reason and last.deferred:
                 report.reason += ", but later Pillow and torchvision calls still run natively"
             return report
@@ -101,7 +102,8 @@ class Recorder:
         deferred = min(last.deferred, rows)
         report.samples += deferred
         report.python_samples = rows - deferred
-        # Go computed the images, so the reason for having no plan does not mean that Python did the work.
+        # Go computed the images, so drop the reason why _native could not: it would suggest that Python did the
+        # work.
         if deferred and not (last.reason or last.has_failed):
             report.reason = ""
         report.reason = report.reason or last.reason
@@ -109,12 +111,15 @@ class Recorder:
         return report
 
     def begin_collating(self) -> None:
-        """Say that the samples are complete. From here, the first use of a pending tensor computes all."""
+        """Mark the start of collation, after all samples of the batch have been loaded.
+
+        From now on, accessing one pending tensor also computes all similar ones.
+        """
         if self._recording is not None:
             self._recording.is_collating = True
 
     def collator(self, collate: Collator) -> Collator:
-        """Return a function that calls begin_collating, and then collate."""
+        """Wrap collate so that begin_collating is called before it runs."""
 
         def join(samples: Sample) -> Collated:
             self.begin_collating()
@@ -124,7 +129,7 @@ class Recorder:
 
     @contextmanager
     def _measure(self) -> Iterator[None]:
-        """Make a batch without recording, and count its time."""
+        """Measure the CPU time of loading one batch with recording turned off."""
         self._last.reason = ON_TRIAL if self._trials.recording_wins else NO_GAIN
         began = cpu_time(self._runner)
         yield
@@ -136,7 +141,7 @@ class Recorder:
         diversions, obstacle = all_diversions(self._runner.is_worker())
         if version := unknown_version():
             obstacle = causes.of_libraries(version, "PIL")
-        # With an obstacle, the functions are still diverted, to learn whether the program calls them.
+        # Intercept the functions even if nothing may be deferred, to learn whether user code calls them.
         recording = self._recording = Recording(self._runner, self._find_obstacle, obstacle)
         recording.min_file_pixels = min_file_pixels
         has_ended = False
@@ -147,19 +152,22 @@ class Recorder:
                 except Exception as error:
                     has_ended = isinstance(error, StopIteration)
                     self._last.has_failed = not has_ended
-                    recording.finish()  # the Dataset may have kept something
+                    recording.finish()  # the Dataset may still hold deferred images or tensors
                     raise
                 recording.finish()
         finally:
             self._recording = None
             self._runner.engine.end_batch()
-            if not has_ended:  # the end of an IterableDataset is no batch
+            if not has_ended:  # reaching the end of an IterableDataset does not count as a batch
                 self._judge(recording)
         if not self._pause:
             self._trials.add(cpu_time(self._runner) - began, self._last.rows, recording.cost.has_gained())
 
     def _find_obstacle(self) -> str:
-        """Say why nothing may be deferred, or return "". The first answer of an iteration takes some milliseconds."""
+        """Return the reason why image operations cannot be deferred to Go, or "" if they can.
+
+        The first call in an iteration takes a few milliseconds.
+        """
         runner = self._runner
         key = f"deferred images, with torchvision: {has_torchvision()}"
         with recording_into(None):
@@ -175,7 +183,7 @@ class Recorder:
         return runner.difference(verdict, "Pillow's functions") or runner.any_difference()
 
     def _judge(self, recording: Recording) -> None:
-        """After a batch, decide whether to pause, and note its outcome."""
+        """Save the statistics of a finished batch, and pause recording if it saved no time."""
         self._lasting_obstacle = recording.lasting_obstacle
         self._has_seen_calls = self._has_seen_calls or recording.was_called
         self._pause = min(max(1, 2 * self._pause), _LONGEST_PAUSE) if recording.cost.has_lost() else 0
@@ -189,7 +197,7 @@ class Recorder:
         self._last.refused = recording.refused
 
     def _reason_of(self, recording: Recording) -> str:
-        """Say why a batch has gained nothing, if it hasn't."""
+        """Return the explanation to report if recording did not speed up the batch."""
         if not recording.was_called:
             return self._runner.known_obstacle() or (FEW_CALLS if self._has_seen_calls else NO_CALLS)
         obstacle = recording.obstacle or self._lasting_obstacle or self._runner.known_obstacle()
@@ -201,7 +209,10 @@ class Recorder:
 
 
 def all_diversions(in_worker: bool) -> tuple[list[Diversion], str]:
-    """Return handlers.diversions, plus the diversions of transformers if its image processors are imported."""
+    """Return the Diversions (call interceptors) for Pillow, torchvision and, if imported, transformers.
+
+    The second result is a message naming a required function that is patched or missing, or "" if there is none.
+    """
     possible, obstacle = handlers.diversions(in_worker)
     if is_imported("transformers.image_processing_utils"):
         from . import processors
@@ -211,6 +222,9 @@ def all_diversions(in_worker: bool) -> tuple[list[Diversion], str]:
 
 
 def cpu_time(runner: NativeRunner) -> float:
-    """Return the CPU seconds of a reader and its Go process. In the loop's process, other threads do other work."""
+    """Return the CPU seconds used so far by the caller and by runner's Go process.
+
+    In the main process, only the current thread is counted, because other threads do unrelated work.
+    """
     own = time.process_time() if runner.is_worker() else time.thread_time()
     return own + runner.engine.cpu_time()

@@ -23,90 +23,104 @@ from .specs import DEPTHS, Core, ImageSpec, Size, SourceImage, copy_out, replay
 Holder = Any  # a deferred Pillow image or a pending tensor
 BySource = dict[SourceImage, list[Output]]
 
-_MOST_WAITING = 32 << 20  # bytes of files and copied pixels that wait for Go
+_MOST_WAITING = 32 << 20  # the limit in bytes on files and copied pixels waiting to be processed by Go
 # The shared memory limit for one call to Go, in bytes. It covers files, and results without their own memory.
 _MOST_IN_CALL = 8 << 20
 
 
 class Deferred(ABC):
-    """The pixels of an image or the values of a tensor, which are computed once."""
+    """Base class for lazily computed image pixels or tensor values. The result is computed once."""
 
     value: Any = None
-    source: SourceImage | None = None  # if the value is a single image
-    has_memory = False  # whether the memory for its outputs is reserved from the start
+    source: SourceImage | None = None  # the source image, if the value consists of a single image
+    has_memory = False  # whether the output buffer is the value's final memory rather than temporary space
 
     def __init__(self, recording: Recording) -> None:
         self.recording = recording
 
     def get(self, call: str = "") -> Any:
-        """Return the value. call names the function that needs it, if that isn't among the callers."""
+        """Return the value, computing it first if necessary.
+
+        call names the function that needs the value, for statistics. If empty, the name is taken from the call
+        stack.
+        """
         if self.value is None:
             self.recording.force(self, call)
         return self.value
 
     def is_like(self, other: Deferred) -> bool:
-        """Report whether a collator that needs the other value will probably need this one."""
+        """Return whether a collate function that accesses other will probably access this value too."""
         return False
 
     def relief(self) -> Deferred | None:
-        """Return what to compute so that the value no longer needs a large source, or None if it has none."""
+        """Return the Deferred to compute in order to free this value's source images, which may be large.
+
+        Return None if there is nothing to free.
+        """
         return self
 
     @abstractmethod
     def outputs(self) -> list[Output]:
-        """Return the images that make up the value."""
+        """Allocate and return an Output for each image that must be computed to produce the value."""
 
     @abstractmethod
     def value_of(self, outputs: list[Output]) -> Any:
-        """Return the value, given the computed images."""
+        """Build the final value from outputs, whose images have been computed."""
 
 
 class Recording:
-    """The deferred values of one batch. It holds weak references, so a value that the program drops is never computed.
+    """Tracks the deferred images and tensors of one batch, and computes them when they are needed.
 
-    Go computes only for the thread that has the recording. For other threads, and after the batch, Pillow replays the
-    specs. find_obstacle says why recording isn't safe, or returns "". It is called lazily, so that Datasets without
-    images never pay for the answer.
+    It holds weak references, so a value that user code discards is never computed. Only the thread that owns the
+    recording uses Go. In other threads, and after the batch, Pillow computes the values.
+
+    find_obstacle returns the reason why deferring is unsafe, or "". It is called lazily, so that Datasets without
+    images never pay for the check.
     """
 
     def __init__(self, runner: NativeRunner, find_obstacle: Callable[[], str], obstacle: str = "") -> None:
         self.runner = runner
-        self.obstacle = obstacle  # why nothing may be deferred, as far as that is known
-        self.lasting_obstacle = ""  # why the reader mustn't record again
-        # The operations that Pillow must run. It is known once permit has agreed.
+        self.obstacle = obstacle  # why nothing may be deferred, or "" if no reason is known yet
+        self.lasting_obstacle = ""  # why later batches must not be recorded either
+        # The operations that must run in Pillow because Go's results differ. Valid once can_defer has returned True.
         self.differing: frozenset[str] = frozenset()
-        self.min_file_pixels = 0  # the size below which the library decodes a file
+        self.min_file_pixels = 0  # files with fewer pixels are not deferred
         self.has_skipped_small_file = False  # whether a file was below that size
         self.is_collating = False
-        self.was_called = False  # whether the program has called a diverted function
+        self.was_called = False  # whether user code has called an intercepted image function
         self.cost = CostEstimate()
         self.has_computed = False  # whether Go or Pillow has computed a deferred value
-        self.sources = 0  # how many sources Go has computed
-        self.forced: Counter[str] = Counter()  # the calls that have needed pixels early
-        self.refused = ""  # why Pillow has decoded a file or replayed a spec
-        self.settle_strays: Callable[[Recording], None] | None = None  # set with the first pending tensor
+        self.sources = 0  # the number of source images that Go has processed
+        self.forced: Counter[str] = Counter()  # early pixel accesses, counted by function name
+        self.refused = ""  # why a file or an operation fell back to Pillow
+        # Converts untracked tensors at the end of the batch (see tensor_classes.py). Set by the first pending
+        # tensor.
+        self.settle_strays: Callable[[Recording], None] | None = None
         self._find_obstacle: Callable[[], str] | None = find_obstacle
         self._watched: list[
             tuple[weakref.ref[Holder], Callable[[Holder], Deferred | None], Callable[[Holder], None]]
         ] = []
         self._computed: weakref.WeakSet[SourceImage] = weakref.WeakSet()
         self._has_collator_forced = False
-        self._waiting = 0  # bytes of sources
+        self._waiting = 0  # the total size of the source images waiting for Go
 
     def accepts_call(self, is_for_images: bool) -> bool:
-        """Note the call of a diverted function, and report whether its handler should run."""
+        """Record that an intercepted function was called, and return whether its handler should run."""
         self.was_called |= is_for_images
         return not self.obstacle
 
     def permit(self) -> bool:
-        """Report whether an image may be deferred."""
+        """Return whether image operations may be deferred to Go. The first call runs the safety checks."""
         if self._find_obstacle is not None:
             find, self._find_obstacle = self._find_obstacle, None
             self.obstacle = find()
         return not self.obstacle
 
     def permit_file(self, size: Size) -> bool:
-        """Report whether a file with an image of this size may be deferred. One that is too small doesn't start Go."""
+        """Return whether the decoding of an image file with the given dimensions may be deferred to Go.
+
+        Images smaller than min_file_pixels are rejected without starting the Go process.
+        """
         if area(size) < self.min_file_pixels:
             self.has_skipped_small_file = True
             return False
@@ -115,15 +129,19 @@ class Recording:
     def watch(
         self, holder: Holder, deferred_of: Callable[[Holder], Deferred | None], make_ordinary: Callable[[Holder], None]
     ) -> None:
-        """Note an image or a tensor that must be ordinary at the end, if it is alive then."""
+        """Track holder, a lazy image or tensor, so that it is computed if still alive when the batch ends.
+
+        get_deferred returns the holder's uncomputed value, or None. make_ordinary converts the holder to a regular
+        image or tensor in place.
+        """
         self._watched.append((weakref.ref(holder), deferred_of, make_ordinary))
 
     def buffer(self, size: int) -> Buffer:
-        """Return memory for an Output."""
+        """Allocate size bytes: in memory shared with Go if this thread owns the recording, else privately."""
         return self.runner.engine.buffer(size) if thread.recording is self else Buffer(numpy.empty(size, "uint8"), None)
 
     def copy_of(self, core: Core) -> ImageSpec:
-        """Copy the pixels of an image's core, and return a spec that begins with the copy."""
+        """Copy the pixels of core (Pillow's C image object), and return an ImageSpec that reads the copy."""
         width, height = core.size
         size = DEPTHS[core.mode] * width * height
         self.make_room(size)
@@ -133,7 +151,10 @@ class Recording:
         return ImageSpec(SourceImage(buffer, core.mode, core.size), (), core.mode, core.size)
 
     def make_room(self, size: int) -> None:
-        """Count the bytes of a new source. If too many wait for Go, first free the earlier sources."""
+        """Account for a new source image of size bytes.
+
+        If that would exceed the memory limit, first compute the outstanding images to free their sources.
+        """
         if self._waiting + size > _MOST_WAITING:
             self._waiting = 0
             self.compute(filter(None, (deferred.relief() for deferred in self._alive())))
@@ -141,17 +162,20 @@ class Recording:
         self._waiting += size
 
     def spec_of_result(self, output: Output) -> ImageSpec:
-        """Return a spec that begins with a computed image."""
+        """Return a new ImageSpec whose source is the image that was computed into output."""
         source = output.as_source()
-        self._computed.add(source)  # it is no new sample
+        self._computed.add(source)  # don't count it as a new sample
         return ImageSpec(source, (), source.mode, source.size)
 
     def force(self, deferred: Deferred, call: str) -> None:
-        """Compute a value that is needed now. A collator will need the other tensors too, so they share the call."""
+        """Compute deferred immediately, because the function named by call needs its value.
+
+        During collation, similar tensors are computed along with it, since they will probably be needed next.
+        """
         if thread.recording is not self:
             self.replay(deferred, f"{_name_of(call)} in another thread")
         elif self.is_collating:
-            if self._has_collator_forced:  # once is usual, and costs nothing
+            if self._has_collator_forced:  # the first access is expected, and adds no cost
                 self.forced[_name_of(call)] += 1
             self._has_collator_forced = True
             self.compute([deferred, *(other for other in self._alive() if other.is_like(deferred))])
@@ -161,7 +185,10 @@ class Recording:
             self.compute([deferred])
 
     def replay(self, deferred: Deferred, call: str) -> None:
-        """Compute a value with Pillow, along with all live values that share its source, to decode it only once."""
+        """Compute deferred with Pillow instead of Go. call names the function that needs it.
+
+        All live values with the same source image are computed too, so that the source is decoded only once.
+        """
         with interception.lock:
             if deferred.value is None:
                 self.forced[call] += 1
@@ -171,7 +198,7 @@ class Recording:
                 self.compute([deferred, *siblings], uses_go=False)
 
     def finish(self) -> None:
-        """Make all images and tensors that are alive ordinary."""
+        """Compute all lazy images and tensors that are still referenced, and convert them to regular ones."""
         self.compute(self._alive(), uses_go=thread.recording is self)
         self._make_computed_ordinary()
         if self.settle_strays is not None:
@@ -183,7 +210,7 @@ class Recording:
                 make_ordinary(holder)
 
     def _alive(self) -> list[Deferred]:
-        """Return the values that aren't computed, and that the program can still use. Any thread may call this."""
+        """Return the uncomputed values that are still referenced. This may be called from any thread."""
         if thread.recording is self:  # no other thread adds to the list
             self._watched = [entry for entry in self._watched if entry[0]() is not None]
         holders = ((reference(), deferred_of) for reference, deferred_of, _ in self._watched[:])
@@ -191,7 +218,11 @@ class Recording:
         return [deferred for deferred in found if deferred is not None]
 
     def compute(self, values: Iterable[Deferred], uses_go: bool = True) -> None:
-        """Compute some values, in groups that need little shared memory. A shuffle buffer may have thousands."""
+        """Compute values in Go, or with Pillow if use_go is false.
+
+        They are sent to Go in groups to limit shared memory use, since a shuffle buffer may hold thousands of
+        images.
+        """
         jobs: dict[Deferred, list[Output]] = {}
         size = 0
         for deferred in dict.fromkeys(values):
@@ -220,10 +251,10 @@ class Recording:
                     self.cost.add_replay()
                     output.store(image)
             for deferred, outputs in jobs.items():
-                vars(deferred).setdefault("value", deferred.value_of(outputs))  # of two threads, the first wins
+                vars(deferred).setdefault("value", deferred.value_of(outputs))  # if two threads race, the first wins
 
     def _ask_go(self, by_source: BySource) -> BySource:
-        """Have Go compute some outputs, and return those that it refuses."""
+        """Compute the outputs in Go, and return the ones that Go could not compute, grouped by source image."""
         sources = list(by_source)
         self.cost.add_call(sources, [source for source in sources if source in self._computed])
         request = Request(self.runner, by_source)
@@ -243,7 +274,7 @@ class Recording:
 
 
 def _in_calls(by_source: BySource) -> Iterator[BySource]:
-    """Divide some sources among calls to Go, each of which copies its files to shared memory."""
+    """Split by_source into groups, one per call to Go, to limit the file bytes copied to shared memory."""
     part: BySource = {}
     size = 0
     for source, outputs in by_source.items():
@@ -259,9 +290,9 @@ def _in_calls(by_source: BySource) -> Iterator[BySource]:
 
 
 def _name_of(call: str) -> str:
-    """Name a call that needs pixels, and the torchvision function that made it.
+    """Describe the call that accessed an image's pixels, for the loader's statistics.
 
-    If no call is given, name the Pillow function.
+    If call is empty, use the Pillow function on the call stack. Append the calling torchvision function, if any.
     """
     frame: FrameType | None = sys._getframe()
     of_pillow = "PIL.Image.load"
@@ -279,5 +310,5 @@ def _name_of(call: str) -> str:
 
 
 def is_pending(value: object) -> bool:
-    """Report whether a value is a tensor that hasn't been computed. torch.stack keeps such tensors pending."""
+    """Return whether value is a lazy tensor that hasn't been computed yet. torch.stack keeps it lazy."""
     return hasattr(type(value), "_shardfeed_values")

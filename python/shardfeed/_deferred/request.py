@@ -1,4 +1,4 @@
-"""Describe the images that Go should compute, and the memory for them."""
+"""Build the request that tells Go which images to compute and where to write them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from .specs import DEPTHS, Core, ImageOperation, ImageSpec, SourceImage, copy_in
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-PIXEL = 4  # how far the source of an Axis moves from one pixel to the next
+PIXEL = 4  # the distance between adjacent pixels, in the units of Axis.source
 
 
 class Axis(NamedTuple):
@@ -28,7 +28,10 @@ class Axis(NamedTuple):
 
     @staticmethod
     def copy(target: Array, source: Array, origin: int, axes: Sequence[Axis]) -> None:
-        """Copy values between two flat arrays. The first comes from origin, and goes to 0."""
+        """Perform the strided copy described by axes between two flat arrays.
+
+        Reading starts at source[origin], and writing starts at target[0].
+        """
         shape = [axis.length for axis in axes]
         values = numpy.ndarray(
             shape, source.dtype, source, origin * source.itemsize, [axis.source * source.itemsize for axis in axes]
@@ -37,7 +40,10 @@ class Axis(NamedTuple):
 
 
 class Output:
-    """An image for Go to compute, and its output memory. See Go's deferred.Result for form, table, origin and axes."""
+    """An image for Go to compute, and the buffer to write it to.
+
+    form, table, origin and axes describe the output format. See the Go type deferred.Result.
+    """
 
     def __init__(
         self, spec: ImageSpec, form: str, table: bytes, buffer: Buffer, origin: int = 0, axes: Sequence[Axis] = ()
@@ -52,12 +58,12 @@ class Output:
 
     @classmethod
     def of_image(cls, spec: ImageSpec, reserve: Callable[[int], Buffer]) -> Output:
-        """Return the output for the pixels of a Pillow image. reserve returns some bytes of memory."""
+        """Return an Output that stores the image in Pillow's pixel layout, in a buffer from allocate(size)."""
         width, height = spec.size
         return cls(spec, "image", b"", reserve(DEPTHS[spec.mode] * width * height))
 
     def store(self, image: Image) -> None:
-        """Write an image that Pillow has replayed, in the form and with the table that Go would have used."""
+        """Store an image computed by Pillow, applying the same layout and lookup table as Go would."""
         if self.form == "image":
             self._replayed = image.im
             return
@@ -78,18 +84,22 @@ class Output:
             Axis.copy(values, looked_up.reshape(-1), self.origin, self.axes)
 
     def core(self) -> Core:
-        """Return the core of a computed image."""
+        """Return the computed pixels as Pillow's C image object."""
         return copy_in(self.buffer.array, self.spec.mode, self.spec.size) if self._replayed is None else self._replayed
 
     def as_source(self) -> SourceImage:
-        """Return a computed image as the source of other specs."""
+        """Return the computed image as a SourceImage, so that further operations can start from it."""
         if self._replayed is not None:
             copy_out(self._replayed, self.buffer.array)
         return SourceImage(self.buffer, self.spec.mode, self.spec.size)
 
 
 class Request:
-    """The fields of Go's feed.DeferredImages, and the shared memory that they name."""
+    """A request for Go to compute deferred images.
+
+    fields is the JSON form of the Go type feed.DeferredImages, and buffers lists the shared memory that it refers
+    to.
+    """
 
     def __init__(self, runner: NativeRunner, by_source: dict[SourceImage, list[Output]]) -> None:
         files = {source: source.data for source in by_source if isinstance(source.data, bytes)}

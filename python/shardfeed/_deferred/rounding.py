@@ -1,13 +1,13 @@
-"""Find the operations in which this build of Pillow gives other pixels than Go.
+"""Find the operations for which the installed Pillow build produces different pixels than Go.
 
-A C compiler may fuse a product with a sum, which changes the last bit, and occasionally a pixel. Go follows Pillow's
-wheels for Linux, which are fused on arm64 and not on x86-64. Another build may deviate, or use a different JPEG
-library. That is not an error, so there is no warning: Pillow then runs those operations, and Go all others. Both
-deferred images and plans use this module.
+A C compiler may emit fused multiply-add instructions, which change the last bit of a result, and occasionally a
+pixel. Go matches Pillow's Linux wheels, which use them on arm64 but not on x86-64. Another build may differ, or
+use a different JPEG library. That is not an error, so there is no warning: Pillow runs the affected operations,
+and Go runs the rest. Both _deferred and _native use this module.
 
-Most arguments give the same pixels however they are rounded. Those below put many values exactly on a boundary, so that
-a single product which is fused differently is detected. tests/images/test_other_processor.py verifies this, with Go and
-Pillow on different processors.
+Most arguments produce the same pixels regardless of rounding. The arguments below put many values exactly on a
+rounding boundary, so that even one differently fused multiplication is detected.
+tests/images/test_other_processor.py verifies this, with Go and Pillow on different CPU architectures.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from .specs import DEPTHS, ENHANCERS, ImageOperation, ImageSpec, Size, SourceIma
 
 DECODING = "the decoding of JPEG files"
 
-_SIZE = 67, 53  # of the pictures
+_SIZE = 67, 53  # width and height of the test images
 _NEAREST = 0
 _BILINEAR = 2
 _BICUBIC = 3
@@ -33,15 +33,18 @@ _BOX = 4
 
 
 def differing(runner: NativeRunner) -> frozenset[str]:
-    """Return the names of the operations that Pillow must run. Raise the errors of the Engine."""
+    """Return the names of the operations for which Go and the installed Pillow produce different pixels.
+
+    Errors from the Go process propagate to the caller.
+    """
     names = runner.verdict("the rounding of Pillow", lambda: _compare(runner)).difference
     return frozenset(names.split(", ") if names else ())
 
 
 def name_of(operation: ImageOperation) -> str:
-    """Return the name under which an operation is compared.
+    """Return the name that identifies operation when Go's results are compared with Pillow's.
 
-    Nearest-neighbor sampling has its own name, since it shares no arithmetic with the other filters.
+    Nearest-neighbor sampling has a separate name, since it shares no arithmetic with the other filters.
     """
     op, args, _ = operation
     is_nearest = (op == "resize" and args[2] == _NEAREST) or (op == "affine" and args[8] == _NEAREST)
@@ -49,7 +52,7 @@ def name_of(operation: ImageOperation) -> str:
 
 
 def reason(name: str) -> str:
-    """Say why Pillow runs an operation."""
+    """Return the message explaining that the named operation runs in Pillow because Go's pixels differ."""
     return f"this Pillow build and the native implementation produce different pixels for {name}"
 
 
@@ -77,7 +80,7 @@ def _compare(runner: NativeRunner) -> Verdict:
 
 
 def _specs(runner: NativeRunner) -> Iterator[ImageSpec]:
-    """Yield a JPEG file without operations, and noise with each single operation."""
+    """Yield the test cases: one that only decodes a JPEG file, and one per operation on a noise image."""
     width, height = _SIZE
     noise = numpy.random.RandomState(0).randint(10, 240, (height, width, 3), "uint8")
     noise[..., 1] = noise[..., 1] // 60 * 60  # with few levels, more interpolated values are whole numbers
@@ -96,7 +99,7 @@ def _specs(runner: NativeRunner) -> Iterator[ImageSpec]:
 
 
 def _operations() -> Iterator[tuple[ImageOperation, Size]]:
-    """Yield operations, each with the size of its result."""
+    """Yield the image operations to test, each with the size of its output."""
     for op in ENHANCERS:
         for factor in 0.3, 1.7:
             yield ImageOperation(op, (factor,)), _SIZE
@@ -106,7 +109,7 @@ def _operations() -> Iterator[tuple[ImageOperation, Size]]:
     yield ImageOperation("gaussian_blur", (1.82925, 1.82925)), _SIZE
     for resample in range(6):
         yield ImageOperation("resize", (81, 19, resample)), (81, 19)
-    # Centers of pixels fall on the edges of the filter.
+    # These arguments put pixel centers exactly on the edges of the box filter.
     yield (ImageOperation("resize", (10, 57, _BOX, 9, 6, 40, 53)), (10, 57))
     for matrix in (0.6, -0.2, 0.3, 0.2, 0.6, 0.1), (1 / 3, 0, 0, 0, 1 / 3, 0):
         for resample in _NEAREST, _BILINEAR, _BICUBIC:

@@ -21,23 +21,24 @@ if TYPE_CHECKING:
 Size = tuple[int, int]  # width, height
 Core = Any  # the C object in which Pillow keeps the pixels of an image
 
-DEPTHS = {"L": 1, "RGB": 4}  # the modes that a spec may have, and the bytes of a pixel in Pillow's memory
+DEPTHS = {"L": 1, "RGB": 4}  # bytes per pixel in Pillow's memory, for each supported image mode
+# Maps the modes of torch's interpolate to Pillow's resampling constants.
 TENSOR_FILTERS = {
     "lanczos": 1,
     "bilinear": 2,
     "bicubic": 3,
-}  # the modes of torch's interpolate, and Pillow's numbers for them
-LARGEST = 1 << 15  # side, coordinate or factor
+}
+LARGEST = 1 << 15  # the limit on side lengths, coordinates and factors
 
-_MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
-_MOST_OPERATIONS = 64  # of a spec. A loop that works on one image could make thousands.
+_MOST_PIXELS = 1 << 26  # Pillow warns about larger images, and may run out of memory
+_MOST_OPERATIONS = 64  # per spec; a loop over one image could otherwise add thousands
 
 
 @dataclass(eq=False)
 class SourceImage:
-    """The bytes of a JPEG file, or a copy of an image's pixels.
+    """The input to a chain of image operations: a JPEG file's bytes, or a copy of an image's pixels.
 
-    decoder is None unless a library other than Pillow reads the file.
+    decoder is the function that decodes the file in Python, or None to use Pillow.
     """
 
     data: bytes | Buffer
@@ -47,7 +48,11 @@ class SourceImage:
 
 
 class ImageOperation(NamedTuple):
-    """An operation of Go's internal/deferred package, or the Python-only rgb, which converts grayscale to RGB."""
+    """One recorded image operation, such as a crop or a resize.
+
+    The Go package internal/deferred defines the values of op, except for "rgb" (grayscale to RGB), which is not
+    sent to Go.
+    """
 
     op: str
     args: tuple[float, ...] = ()
@@ -58,7 +63,7 @@ Operations = tuple[ImageOperation, ...]
 
 
 class ImageSpec(NamedTuple):
-    """How to compute an image. mode and size are those of the result."""
+    """A recipe for an image: a source and the operations to apply. mode and size describe the result."""
 
     source: SourceImage
     operations: Operations
@@ -66,16 +71,16 @@ class ImageSpec(NamedTuple):
     size: Size
 
     def then(self, operation: ImageOperation, size: Size | None = None, mode: str | None = None) -> ImageSpec:
-        """Return the spec with one more operation."""
+        """Return a copy of this spec with operation appended. Pass size or mode if the operation changes it."""
         return ImageSpec(self.source, (*self.operations, operation), mode or self.mode, size or self.size)
 
     def is_short(self) -> bool:
-        """Report whether the spec may get more operations."""
+        """Return whether this spec is still below the limit on the number of operations."""
         return len(self.operations) < _MOST_OPERATIONS
 
 
 def is_size(size: Sequence[int]) -> bool:
-    """Report whether a deferred image may have this size."""
+    """Return whether size, a (width, height) pair, is within the limits for a deferred image."""
     width, height = size
     limit = pillow().MAX_IMAGE_PIXELS
     return (
@@ -88,22 +93,22 @@ def is_size(size: Sequence[int]) -> bool:
 
 @functools.cache
 def pillow(module: str = "Image") -> ModuleType:
-    """Return a module of Pillow, which handlers.diversions has imported."""
+    """Return the named PIL submodule. It must already be imported, which handlers.diversions ensures."""
     return sys.modules[f"PIL.{module}"]
 
 
 def has_torchvision() -> bool:
-    """Report whether the program has imported torchvision's transforms."""
+    """Return whether the program has imported torchvision's transforms."""
     return hasattr(sys.modules.get("torchvision.transforms.functional"), "to_tensor")
 
 
 def copy_out(core: Core, memory: Array) -> None:
-    """Copy the pixels of an image's core to an array of bytes."""
+    """Copy the pixels from core (Pillow's C image object) into the byte array memory."""
     _mapped(memory, core.mode, core.size).paste(core, (0, 0, *core.size))
 
 
 def copy_in(memory: Array, mode: str, size: Size) -> Core:
-    """Return an image's core with a copy of the pixels in an array of bytes."""
+    """Create a Pillow C image object with a copy of the pixels in the byte array memory."""
     core = pillow().core.new(mode, size)
     core.paste(_mapped(memory, mode, size), (0, 0, *size))
     return core
@@ -114,7 +119,7 @@ def _mapped(memory: Array, mode: str, size: Size) -> Core:
 
 
 def decode(source: SourceImage) -> Image:
-    """Return the image of a source. The thread must have no recording."""
+    """Decode source into a Pillow image. Recording must be off in the calling thread."""
     if isinstance(source.data, bytes) and source.decoder is not None:
         image: Image = source.decoder(source.data)
     elif isinstance(source.data, bytes):
@@ -125,10 +130,10 @@ def decode(source: SourceImage) -> Image:
 
 
 def replay(source: SourceImage, chains: Sequence[Operations]) -> Iterator[Image]:
-    """Yield a new image for each chain of operations on a source. The thread must have no recording.
+    """Apply each chain of operations to source with Pillow, and yield the resulting images.
 
-    The source is decoded once, and a prefix of operations shared by several chains runs once. Only the images at which
-    chains diverge are kept.
+    Recording must be off in the calling thread. The source is decoded once, and a prefix of operations shared by
+    several chains runs once. Only the images at which chains diverge are kept.
     """
     uses = Counter(chain[:end] for chain in chains for end in range(len(chain) + 1))
     kept: dict[Operations, Image] = {}
@@ -154,7 +159,7 @@ def _resize(image: Image, width: int, height: int, resample: int, *box: Any) -> 
 
 
 def of_tensor(tensor: Any) -> Image:
-    """Return the image of a tensor of bytes, which is channels × height × width."""
+    """Convert a uint8 tensor of shape (channels, height, width) to a Pillow image."""
     channels, height, width = tensor.shape
     image: Image = pillow().frombytes(
         "RGB" if channels == 3 else "L", (width, height), tensor.permute(1, 2, 0).numpy().tobytes()
@@ -202,12 +207,13 @@ def _enhancer(name: str) -> Callable[[Image, float], Image]:
     return lambda image, factor: getattr(pillow("ImageEnhance"), name)(image).enhance(factor)
 
 
+# Maps operation names to the names of their ImageEnhance classes.
 ENHANCERS = {
     "brightness": "Brightness",
     "color": "Color",
     "contrast": "Contrast",
     "sharpness": "Sharpness",
-}  # ops and their classes
+}
 
 _IN_PILLOW: dict[str, Callable[..., Image]] = {
     "affine": _affine,

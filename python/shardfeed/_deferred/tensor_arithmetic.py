@@ -28,7 +28,7 @@ _NUMBERS = (int, float)
 
 
 def is_plain(tensor: torch.Tensor) -> bool:
-    """Report whether an ordinary tensor is nothing but its values."""
+    """Return whether tensor is a strided CPU tensor that is not nested, lazily negated or requiring grad."""
     return (
         tensor.is_cpu
         and tensor.layout is torch.strided
@@ -37,7 +37,7 @@ def is_plain(tensor: torch.Tensor) -> bool:
 
 
 def converted(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record a change of the dtype or of the strides, or a clone."""
+    """Record a clone, or a change of dtype or memory format. Return None if the call is unsupported."""
     if not all(map(_is_option, [*args, *kwargs.values()])):
         return None
     return _changed(
@@ -54,11 +54,11 @@ def _is_option(value: object) -> bool:
 
 
 def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record arithmetic whose operands have one value, or one for each channel."""
+    """Record elementwise arithmetic with scalar or per-channel operands. Return None if unsupported."""
     name = function.__name__
     if kwargs or len(args) != (2 if name.startswith("clamp") else 1):
         return None
-    dimensions = set()  # in which an operand has several values, counted from the end
+    dimensions = set()  # the dimensions in which an operand has several values, as negative indexes
     for operand in args:
         if (
             type(operand) is torch.Tensor
@@ -111,7 +111,7 @@ def _is_by_channel(values: Any) -> bool:
 
 
 def _described(operands: Arguments) -> str:
-    """Return an exact description, which tells 1 from 1.0, and 0.0 from -0.0."""
+    """Return a cache key for operands that distinguishes 1 from 1.0, and 0.0 from -0.0."""
     return repr(
         [(each.dtype, each.stride(), each.tolist()) if isinstance(each, torch.Tensor) else each for each in operands]
     )
@@ -120,9 +120,11 @@ def _described(operands: Arguments) -> str:
 def _changed(
     view: View, key: object, change: _Change, change_table: _Change | None, channels: int | None, in_place: bool
 ) -> View | None:
-    """Return a view after a change. change_table does the same to a table, and is None for a conversion.
+    """Record an elementwise operation on view by updating the pixel lookup tables of its images.
 
-    channels is the dimension in which the operands differ, if there is one.
+    change applies the operation to a tensor, and key identifies it for caching. change_table applies it to a
+    lookup table, and is None for a clone or conversion. channel_dim is the dimension along which the operands
+    vary, if any. Return the resulting View, or None if the operation cannot be recorded.
     """
     small = view.miniature()
     outcome = None if small is None else miniatures.outcome(key, change, [small])
@@ -158,7 +160,11 @@ def _changed(
 
 
 def _in_place(view: View, tables: dict[LookupTable, LookupTable]) -> View | None:
-    """Give the images of a storage other tables, if the view has each of its values once."""
+    """Record an in-place operation by replacing the pixel lookup tables in view's storage.
+
+    tables maps each old table to its replacement. Return view, or None if the storage is already computed or view
+    does not cover each of its elements exactly once.
+    """
     storage = view.storage
     if math.prod(view.shape) != storage.size or any(
         size > 1 and not stride for size, stride in zip(view.shape, view.strides)

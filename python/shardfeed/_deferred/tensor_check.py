@@ -21,7 +21,7 @@ _SIZES = (224, 224), (81, 60), (60, 19), (13, 53), (67, 90), (5, 3)
 
 
 def resizes_as_torch(runner: NativeRunner, mode: str) -> bool:
-    """Report whether Go gives the bytes of interpolate in a mode."""
+    """Return whether Go's resize exactly matches torch's interpolate with the given interpolation mode."""
 
     def specs() -> Iterable[ImageSpec]:
         for spec in _pictures(None):
@@ -33,7 +33,7 @@ def resizes_as_torch(runner: NativeRunner, mode: str) -> bool:
 
 
 def decodes_as(runner: NativeRunner, decoder: Callable[..., object]) -> bool:
-    """Report whether Go gives the pixels of the decoder of a SourceImage."""
+    """Return whether Go decodes the JPEG test files to exactly the same pixels as decoder."""
     return _agree(runner, f"decoding {decoder.__name__}", lambda: _pictures(decoder))
 
 
@@ -43,18 +43,20 @@ def _pictures(decoder: Callable[..., object] | None) -> Iterable[ImageSpec]:
 
 
 def _agree(runner: NativeRunner, name: str, specs: Callable[[], Iterable[ImageSpec]]) -> bool:
+    """Return whether Go and Python compute identical images for specs(). The result is cached by name."""
+
     def compare() -> Verdict:
         recording = Recording(runner, lambda: "")
         values = {Bytes(recording, spec): spec for spec in specs()}
         try:
             theirs = [next(replay(spec.source, [spec.operations])).tobytes() for spec in values.values()]
-        except Exception as error:  # such as a mode that this version lacks
+        except Exception as error:  # for example, this torch version does not support the mode
             return Verdict(str(error) or name, is_compared=False)
         with recording_into(recording):
             recording.compute(values)
         is_same = [
             value.value for value in values
-        ] == theirs and not runner.known_obstacle()  # without Go, the library has computed both
+        ] == theirs and not runner.known_obstacle()  # if Go failed, the library computed both results
         return Verdict("" if is_same else name, is_compared=False)
 
     return not runner.verdict(f"deferred {name}", compare).difference

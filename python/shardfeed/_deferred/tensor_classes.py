@@ -1,14 +1,14 @@
-"""Give pending tensors classes that pass for the ordinary ones.
+"""Create classes for pending tensors that are nearly indistinguishable from the ordinary classes.
 
-torch calls hooks only for a subclass of Tensor, so a pending tensor can't have the class that it will have later. But
-libraries look up type(tensor) in dictionaries and registries: torchvision for a fill or a dtype, and default_collate
-for its function. So each pending class has the name, the hash and the equality of its ordinary class, and counts the
-ordinary class's tensors as its own instances. Only the operator `is` tells the two apart.
+torch calls hooks only for Tensor subclasses, so a pending tensor can't have its final class yet. But libraries
+look up type(tensor) in dictionaries and registries: torchvision to find a fill value or a dtype, and
+default_collate to find a collate function. So each pending class has the same name and hash as its ordinary class,
+compares equal to it, and accepts its instances in isinstance. Only the `is` operator tells the two apart.
 
-Code can also give the class to another tensor, as torchvision's wrap does with other.as_subclass(type(pending)). torch
-has no hook for that, so no Recording watches such a tensor, which is called a stray. But each instance holds a
-reference to its class. If the class has more references after a batch than it had before, the garbage collector's list
-of objects has the strays.
+Code can also apply a pending class to another tensor, as torchvision's wrap does with
+other.as_subclass(type(pending)). torch has no hook for that, so no Recording tracks the new tensor. But each
+instance holds a reference to its class. If the class's reference count has grown during a batch, the garbage
+collector's object lists are searched for these untracked tensors.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from typing import Any
 
 import torch
 
-_GENERATIONS = 3  # of the garbage collector
+_GENERATIONS = 3  # the number of garbage collector generations
 
 _TensorMeta: Any = type(torch.Tensor)
 
 
 class _PendingClass(_TensorMeta):  # type: ignore[misc]
-    """The class of pending classes."""
+    """A metaclass that makes a lazy tensor's class compare and hash like the class that it imitates."""
 
     _shardfeed_ordinary: Any
 
@@ -50,11 +50,14 @@ copyreg.pickle(_PendingClass, lambda cls: (operator.getitem, ([cls._shardfeed_or
 
 
 class _Classes(threading.local):
-    """The pending classes of a thread. Another thread's tensors would disturb the count of references."""
+    """A per-thread registry of the classes created for pending (not yet computed) tensors.
+
+    Their reference counts reveal leftover instances, so they cannot be shared with other threads.
+    """
 
     def __init__(self) -> None:
         self.by_ordinary: dict[type, Any] = {}
-        self.references = 0  # to all of them, after the last batch
+        self.references = 0  # the total reference count of these classes after the last batch
 
     def count_references(self) -> int:
         return sum(map(sys.getrefcount, self.by_ordinary.values()))
@@ -64,7 +67,10 @@ _classes = _Classes()
 
 
 def pending_class(base: type, ordinary: type) -> Any:
-    """Return the class of tensors that have the hooks of base until they become ordinary."""
+    """Return this thread's subclass of base that imitates the tensor class ordinary.
+
+    A tensor has this class, and thus base's torch hooks, until its values are computed.
+    """
     if ordinary not in _classes.by_ordinary:
         before = _classes.count_references()
         bases = (base,) if ordinary is torch.Tensor else (base, ordinary)
@@ -76,9 +82,10 @@ def pending_class(base: type, ordinary: type) -> Any:
 
 
 def settle_strays(make_ordinary: Callable[[object], None]) -> bool:
-    """At the end of a batch, pass this thread's strays to make_ordinary. Report whether the search was slow.
+    """Call make_ordinary on tensors that still have one of this thread's lazy classes after a batch.
 
-    Strays are usually among the youngest objects. A search of the oldest takes about 0.1 s.
+    They are found through the garbage collector, usually in its youngest generation. Return whether the oldest
+    generation had to be searched too, which takes about 0.1 s.
     """
     own = set(map(id, _classes.by_ordinary.values()))
     searched = 0
@@ -86,13 +93,13 @@ def settle_strays(make_ordinary: Callable[[object], None]) -> bool:
         for stray in [value for value in gc.get_objects(searched) if id(type(value)) in own]:
             make_ordinary(stray)
         searched += 1
-    _classes.references = _classes.count_references()  # the program may keep a class, as the key of a dictionary
+    _classes.references = _classes.count_references()  # user code may keep a class, e.g. as a dictionary key
     return searched == _GENERATIONS
 
 
 def swap(first: Any, second: Any) -> None:
-    """Exchange the classes and the C++ tensors of two Python objects. Their attributes stay."""
-    set_class = vars(object)["__class__"].__set__  # a pending tensor's own __class__ is the ordinary one
+    """Swap the classes and underlying C++ tensors of first and second, but not their Python attributes."""
+    set_class = vars(object)["__class__"].__set__  # bypass PendingTensor's __class__ property
     first_class, second_class = type(first), type(second)
     set_class(first, second_class)
     set_class(second, first_class)

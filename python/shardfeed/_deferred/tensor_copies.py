@@ -1,6 +1,7 @@
-"""Record the functions of torch that copy values to other places: flip, repeat, cat, stack, pad and interpolate.
+"""Record the torch functions that copy values: flip, repeat, cat, stack, pad and interpolate.
 
-Each returns a new storage, whose strides come from a miniature, or None if torch must run the call.
+Each record function returns a View of a new storage, or None if torch must run the call. miniatures.py predicts
+the strides of the result.
 """
 
 from __future__ import annotations
@@ -22,20 +23,23 @@ from .tensor_views import INTEGERS, Arguments, Function, Keywords, copy_of
 def _strides(
     key: object, call: Callable[..., torch.Tensor], inputs: Sequence[Miniature | None], shape: Shape
 ) -> Shape | None:
-    """Return the strides of a call's result, or None if the call fails or they are unknown."""
+    """Predict the strides of call's result, which has the given shape, by running it on tiny inputs.
+
+    key identifies the call for caching. Return None if the call fails or the strides cannot be determined.
+    """
     outcome = None if None in inputs else miniatures.outcome(key, call, inputs)  # type: ignore[arg-type]
     return None if outcome is None else miniatures.scaled_strides(outcome.result, shape)
 
 
 def _integers(args: Arguments, kwargs: Keywords) -> Shape | None:
-    """Return the integers of a call that takes them one by one, or in a list."""
+    """Return integer arguments passed as either f(1, 2) or f([1, 2]), or None if they are not all ints."""
     values = [*args, *kwargs.values()]
     numbers = values[0] if len(values) == 1 and isinstance(values[0], (list, tuple)) else values
     return tuple(numbers) if set(map(type, numbers)) == {int} else None
 
 
 def flipped(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record flip."""
+    """Record a torch.flip call on view. Return the result, or None if the call is unsupported."""
     dimensions = _integers(args, kwargs)
     if dimensions is None or view.pieces is None:
         return None
@@ -54,7 +58,7 @@ def flipped(function: Function, view: View, args: Arguments, kwargs: Keywords) -
 
 
 def repeated(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record repeat, whose result is contiguous."""
+    """Record a Tensor.repeat call on view. Return the contiguous result, or None if unsupported."""
     repeats = None if kwargs else _integers(args, {})
     if repeats is None or len(repeats) < view.ndim or min(repeats) < 1 or view.pieces is None:
         return None
@@ -65,7 +69,10 @@ def repeated(function: Function, view: View, args: Arguments, kwargs: Keywords) 
 
 
 def joined(function: Function, inputs: Sequence[View | torch.Tensor], dimension: int) -> View | None:
-    """Record torch.stack or torch.cat. Ordinary tensors among the inputs are copied at once."""
+    """Record a torch.stack or torch.cat call. Return the result, or None if the call is unsupported.
+
+    Inputs that are regular tensors are copied immediately.
+    """
     view = next(each for each in inputs if type(each) is View)
     is_stack = function is torch.stack
     ndim = view.ndim + is_stack
@@ -79,7 +86,7 @@ def joined(function: Function, inputs: Sequence[View | torch.Tensor], dimension:
         return None
     shape = pieces.replaced(shapes[0], dimension, sum(shape[dimension] for shape in shapes))
     small = list(dict.fromkeys(_miniature(each) for each in inputs))
-    small *= 2 if len(small) == 1 < len(inputs) else 1  # the strides don't depend on how many more there are
+    small *= 2 if len(small) == 1 < len(inputs) else 1  # two identical layouts yield the same strides as many
     strides = _strides((function, dimension), lambda *tensors: function(tensors, dimension), small, shape)
     if strides is None or any(type(each) is View and each.pieces is None for each in inputs):
         return None
@@ -100,12 +107,12 @@ def joined(function: Function, inputs: Sequence[View | torch.Tensor], dimension:
 
 
 def _with_repeats(found: list[Piece], dimension: int) -> list[Piece]:
-    """Merge adjacent pieces with the same values, such as the frames of a still video.
+    """Merge identical image regions that are adjacent along dimension into one repeating region.
 
-    Only the merged piece can be split into patches.
+    An example is a still image repeated as video frames. It can be reshaped into patches only after merging.
     """
     result: list[Piece] = []
-    last: dict[object, int] = {}  # the index in result of the last piece with some values
+    last: dict[object, int] = {}  # for each distinct content, the index in result of its latest piece
     for piece in found:
         part, origin, starts, digits = piece
         if type(part) is ImagePart and not any(digit.step for digit in digits[dimension]):
@@ -138,7 +145,10 @@ def _miniature(tensor: View | torch.Tensor) -> Miniature | None:
 
 
 def _images(view: View) -> list[Piece] | None:
-    """Return the pieces of a tensor whose last two dimensions are those of images with their own bytes, or None."""
+    """Return one Piece (tensor region) per image, if view consists entirely of whole uint8 images.
+
+    Return None unless each image fills the last two dimensions, and no arithmetic has changed its pixel values.
+    """
     if view.pieces is None or view.dtype is not torch.uint8 or view.ndim < 3:
         return None
     found = list(map(copied, view.pieces))
@@ -155,7 +165,10 @@ def _images(view: View) -> list[Piece] | None:
 def _with_operation(
     view: View, images: list[Piece], operation: ImageOperation, shape: Shape, strides: Shape
 ) -> View | None:
-    """Return a tensor whose images have one more operation, which gives them the size in the shape."""
+    """Apply operation to each of images, and return them as a new View with the given shape and strides.
+
+    Return None if an image would exceed the limit on its size or its number of operations.
+    """
     size = shape[-1], shape[-2]
     recording = view.storage.recording
     found = []
@@ -170,7 +183,10 @@ def _with_operation(
 
 
 def interpolated(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record the antialiased resize of uint8. torch passes all of interpolate's arguments by name."""
+    """Record an antialiased interpolate call on uint8 images. Return None for any other call.
+
+    torch passes all of interpolate's options as keyword arguments.
+    """
     size: Any = kwargs.get("size")
     mode = kwargs.get("mode")
     others = {
@@ -209,9 +225,10 @@ def interpolated(function: Function, view: View, args: Arguments, kwargs: Keywor
 
 
 def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record constant padding.
+    """Record a torch.nn.functional.pad call in constant mode. Return None if the call is unsupported.
 
-    uint8 images are enlarged, so that they can still be resized. Otherwise, the margins become separate pieces.
+    For uint8 images, the padding becomes an image operation, so that a later resize can still be recorded.
+    Otherwise, the margins become separate constant regions of the tensor.
     """
     margins: Any = kwargs.get("pad", args[0] if args else None)
     value = kwargs.get("value")
@@ -231,7 +248,7 @@ def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) ->
     margins = list(map(int, margins))
     if min(margins) < 0:
         return None
-    sides = list(zip(margins[::2], margins[1::2]))  # from the last dimension on
+    sides = list(zip(margins[::2], margins[1::2]))  # (before, after) pairs, last dimension first
     sides = [(0, 0)] * (view.ndim - len(sides)) + sides[::-1]
     shape = tuple([before + size + after for size, (before, after) in zip(view.shape, sides)])
     small = [min(margin, 1) for margin in margins]

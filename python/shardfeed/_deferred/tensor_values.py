@@ -29,16 +29,16 @@ from .tables import LookupTable
 
 CPU = torch.device("cpu")
 
-_HUGE = 4 << 20  # bytes from which a tensor gets huge pages
+_HUGE = 4 << 20  # tensors of at least this many bytes use huge pages
 _CHANNEL, _Y, _X = range(3)  # the axes of an ImagePart
 _FLIPS = {_X: ImageOperation("transpose", (0,)), _Y: ImageOperation("transpose", (1,))}
 
 
 @dataclass(eq=False)
 class ImagePart:
-    """An image as channels × height × width values.
+    """A deferred image that supplies channels × height × width values to a tensor, via a lookup table.
 
-    One storage owns the image, and its views share it. All other parts are ordinary tensors.
+    It belongs to exactly one Storage, and is shared by that storage's views.
     """
 
     spec: ImageSpec
@@ -46,7 +46,7 @@ class ImagePart:
 
 
 def image_piece(spec: ImageSpec, table: LookupTable) -> Piece:
-    """Return the piece of a whole image."""
+    """Return a Piece (tensor region) that covers the whole image described by spec, mapped through table."""
     return Piece(ImagePart(spec, table), (0, 0, 0), (0, 0, 0), _image_digits(spec.mode, spec.size))
 
 
@@ -56,7 +56,7 @@ def _image_digits(mode: str, size: Size) -> tuple[Digits, ...]:
 
 
 def is_whole_image(piece: Piece) -> bool:
-    """Report whether a piece is all of one image, in its last three dimensions."""
+    """Return whether piece is exactly one whole image, laid out as CHW in the last three dimensions."""
     part = piece.part
     return (
         type(part) is ImagePart
@@ -66,9 +66,9 @@ def is_whole_image(piece: Piece) -> bool:
 
 
 def copied(piece: Piece) -> Piece:
-    """Return a piece for use in a different storage.
+    """Return a copy of the tensor region piece for use in a different Storage.
 
-    The image is cropped to the pixels that the piece uses, and flipped if the piece reads them backwards.
+    Its image is cropped to the pixels that the region uses, and flipped if the region reads them backwards.
     """
     part = piece.part
     if type(part) is not ImagePart:
@@ -100,18 +100,18 @@ def copied(piece: Piece) -> Piece:
 
 
 def inference_mode(is_on: bool) -> AbstractContextManager[object]:
-    """Return a context in which new tensors are for inference, or aren't."""
+    """Return a context manager that turns torch's inference mode on or off, unless it is already so."""
     return nullcontext() if torch.is_inference_mode_enabled() == is_on else torch.inference_mode(is_on)
 
 
 class _Outputs(list[Output]):
-    """The images of a storage, and all of its memory."""
+    """The Outputs for the images in one tensor. memory is the whole buffer that they are written into."""
 
     memory: Array
 
 
 class Storage(Deferred):
-    """The memory of a dense tensor. Its value is a tensor of one dimension."""
+    """The lazily computed memory of a dense tensor. Its computed value is a one-dimensional tensor."""
 
     def __init__(
         self, recording: Recording, shape: Shape, strides: Shape, dtype: torch.dtype, pieces: Sequence[Piece]
@@ -122,17 +122,18 @@ class Storage(Deferred):
         self.dtype = dtype
         self.pieces = pieces
         self.is_inference = torch.is_inference_mode_enabled()
-        # A worker's batch goes to the loop in Go's memory. Other tensors own theirs, since they may be kept or changed.
+        # A worker's batch is sent to the training loop in the shared memory that Go wrote to. Other tensors are
+        # copied out of it, since user code may keep or modify them.
         self.has_memory = recording.is_collating and recording.runner.is_worker()
 
     @property
     def source(self) -> SourceImage | None:  # type: ignore[override]
-        """The source, if the storage has a single image."""
+        """The source image if this storage contains exactly one image, or else None."""
         parts = self.image_parts()
         return parts[0].spec.source if len(parts) == 1 else None
 
     def image_parts(self) -> list[ImagePart]:
-        """Return the parts that Go computes."""
+        """Return the deferred images in this storage, skipping regions that come from regular tensors."""
         return [piece.part for piece in self.pieces if type(piece.part) is ImagePart]
 
     def is_like(self, other: Deferred) -> bool:
@@ -164,7 +165,10 @@ class Storage(Deferred):
         return outputs
 
     def _fill(self, memory: Array, first: int, piece: Piece) -> None:
-        """Copy the piece of an ordinary tensor. numpy does it, since torch would wake its threads."""
+        """Copy piece, a region that comes from a regular tensor, into memory at element offset first.
+
+        This uses numpy, because torch would wake up its thread pool.
+        """
         kind = f"u{self.dtype.itemsize}"
         strides = piece.part.stride()
         origin = sum([index * stride for index, stride in zip(piece.origin, strides)])
@@ -183,13 +187,16 @@ class Storage(Deferred):
             size = outputs.memory.nbytes
             if size >= _HUGE:
                 _ask_for_huge_pages(tensor.data_ptr(), size)
-            # torch would wake its threads, and a copy through numpy would forbid resize_.
+            # Copying with torch would wake up its thread pool, and going through numpy would make resize_ fail.
             ctypes.memmove(tensor.data_ptr(), outputs.memory.ctypes.data, size)
             return tensor
 
 
 def _ask_for_huge_pages(address: int, size: int) -> None:
-    """Treat the memory as numpy treats its large arrays. Otherwise, page faults take longer than the copy itself."""
+    """Ask Linux to back the memory range with huge pages, as numpy does for large arrays.
+
+    Otherwise, the page faults take longer than copying data into the memory.
+    """
     if is_linux() and hasattr(mmap, "MADV_HUGEPAGE"):
         skipped = -address % mmap.PAGESIZE
         whole_pages = (size - skipped) // mmap.PAGESIZE * mmap.PAGESIZE
@@ -198,7 +205,11 @@ def _ask_for_huge_pages(address: int, size: int) -> None:
 
 @functools.lru_cache(256)
 def _layout(digits: tuple[Digits, ...], strides: Shape, mode: str, size: Size) -> tuple[str, tuple[Axis, ...], int]:
-    """Return the form and the axes of the Output for a piece, and how many values it spans."""
+    """Work out how Go should write an image region into a tensor with the given strides.
+
+    digits are the region's index loops, and mode and size describe the image. Return the output format ("planes",
+    "interleaved" or "strided"), the copy loops for the strided format, and the number of tensor elements spanned.
+    """
     steps = 1, PIXEL * size[0], PIXEL
     axes: list[Axis] = []
     for digit, stride in sorted(with_strides(digits, strides), key=lambda entry: entry[1]):
@@ -217,9 +228,10 @@ def _layout(digits: tuple[Digits, ...], strides: Shape, mode: str, size: Size) -
 
 
 class _NewSources(Deferred):
-    """The images of a storage, which become their sources.
+    """A job that computes a lazy tensor's images early, so that their original sources can be freed.
 
-    They are smaller than floats, and Go can still fill the stacked tensor.
+    The 8-bit results become the new sources, and the tensor stays lazy. They take less memory than floats, and Go
+    can still write them directly into the stacked batch.
     """
 
     def __init__(self, recording: Recording, parts: list[ImagePart]) -> None:
@@ -236,9 +248,10 @@ class _NewSources(Deferred):
 
 
 class View:
-    """The values of a pending tensor.
+    """A strided view of a lazily computed Storage. It describes the contents of a pending tensor.
 
-    pieces is None if their origin is unknown. In that case, making a copy computes the storage.
+    pieces maps regions of the view to their source images. If it is None, the mapping is unknown, and copying the
+    view requires computing the storage.
     """
 
     __slots__ = ("_value", "dtype", "ndim", "offset", "pieces", "shape", "storage", "strides")
@@ -263,15 +276,21 @@ class View:
     def of_new_storage(
         cls, recording: Recording, shape: Shape, strides: Shape, dtype: torch.dtype, pieces: Sequence[Piece]
     ) -> View:
-        """Return a dense tensor. No other storage may have the images of its pieces."""
+        """Create a dense Storage from pieces, and return a View of all of it.
+
+        The images in pieces must not belong to any other Storage.
+        """
         return cls(Storage(recording, shape, strides, dtype, pieces), shape, strides, 0, pieces)
 
     def miniature(self) -> Miniature | None:
-        """Return a small tensor for which torch chooses strides as for this one."""
+        """Return a scaled-down version of this view's layout for predicting strides, or None if unsupported."""
         return miniature_of(self.shape, self.strides, self.dtype)
 
     def get(self, call: str) -> torch.Tensor:
-        """Return the ordinary tensor. call is as in Deferred.get."""
+        """Return the view as a regular tensor, computing its storage first if necessary.
+
+        call names the function that needs the values, for statistics.
+        """
         if self._value is None:
             memory = self.storage.get(call)
             with inference_mode(self.storage.is_inference):

@@ -1,8 +1,8 @@
-"""Record the functions of torch that return views, such as indexing, permute and reshape.
+"""Record the torch functions that return views, such as indexing, permute and reshape.
 
-torch itself runs them on tensors on the meta device, which have strides and no memory. That checks the arguments, and
-gives the view's shape and strides. A second run, on a probe whose strides all differ, shows which dimension of the
-input each dimension of the view follows.
+torch itself runs each call on a meta tensor, which has strides but no memory. That validates the arguments, and
+yields the view's shape and strides. A second run, on a probe tensor whose strides are all distinct, reveals which
+input dimension each dimension of the view corresponds to.
 """
 
 from __future__ import annotations
@@ -20,14 +20,15 @@ from .memo import recall
 from .pieces import Dimension, Piece, Shape
 from .tensor_values import View, copied
 
-Function = Callable[..., Any]  # a function of torch, or a method of Tensor
-Arguments = Sequence[Any]  # of a call, after the tensor
+Function = Callable[..., Any]  # a torch function or Tensor method
+Arguments = Sequence[Any]  # a call's positional arguments, excluding the tensor itself
 Keywords = dict[str, Any]
 
-_MOST_VIEWS = 256  # that one call of unbind or split makes
-_MOST_SELECTIONS = 256  # that are remembered
-_MOST_PROBED = 1 << 60  # values that a probe may span
-_MOST_COPIED = 1 << 32  # values. torch may fail to allocate more, and must do so at the same call.
+_MOST_VIEWS = 256  # the maximum number of views from one unbind or split call
+_MOST_SELECTIONS = 256
+_MOST_PROBED = 1 << 60  # the maximum number of elements that a probe tensor may span
+# Larger copies are not deferred: torch may fail to allocate them, and that error must come from the original call.
+_MOST_COPIED = 1 << 32
 INTEGERS = frozenset({int, numpy.int64, numpy.int32})
 _MAY_COPY = frozenset({torch.Tensor.reshape, torch.Tensor.flatten, torch.reshape, torch.flatten})
 
@@ -36,7 +37,10 @@ with torch.inference_mode(False):
 
 
 class _Selection(NamedTuple):
-    """The layout of a view, and its place in its base as pieces.viewed takes it."""
+    """The layout of a tensor view, and how it maps to its base tensor.
+
+    first is the base tensor's index of the view's first element. dimensions maps each view dimension to the base.
+    """
 
     shape: Shape
     strides: Shape
@@ -45,12 +49,12 @@ class _Selection(NamedTuple):
     dimensions: tuple[Dimension, ...]
 
 
-_ITSELF = _Selection((), (), 0, (), ())  # of a call that returns its input
-_selections: dict[object, Any] = {}  # the results of _select
+_ITSELF = _Selection((), (), 0, (), ())  # sentinel for a call that returns its input
+_selections: dict[object, Any] = {}  # cached results of _probe_selection
 
 
 def are_integers(values: Sequence[Any]) -> bool:
-    """Report whether some arguments are integers, or lists of them."""
+    """Return whether every item in values is an integer or a possibly nested sequence of integers."""
     return all(
         type(value) in INTEGERS or (type(value) in (list, tuple, torch.Size) and are_integers(value))
         for value in values
@@ -58,20 +62,20 @@ def are_integers(values: Sequence[Any]) -> bool:
 
 
 def _is_basic(index: Any) -> bool:
-    """Report whether an index selects a view. Lists and tensors select a copy."""
+    """Return whether index is a basic index, which yields a view. List and tensor indexes yield a copy."""
     if type(index) is slice:
         return all(value is None or type(value) in INTEGERS for value in (index.start, index.stop, index.step))
     return index is None or index is Ellipsis or type(index) in INTEGERS
 
 
 def indexed(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
-    """Record tensor[index]."""
+    """Record tensor[index] for basic indexing. Return None if the index is unsupported."""
     indexes = args[0] if type(args[0]) is tuple else args
     return _selected(function, view, args, kwargs) if all(map(_is_basic, indexes)) else None
 
 
 def selected(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
-    """Record a function that slices, selects, permutes or expands."""
+    """Record a call that slices, selects, permutes or expands view. Return None if it is unsupported."""
     return _selected(function, view, args, kwargs) if are_integers([*args, *kwargs.values()]) else None
 
 
@@ -86,7 +90,10 @@ def _selected(function: Function, view: View, args: Arguments, kwargs: Keywords)
 
 
 def _select(function: Function, view: View, args: Arguments, kwargs: Keywords) -> _Selection | list[_Selection] | None:
-    """Ask torch what a call selects. The result is a list if the call returns a tuple."""
+    """Run function on meta tensors to find out which elements of view it selects.
+
+    Return a list if function returns a tuple of views, or None if the call fails or is unsupported.
+    """
     probe_strides = pieces.row_major([2 * size for size in view.shape])  # with gaps, so that no two strides are equal
     if probe_strides[0] * view.shape[0] > _MOST_PROBED:
         return None
@@ -94,7 +101,7 @@ def _select(function: Function, view: View, args: Arguments, kwargs: Keywords) -
     try:
         result = function(meta, *args, **kwargs)
         probed = function(_META.as_strided(view.shape, probe_strides, 0), *args, **kwargs)
-    except Exception:  # the program gets the error for its own tensor
+    except Exception:  # the error will be raised when the call runs on the real tensor
         return None
     if result is meta:
         return _ITSELF
@@ -136,7 +143,11 @@ def _dimension(size: int, stride: int, probe_strides: Shape) -> Dimension:
 
 
 def reshaped(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record a reshaping function, which returns a view if possible, and otherwise copies or raises."""
+    """Record a reshape, view, flatten or unflatten call. Return None if it fails or is unsupported.
+
+    As in torch, the result shares the input's storage if the strides allow. Otherwise, reshape and flatten copy
+    it.
+    """
     if not are_integers([*args, *kwargs.values()]):
         return None
     meta = _META.as_strided(view.shape, view.strides, view.offset)
@@ -170,7 +181,7 @@ def _can_view(shape: Shape, strides: Shape, new_shape: Shape) -> bool:
 
 
 def unfolded(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record an unfold whose windows are tiles: they don't overlap, and leave nothing out."""
+    """Record a Tensor.unfold call whose windows tile the dimension exactly. Return None for any other."""
     if len(args) + len(kwargs) != 3:
         return None
     args = [*args, *map(kwargs.get, ["dimension", "size", "step"][len(args) :])]
@@ -189,7 +200,10 @@ def unfolded(function: Function, view: View, args: Arguments, kwargs: Keywords) 
 
 
 def restrided(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record an as_strided that only changes the strides of dimensions of size 1, as torchvision's resize does."""
+    """Record an as_strided call that only changes the strides of size-1 dimensions, or else return None.
+
+    torchvision's resize makes calls of this kind.
+    """
     if (
         kwargs
         or len(args) != 2
@@ -204,9 +218,9 @@ def restrided(function: Function, view: View, args: Arguments, kwargs: Keywords)
 
 
 def copy_of(view: View, shape: Shape, strides: Shape | None, found: Sequence[Piece] | None) -> View | None:
-    """Return a new tensor with the given pieces and the other properties of a view.
+    """Return a View of a new storage that holds copies of regions, with the same dtype as view.
 
-    Return None if the tensor is unknown, is huge, or has no work for Go.
+    Return None if strides or regions is None, if the tensor is too large, or if it contains no deferred image.
     """
     if (
         strides is None

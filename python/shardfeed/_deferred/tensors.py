@@ -1,10 +1,12 @@
-"""Pending tensors: torchvision's tensors of deferred images.
+"""Pending tensors: tensors created from deferred images, whose values have not been computed yet.
 
-A pending tensor has a shape, strides and no memory. Its View (tensor_values.py) says from which images its values come.
-The functions in _RECORDERS return a new pending tensor. Any other operation computes it first, and turns it into an
-ordinary tensor in place. C++ code that bypasses Python's hook gets the values through the dispatcher, or when it asks
-for the tensor's device. If it asks for the memory first, it gets an error. tensor_classes.py has the class of a pending
-tensor.
+A pending tensor has a shape and strides, but no memory. Its View (tensor_values.py) records which images its
+values come from. The functions in _RECORDERS return a new pending tensor. Any other operation computes the tensor
+first, and turns it into an ordinary tensor in place.
+
+C++ code that bypasses __torch_function__ triggers the computation through the dispatcher, or by querying the
+tensor's device. If it accesses the memory first, it gets an error. tensor_classes.py creates the classes of
+pending tensors.
 """
 
 from __future__ import annotations
@@ -96,7 +98,10 @@ _WITHOUT_VALUES = frozenset(
 
 
 def _metadata(name: str) -> Any:
-    """Return a property that is answered without torch, whose hooks take some microseconds."""
+    """Return a property that reads the named tensor attribute directly from a pending tensor's View.
+
+    This bypasses torch's subclass hooks, which take several microseconds.
+    """
 
     def get(tensor: Any) -> object:
         values = tensor._shardfeed_values
@@ -106,20 +111,26 @@ def _metadata(name: str) -> Any:
 
 
 def _plain_answer(name: str, answer: Callable[[View], object]) -> Any:
-    """Return a method that is answered in the same way, if it has no arguments."""
+    """Return a fast version of the named Tensor method, which bypasses torch by returning getter(view).
+
+    It falls back to torch if it is called with arguments, or if the tensor already has memory.
+    """
 
     def method(tensor: Any, *args: object, **kwargs: object) -> object:
-        values = getattr(tensor, "_shardfeed_values", None)  # a bound method may outlive the class
+        values = getattr(tensor, "_shardfeed_values", None)  # a bound method may be called after the class has changed
         return getattr(_Tensor, name)(tensor, *args, **kwargs) if values is None or args or kwargs else answer(values)
 
     return method
 
 
 class PendingTensor(torch.Tensor):
-    """The hooks of a tensor without memory. _shardfeed_ordinary is the class that it will have once it is computed.
+    """A lazy tensor that has no memory until an operation needs its values.
 
-    If _shardfeed_values is None, the tensor has memory already: it is a stray, or C++ code has needed its values. As in
-    torch, a view keeps its base alive, in _shardfeed_base. The base has weak references to its views in
+    _shardfeed_ordinary is the class that it will have once computed. _shardfeed_values describes its contents, and
+    is None if the tensor already has memory: either C++ code needed its values, or as_subclass created it from a
+    regular tensor.
+
+    As in torch, a view keeps its base alive, in _shardfeed_base. The base holds weak references to its views in
     _shardfeed_views.
     """
 
@@ -179,7 +190,7 @@ class PendingTensor(torch.Tensor):
         return function(*tree_map(ordinary, args), **tree_map(ordinary, kwargs or {}))
 
     def as_subclass(self, cls: Any) -> Any:
-        """Return a tensor with the same memory. torch has no hook for this method."""
+        """Like Tensor.as_subclass, which must be overridden because it does not call __torch_function__."""
         ordinary = getattr(cls, "_shardfeed_ordinary", cls)
         values = values_of(self)
         if (
@@ -193,7 +204,10 @@ class PendingTensor(torch.Tensor):
 
 
 def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Image], torch.Tensor]) -> Any:
-    """Return the tensor that the library function convert creates from an image. Width and height must exceed 1."""
+    """Return the equivalent of convert(image) for the image described by spec, lazily if possible.
+
+    convert is a library function such as to_tensor. The image's width and height must both exceed 1.
+    """
     _watch_compiler(sys.modules.get("torch._dynamo"))
     table = first_table(convert, spec.mode, torch.get_default_dtype())
     shape = len(spec.mode), spec.size[1], spec.size[0]
@@ -204,7 +218,11 @@ def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Image], t
 
 
 def may_be_pending() -> bool:
-    """Report whether tensors may be pending. A program's own subclass of Tensor couldn't be made from one."""
+    """Return whether lazily computed tensors can be used in this process.
+
+    They require PyTorch 2.3. They are also disabled if user code defines a Tensor subclass, because its instances
+    could not be created from a lazy tensor.
+    """
     return _CAN_DEFER and all([_is_of_library(cls.__module__) for cls in torch.Tensor.__subclasses__()])
 
 
@@ -215,7 +233,7 @@ def _is_of_library(module: str) -> bool:
 
 
 def _before_compiling(*details: object) -> None:
-    """End this thread's recording for good, since torch.compile can't trace pending tensors."""
+    """Compute all lazy tensors and permanently stop recording, since torch.compile can't trace them."""
     if (recording := thread.recording) is not None:
         recording.finish()
         recording.lasting_obstacle = "the Dataset or collate_fn uses torch.compile"
@@ -224,7 +242,10 @@ def _before_compiling(*details: object) -> None:
 
 @functools.cache
 def _watch_compiler(dynamo: Any) -> None:
-    """Ask torch._dynamo to call _before_compiling. That is None until it is imported, as torchvision does."""
+    """Register _before_compiling to run whenever torch.compile starts compiling.
+
+    dynamo is the torch._dynamo module, or None if it has not been imported yet. Importing torchvision imports it.
+    """
     if hasattr(dynamo, "on_compile_start"):
         dynamo.on_compile_start(_before_compiling)
 
@@ -234,7 +255,10 @@ def _tv_image() -> Any:
 
 
 def _pending(view: View, ordinary: type, origin: Any = None) -> Any:
-    """Return a pending tensor. It is a view of origin if the two have the same storage."""
+    """Create a lazy tensor for view, which becomes an instance of the class ordinary once computed.
+
+    If it shares its storage with the tensor origin, it is registered as a view of the same base tensor.
+    """
     cls = tensor_classes.pending_class(PendingTensor, ordinary)
     tensor = _Tensor._make_wrapper_subclass(
         cls, view.shape, view.strides, view.offset, dtype=view.dtype, device=CPU, dispatch_device=True
@@ -256,7 +280,7 @@ def _settle_strays(recording: Recording) -> None:
 
 
 def values_of(tensor: object) -> View | None:
-    """Return the View of a tensor that is pending, or None."""
+    """Return the View that describes a not yet computed tensor, or None for any other value."""
     view: View | None = tensor._shardfeed_values if isinstance(tensor, PendingTensor) else None
     return view if view is not None and view.storage.value is None else None
 
@@ -267,7 +291,10 @@ def _storage_of(tensor: object) -> Storage | None:
 
 
 def _recordable(tensor: object) -> View | None:
-    """Return the View of a pending tensor, if calls on it may be recorded now."""
+    """Return the View of a not yet computed tensor, or None if operations on it cannot be recorded now.
+
+    The tensor must belong to this thread's recording, and have been created under the current inference mode.
+    """
     view = values_of(tensor)
     if (
         view is None
@@ -279,12 +306,12 @@ def _recordable(tensor: object) -> View | None:
 
 
 def _tv_rules() -> Any:
-    """Return torchvision's module that says which results of a tv_tensors.Image are images too."""
+    """Return the torchvision module that decides which operations preserve TVTensor types, if imported."""
     return sys.modules.get("torchvision.tv_tensors._torch_function_helpers")
 
 
 def _record(function: Function, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
-    """Return the result of a call without computing any pixels, or NotImplemented."""
+    """Try to handle a torch call without computing any pixels. Return its result, or NotImplemented."""
     if function in _JOINING:
         return _join(function, args, kwargs)
     view = _recordable(args[0]) if args else None
@@ -308,7 +335,10 @@ def _run(
     args: Sequence[Any],
     kwargs: dict[str, Any],
 ) -> object:
-    """Record a call, and return its tensors."""
+    """Record a call of function on tensor with recorder, and wrap the resulting Views in lazy tensors.
+
+    Return NotImplemented if the call cannot be recorded.
+    """
     cls = torch.Tensor
     if tensor._shardfeed_ordinary is not cls:
         if _tv_rules()._TORCHFUNCTION_SUBCLASS:
@@ -329,7 +359,7 @@ def _run(
 
 
 def normalized(function: Function, tensor: Any, mean: object, std: object, in_place: object) -> object:
-    """Return the result of torchvision's normalize, or NotImplemented."""
+    """Record torchvision's normalize on a lazy tensor. Return the result, or NotImplemented if unsupported."""
     view = _recordable(tensor)
     if view is None or tensor._shardfeed_ordinary is not torch.Tensor:
         return NotImplemented
@@ -337,7 +367,7 @@ def normalized(function: Function, tensor: Any, mean: object, std: object, in_pl
 
 
 def _join(function: Function, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
-    """Record torch.stack or torch.cat."""
+    """Record a torch.stack or torch.cat call. Return a lazy tensor, or NotImplemented if unsupported."""
     options = {name: value for name, value in kwargs.items() if name != "out" or value is not None}
     dimensions = [*args[1:], *options.values()] or [0]
     if not args or not options.keys() <= {"dim", "axis"} or list(map(type, dimensions)) != [int]:
@@ -354,7 +384,7 @@ def _join(function: Function, args: Sequence[Any], kwargs: dict[str, Any]) -> ob
 
 
 def _compute_all(value: object, function: Function) -> None:
-    """Make the pending tensors among some arguments ordinary."""
+    """Compute every lazy tensor nested in value, which holds the arguments of a call to function."""
     if isinstance(value, PendingTensor):
         make_ordinary(value, _name_of(function))
     elif isinstance(value, (list, tuple, dict, set)):
@@ -370,7 +400,10 @@ def _name_of(function: Function) -> str:
 
 
 def _value_of(tensor: Any, call: str) -> torch.Tensor:
-    """Return an ordinary tensor with the values of one that has the class PendingTensor."""
+    """Return a regular tensor with the values of a PendingTensor, computing them if necessary.
+
+    call names the function that needs the values, for statistics.
+    """
     if tensor._shardfeed_values is not None:
         value: torch.Tensor = tensor._shardfeed_values.get(call)
         return value
@@ -400,11 +433,11 @@ def make_ordinary(tensor: object, call: str = "") -> None:
     if not isinstance(tensor, PendingTensor):
         return
     make_ordinary(vars(tensor).get("_shardfeed_base"), call)
-    if not isinstance(tensor, PendingTensor):  # it has become ordinary with its base
+    if not isinstance(tensor, PendingTensor):  # it was converted along with its base
         return
     value = _value_of(tensor, call)
     with interception.lock, inference_mode(value.is_inference()):
-        if not isinstance(tensor, PendingTensor):  # another thread was faster
+        if not isinstance(tensor, PendingTensor):  # another thread converted it first
             return
         ordinary = tensor._shardfeed_ordinary
         views = vars(tensor).get("_shardfeed_views", ()) if tensor._shardfeed_values is not None else ()
@@ -414,7 +447,7 @@ def make_ordinary(tensor: object, call: str = "") -> None:
 
 
 def _become_view(tensor: Any, base: torch.Tensor) -> None:
-    """Make a pending tensor a view of its base, which has just become ordinary."""
+    """Convert a lazy tensor in place into a real view of base, which has just been computed."""
     if isinstance(tensor, PendingTensor) and (values := tensor._shardfeed_values) is not None:
         with without_subclass_hooks(), torch.enable_grad():
             _become(
@@ -424,7 +457,7 @@ def _become_view(tensor: Any, base: torch.Tensor) -> None:
 
 
 def _become(tensor: Any, ordinary: Any) -> None:
-    """Exchange the contents of a pending tensor and an ordinary one."""
+    """Convert a lazy tensor in place by swapping its contents with those of the regular tensor ordinary."""
     # C++ code may still refer to the pending tensor.
     ordinary._shardfeed_values = vars(tensor).pop("_shardfeed_values", None)
     for name in "_shardfeed_base", "_shardfeed_views":

@@ -1,12 +1,12 @@
-"""Measure whether a reader is faster with recording or without it.
+"""Measure whether batches load faster with or without recording.
 
-The unit is a round: batches that are made in the same way, and are enough for a measurement. A trial is one round in
-the slower mode. It gives a ratio: the CPU time of a row with recording divided by the time without it. Both modes
-should run under the same load on the machine. So the batches of a trial alternate with usual ones, and are compared
-with those. A trial of one batch is compared with the round before it. The median of some ratios evens out rows of
-different cost.
+A round is a group of batches that are loaded in the same mode, and take long enough to measure. A trial is one
+round in the mode that is currently considered slower. It yields a ratio: the CPU time per row with recording,
+divided by the time without. Both modes should run under the same machine load, so a trial's batches alternate with
+regular ones, and are compared with those. A single-batch trial is compared with the preceding round. Taking the
+median of several ratios evens out differences in cost between rows.
 
-The rounds between two trials double for as long as the same mode wins. There are always enough of them to keep the
+The number of rounds between trials doubles as long as the same mode wins. It is always large enough to keep the
 overhead of trials small.
 """
 
@@ -17,23 +17,24 @@ import statistics
 from collections import deque
 from dataclasses import dataclass
 
-_FEWEST_ROWS = 32  # of a round
-_SHORTEST = 0.02  # seconds of a round
-_LONG_ENOUGH = 0.25  # seconds, after which a round ends with any number of rows
-_RATIOS = 5  # that are remembered
-_LEAST_GAIN = 0.97  # the ratio below which recording wins. Go's process also works a little between batches.
+_FEWEST_ROWS = 32
+_SHORTEST = 0.02
+_LONG_ENOUGH = 0.25  # a round this long is complete regardless of its row count
+_RATIOS = 5  # the number of recent ratios whose median is used
+# Recording wins below this ratio. It is less than 1 because the Go process also does some work between batches.
+_LEAST_GAIN = 0.97
 _NOISE = 0.25  # the measurement error to expect in a single ratio
-_ALLOWED_LOSS = 0.02  # by trials, as a share of the time
-_LONGEST_WAIT = 128  # rounds
+_ALLOWED_LOSS = 0.02  # the fraction of the total time that trials may waste
+_LONGEST_WAIT = 128
 
 
 @dataclass
 class _Round:
-    """The sum of some batches that were made in the same way."""
+    """The total CPU time and row count of a group of batches that were loaded in the same mode."""
 
     seconds: float = 0.0
     rows: int = 0
-    is_in_doubt: bool = False  # whether any batch may have lost
+    is_in_doubt: bool = False  # whether any of the batches was not certain to be faster with recording
 
     def is_complete(self) -> bool:
         return self.seconds >= (_SHORTEST if self.rows >= _FEWEST_ROWS else _LONG_ENOUGH)
@@ -43,10 +44,10 @@ class _Round:
 
 
 class Trials:
-    """Chooses the way for each batch of one reader.
+    """Decides whether to defer each batch's image operations to Go, by occasionally timing both modes.
 
-    Recording counts as faster until at least two trials say otherwise. It can gain much more than it can lose, and a
-    single trial may have happened to get cheap rows.
+    Deferring (recording) is assumed to be faster until at least two trials have been run. Its potential savings
+    far exceed its overhead, and a single trial may happen to get cheap rows.
     """
 
     def __init__(self) -> None:
@@ -56,20 +57,20 @@ class Trials:
         self._wait = 1  # rounds between the last trial and the next
         self._rounds_left = 1
         self._ratios: deque[float] = deque(maxlen=_RATIOS)
-        self._last = _Round()  # the last complete one that was no trial
+        self._last = _Round()  # the last complete round that was not a trial
         self._usual = _Round()
         self._trial = _Round()
 
     def should_record(self) -> bool:
-        """Report whether to record the next batch."""
+        """Return whether the image operations of the next batch should be recorded and run in Go."""
         return self.recording_wins != self._is_trial
 
     def add(self, seconds: float, rows: int, has_gained: bool) -> None:
-        """Count a batch that was loaded as should_record advised.
+        """Add the CPU time and row count of a batch that was loaded in the mode chosen by should_record.
 
-        has_gained means that recording is certain to have saved time.
+        has_saved_time is true if recording is already known to have made the batch faster.
         """
-        if not self._is_warm or seconds <= 0:  # Go's process has started, or has started again
+        if not self._is_warm or seconds <= 0:  # ignore a batch during which the Go process started or restarted
             self._is_warm = True
             return
         current = self._trial if self._is_trial else self._usual
@@ -102,9 +103,9 @@ class Trials:
         median = statistics.median(self._ratios)
         recording_wins = median < _LEAST_GAIN or len(self._ratios) == 1
         has_turned = recording_wins != self.recording_wins
-        # The minimum time that a trial loses, in rounds.
+        # A lower bound on the time that a trial wastes, in rounds.
         loss = min(max(each, 1 / each) for each in (median, ratio)) - 1 - _NOISE / len(self._ratios)
-        if has_turned or (ratio < _LEAST_GAIN) != recording_wins:  # the trials disagree, so look again soon
+        if has_turned or (ratio < _LEAST_GAIN) != recording_wins:  # the trials disagree, so measure again soon
             self._wait = 2
         else:
             self._wait = min(max(2 * self._wait, math.ceil(loss / _ALLOWED_LOSS)), _LONGEST_WAIT)

@@ -1,8 +1,8 @@
-"""Tell whether the program or a library is behind a change that keeps work in Python.
+"""Determine whether user code or a library caused a fallback from Go to Python.
 
-A patch made by the user's program is intentional, and appears only in the statistics. But nobody expects that an
-upgrade, or the import of some library, makes a run slower. So if the changed code is a library's, the reason is a
-LibraryObstacle, and gets a warning.
+A patch made by user code is intentional, and appears only in the statistics. But nobody expects upgrading or
+importing a library to slow down a run. So if the changed code belongs to a library, the reason is a
+LibraryObstacle, which triggers a warning.
 """
 
 from __future__ import annotations
@@ -21,23 +21,26 @@ CHECKED = ("PIL", "torchvision", "torch")  # the libraries whose work Go takes o
 
 
 class LibraryObstacle(str):
-    """A reason against Go. versions names the libraries that may be its cause, and Python."""
+    """A message explaining a fallback to Python that was caused by a library rather than by user code.
+
+    versions lists the versions of the suspected libraries and of Python, for the warning.
+    """
 
     versions: str
 
 
 def of_libraries(reason: str, *libraries: str) -> LibraryObstacle:
-    """Return a reason whose cause is one of some libraries, or the version of Python."""
+    """Return reason as a LibraryObstacle that lists the versions of the given libraries and of Python."""
     obstacle = LibraryObstacle(reason)
     obstacle.versions = f"{', '.join(map(_with_version, libraries))} on Python {platform.python_version()}"
     return obstacle
 
 
 def of_code(reason: str, value: object) -> str:
-    """Return a reason caused by the code of a function, class, module or other object (None if it is missing).
+    """Return reason as a LibraryObstacle if value comes from a library, or unchanged if it is user code.
 
-    A new version of a library may have removed a function, or given it a decorator of its own or of the standard
-    library.
+    value is the offending function, class, module or object, or None if it is missing. A missing function, or one
+    wrapped by a standard library decorator, is also blamed on a library, since a new release may have changed it.
     """
     file = _file_of(value)
     for library in CHECKED:
@@ -54,12 +57,15 @@ def of_code(reason: str, value: object) -> str:
 
 
 def patched(name: str, value: object) -> str:
-    """Say that something in a checked library isn't what its source defines. value is what has its name now."""
+    """Return the message "<name> is patched", where value is the object now bound to name.
+
+    The message is a LibraryObstacle if a library is responsible for the patch.
+    """
     return of_code(f"{name} is patched", value)
 
 
 def prefixed(prefix: str, reason: str) -> str:
-    """Put some text before a reason, which stays a LibraryObstacle if it is one."""
+    """Return prefix + reason, preserving the LibraryObstacle type and its versions."""
     if not isinstance(reason, LibraryObstacle):
         return prefix + reason
     obstacle = LibraryObstacle(prefix + reason)
@@ -85,7 +91,7 @@ def _with_version(library: str) -> str:
 
 
 def _file_of(value: Any) -> str:
-    """Return the file that has the code of a function, module, class or other object, or ""."""
+    """Return the path of the source file that defines value (or its class), or "" if it is unknown."""
     if type(value) is MethodType:
         value = value.__func__
     elif type(value) is property:

@@ -1,7 +1,7 @@
-"""Start the Go process that decodes and augments images for one reader, and call it. Go's side is feed.ServeImages.
+"""Start and call the Go process that decodes and augments images. Its entry point is feed.ServeImages.
 
-A call is JSON on a socket. Files and pixels are in shared memory, whose descriptors the process gets before their first
-use.
+Requests are sent as JSON over a socket. Files and pixels are passed in shared memory, whose file descriptors are
+sent to the process before their first use.
 """
 
 from __future__ import annotations
@@ -28,67 +28,71 @@ from .._feed.launch import connect, kill, launch, send
 if TYPE_CHECKING:
     import torch
 
-_SOCKET, _SHARE = 3, 7  # the messages to the process
-_STATE_SIZE = 5056  # of torch's generator, in bytes
+_SOCKET, _SHARE = 3, 7  # the types of the control messages sent to the process
+_STATE_SIZE = 5056  # the size in bytes of the state of torch's random number generator
 
 FileBytes = Union[bytes, bytearray, memoryview]
-File = Union[str, FileBytes]  # a path, or the content
+File = Union[str, FileBytes]  # a file's path or its content
 
 
 class Unavailable(Exception):
-    """The process can't start."""
+    """Raised when the Go image process cannot be started."""
 
 
 class Location(NamedTuple):
-    """Where an array is in a Memory."""
+    """The position of an array in a shared memory file."""
 
-    file: int  # its number
+    file: int  # the number that identifies the shared memory file
     descriptor: int
     offset: int
-    is_cold: bool  # whether it has no pages yet
+    is_cold: bool  # whether the memory has no physical pages allocated yet
 
 
 class Memory(Protocol):
-    """Memory that another process can map."""
+    """An allocator of shared memory that another process can map."""
 
     def allocate(self, size: int) -> Array:
-        """Return an array of bytes, which is ours while anything refers to it."""
+        """Allocate an array of size bytes. Its memory is not reused while the array is referenced."""
 
     def locate(self, array: Array) -> Location:
-        """Say where the last array that was allocated is."""
+        """Return the location of array, which must be the most recent allocation."""
 
     def end_batch(self) -> None:
-        """Note that a batch is complete. Memory that stays free for some batches gives its pages back."""
+        """Mark the end of a batch. Memory that stays unused for several batches is returned to the OS."""
 
     def trim(self) -> None:
-        """Give back the pages of all free memory."""
+        """Return the pages of all unused memory to the operating system."""
 
 
 class Buffer(NamedTuple):
-    """An array of bytes, and its location in shared memory. That is None if Go can't see the array."""
+    """A byte array and its location in shared memory. location is None if the array is not shared."""
 
     array: Array
     location: Location | None
 
     def slice(self, start: int, size: int) -> Buffer:
-        """Return some of the bytes."""
+        """Return a view of size bytes of this buffer, beginning at offset start."""
         location = self.location and Location(
             self.location.file, self.location.descriptor, self.location.offset + start, self.location.is_cold
         )
         return Buffer(self.array[start : start + size], location)
 
     def describe(self) -> dict[str, int]:
-        """Return Go's feed.ByteRange."""
+        """Return the buffer's shared memory location as JSON for the Go type feed.ByteRange."""
         assert self.location is not None
         return {"Memory": self.location.file, "Offset": self.location.offset, "Size": self.array.nbytes}
 
     def is_fresh(self) -> bool:
-        """Report whether the memory has no pages yet."""
+        """Return whether the buffer is in shared memory that has no physical pages allocated yet."""
         return self.location is not None and self.location.is_cold
 
 
 class Shape(NamedTuple):
-    """The form and size of a result, as in Go's augment.Shape. Height and Width are 0 if they depend on the file."""
+    """The format and dimensions of a transformed image. It mirrors the Go type augment.Shape.
+
+    Form is "picture" (a Pillow image), "bytes" (a uint8 tensor) or "floats" (a float32 tensor). Height and Width
+    are 0 if they depend on the input file.
+    """
 
     Form: str
     Channels: int
@@ -97,11 +101,11 @@ class Shape(NamedTuple):
 
     @staticmethod
     def of(form: str, array: Array) -> Shape:
-        """Return the shape of a result."""
+        """Return the Shape of an image array, which is HWC if form is "picture", and CHW otherwise."""
         return Shape(form, array.shape[2], *array.shape[:2]) if form == "picture" else Shape(form, *array.shape)
 
     def dimensions(self) -> tuple[int, int, int]:
-        """Return the shape of the array."""
+        """Return the numpy shape: (H, W, C) for a Pillow image, or (C, H, W) for a tensor."""
         return (
             (self.Height, self.Width, self.Channels)
             if self.Form == "picture"
@@ -109,25 +113,25 @@ class Shape(NamedTuple):
         )
 
     def dtype(self) -> numpy.dtype[numpy.generic]:
-        """Return the type of the array's values."""
+        """Return the numpy dtype of the image's values."""
         return numpy.dtype("float32" if self.Form == "floats" else "uint8")
 
 
 class FileRequest(NamedTuple):
-    """One file for Go."""
+    """A request for Go to decode and transform one image file."""
 
-    spec: Json  # Go's images.Recipe
-    form: str  # of its result
+    spec: Json  # the transforms to apply, as JSON for the Go type images.Recipe
+    form: str  # the output format: "picture", "bytes" or "floats"
     file: File
     seed: int
     row: int
 
 
 class FileResult(NamedTuple):
-    """Go's answer to a FileRequest."""
+    """The result of decoding and transforming one image file in Go."""
 
-    drawn: int  # words taken from torch's generator
-    array: Array | None  # None if the pixels are in the request's row of the BatchArray
+    drawn: int  # the number of 32-bit words consumed from torch's random number generator
+    array: Array | None  # the pixels; None on error, or if they were written directly to the BatchArray
     error: str
 
 
@@ -141,18 +145,18 @@ class BatchArray:
 
 
 class ImageRows(NamedTuple):
-    """Some rows of an array."""
+    """A selection of images from an in-memory dataset. rows holds their indexes in array."""
 
-    array: Array  # with the axes of an image in the order that they have in memory
-    axes: str  # their names
+    array: Array  # all images, with the axes of each image sorted in memory order
+    axes: str  # the names of those axes, such as "yxc"
     rows: Array
 
     def side(self, axis: str) -> int:
-        """Return the length of the axis y, x or c."""
+        """Return the image size along axis ("y", "x" or "c"), or 1 if the images lack that axis."""
         return int(self.array.shape[1 + self.axes.index(axis)]) if axis in self.axes else 1
 
     def layout(self) -> dict[str, int]:
-        """Return Go's rawimage.Layout for a contiguous copy."""
+        """Return the dimensions and strides of a contiguous copy of one image, as a Go rawimage.Layout."""
         strides, size = {"c": 0}, 1
         for axis in reversed(self.axes):
             strides[axis] = size
@@ -162,38 +166,39 @@ class ImageRows(NamedTuple):
 
 
 class Series(NamedTuple):
-    """Images in shared memory that Go transforms in order, with one generator for all."""
+    """A batch of images in shared memory that Go transforms in order, using one random number generator."""
 
-    request: Json  # a feed.RawImages
-    buffers: list[Buffer]  # all that the request names. Holding them keeps their memory.
-    generator: Buffer  # for the state of torch's generator
+    request: Json  # JSON for the Go type feed.RawImages
+    buffers: list[Buffer]  # keeps alive all shared memory that the request refers to
+    generator: Buffer  # holds the state of torch's random number generator
     rows: BatchArray
     draws: bool
 
 
 class _Idle(NamedTuple):
-    """What an Engine has left for the next one."""
+    """A Go process and its shared memory, kept by a closed Engine for the next Engine to reuse."""
 
     share: Json
     process: _Process
-    memory: Memory | None  # which the process has mapped
+    memory: Memory | None  # the shared memory that the process has mapped
 
 
-# By the owner that it ends with. There is at most one, since a program may keep hundreds of loaders.
+# The idle process, keyed by the owner whose lifetime it is tied to. There is at most one entry, since a program may
+# keep hundreds of loaders.
 _idle: weakref.WeakKeyDictionary[object, _Idle] = weakref.WeakKeyDictionary()
 
 
 class Engine:
-    """Starts the process on the first call, and restarts it if it has exited.
+    """A client for the Go process that decodes and transforms images.
 
-    The process exits with the Engine, unless leave_idle is called.
-
-    Its methods raise Unavailable if the process can't start, and Ended if it ends twice in one call.
+    The process is started on first use, and restarted if it has exited. It stops with the Engine, unless
+    leave_idle is called. Methods raise Unavailable if the process can't start, and Ended if it exits twice during
+    one call.
     """
 
     def __init__(self, new_memory: Callable[[], Memory], share: Json) -> None:
         self._new_memory = new_memory
-        self._share = share  # a feed.Share
+        self._share = share  # determines the process's share of the CPU cores (the Go type feed.Share)
         self._pid = os.getpid()
         self._memory: Memory | None = None
         self._process: _Process | None = None
@@ -204,14 +209,15 @@ class Engine:
         return plan["Count"], plan["Reason"], Shape(**plan["Shape"])
 
     def rows(self, count: int, shape: Shape) -> BatchArray:
-        """Return memory for the results of a batch."""
+        """Allocate a shared memory array for count output images of the given shape."""
         size = count * shape.Channels * shape.Height * shape.Width * shape.dtype().itemsize
         return BatchArray(self.buffer(size), count, shape)
 
     def run(self, requests: Sequence[FileRequest], rows: BatchArray | None = None) -> list[FileResult]:
-        """Decode and transform files in Go.
+        """Decode and transform image files in Go, and return one result per request.
 
-        Results that match the shape of rows are written there. The others are returned.
+        An image that matches the shape of rows is written directly into rows. Any other image is returned in its
+        result.
         """
         self.end_batch()
         specs, forms, files, seeds, numbers = zip(*requests)
@@ -241,9 +247,10 @@ class Engine:
     def series(
         self, sources: Sequence[tuple[list[Json], ImageRows]], order: list[int], shape: Shape, draws: bool
     ) -> Series:
-        """Copy images to shared memory for run_series.
+        """Copy in-memory images to shared memory, and return a request to pass to run_series.
 
-        Each source consists of operations and images. order lists the source of each sample.
+        Each source is a pair of operations and the images to apply them to. order holds the source index of each
+        sample, and shape is the output shape. is_random is whether the operations use random numbers.
         """
         self.end_batch()
         generator = self.buffer(_STATE_SIZE)
@@ -269,9 +276,10 @@ class Engine:
         return Series(request, [*buffers, rows.buffer], generator, rows, draws)
 
     def run_series(self, series: Series, start: int, generator: torch.Generator) -> tuple[list[int], str]:
-        """Make the images from start, until one fails. Return the words that each has drawn, and that error.
+        """Transform the images in series from index start, stopping at the first failure.
 
-        Go draws from a copy of generator, which stays as it is.
+        Return the number of 32-bit random words that each completed image consumed, and the error message or "".
+        Go uses a copy of generator's state, so generator is not advanced.
         """
         if series.draws:
             state = generator.get_state().numpy()
@@ -283,10 +291,13 @@ class Engine:
         return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
 
     def decode_images(self, images: Sequence[FileBytes], sizes: Sequence[int]) -> tuple[list[Array], list[str]]:
-        """Decode images from rows, whose pixels take sizes bytes. Return the pixels of each, and its error or ""."""
+        """Decode encoded images in Go. sizes holds the decoded size of each image in bytes.
+
+        Return the pixel arrays, and an error message for each image ("" on success).
+        """
         self.end_batch()
         inputs = self.pack(images)
-        # The loop gets an array without a copy only if it was allocated alone.
+        # An array reaches the training loop without a copy only if it is a separate allocation.
         outputs = [self.buffer(size) for size in sizes]
         pairs = zip(inputs, outputs)
         requests = [
@@ -297,13 +308,13 @@ class Engine:
         return [output.array for output in outputs], errors
 
     def buffer(self, size: int) -> Buffer:
-        """Return memory that Go can see."""
+        """Allocate size bytes of memory shared with the Go process."""
         memory = self._own_memory()
         array = memory.allocate(size)
         return Buffer(array, memory.locate(array))
 
     def pack(self, contents: Sequence[FileBytes]) -> list[Buffer]:
-        """Copy some contents to one buffer, each at a multiple of 64 bytes, and return their slices of it."""
+        """Copy contents into one shared buffer at 64-byte-aligned offsets, and return a slice for each item."""
         sizes = [len(content) + -len(content) % 64 for content in contents]
         whole = self.buffer(sum(sizes))
         parts = []
@@ -315,23 +326,27 @@ class Engine:
         return parts
 
     def compute(self, deferred: Json, buffers: Sequence[Buffer]) -> list[Json]:
-        """Compute a feed.DeferredImages, which names these buffers. Return Go's refusals."""
+        """Compute deferred images in Go, and return an entry for each image that Go rejected.
+
+        deferred is JSON for the Go type feed.DeferredImages, and buffers lists the shared memory that it refers
+        to.
+        """
         refusals: list[Json] = json.loads(self._exchange({"Compute": deferred}, buffers))
         return refusals
 
     def end_batch(self) -> None:
-        """Note that a batch is complete."""
+        """Tell the shared memory allocator that a batch is complete, so that it can release unused pages."""
         if self._memory is not None:
             self._memory.end_batch()
 
     def cpu_time(self) -> float:
-        """Return the seconds that the process has computed, or 0 if there is none."""
+        """Return the CPU seconds used by the Go process, or 0 if it is not running."""
         return 0.0 if self._process is None else self._process.cpu_time()
 
     def leave_idle(self, owner: object) -> None:
-        """Close the Engine, but keep its process for the next Engine with the same share.
+        """Close the Engine, but keep its Go process for reuse by the next Engine with the same CPU settings.
 
-        While idle, the process exits with owner, or when end_idle is called.
+        The idle process is stopped when owner is garbage collected, or when end_idle is called.
         """
         self._leave_parent()
         process, self._process = self._process, None
@@ -344,7 +359,7 @@ class Engine:
         self.close()
 
     def close(self) -> None:
-        """End the process. Results stay valid."""
+        """Stop the Go process. Arrays that were already returned remain valid."""
         self._end_process()
         self._memory = None
 
@@ -356,19 +371,20 @@ class Engine:
         return self._memory
 
     def _take_idle(self) -> None:
-        """Go on with the process and the memory of an earlier Engine, unless this one has its own."""
+        """Take over the Go process and shared memory of an idle Engine, if this Engine has neither."""
         if self._process is None and self._memory is None:
             for owner, idle in list(_idle.items()):
-                if idle.share == self._share and _idle.pop(owner, None) is idle:  # another thread may be faster
+                if idle.share == self._share and _idle.pop(owner, None) is idle:  # another thread may take it first
                     self._process, self._memory = idle.process, idle.memory
 
     def _leave_parent(self) -> None:
-        """In a fork, forget the parent's process and memory."""
+        """If this is a forked child, drop the Go process and shared memory inherited from the parent."""
         if self._pid != os.getpid():
             self._pid = os.getpid()
             self.close()
 
     def _exchange(self, request: Json, buffers: Sequence[Buffer]) -> bytearray:
+        """Send request to the Go process and return its response, retrying once if the process exits."""
         self._leave_parent()
         self._take_idle()
         locations = _locations(buffers)
@@ -385,7 +401,7 @@ class Engine:
                 self._process.share(location.file, location.descriptor)
             return self._process.exchange(request)
         except BaseException:
-            self._end_process()  # after Ctrl-C, it would go on writing into memory that is used again
+            self._end_process()  # after Ctrl-C, it would keep writing to memory that is being reused
             raise
 
     def _end_process(self) -> None:
@@ -395,15 +411,15 @@ class Engine:
 
 
 class _Process:
-    """One start of the Go process."""
+    """A running Go image process and the sockets connected to it."""
 
     def __init__(self) -> None:
-        environment = {**os.environ, "GOMAXPROCS": "1"}  # until it has its feed.Share
+        environment = {**os.environ, "GOMAXPROCS": "1"}  # until the process is told its share of the cores
         try:
             process, self._socket = launch("/", f"--recipes-of={os.getpid()}", environment=environment)
         except OSError as error:
             raise Unavailable(error) from None
-        self._seconds = 0.0  # that it has computed
+        self._seconds = 0.0  # the total CPU time that the process has reported
         self._earlier_seconds = 0.0
         self._shared: set[int] = set()
         self.calls = connect(self._socket, set(), _SOCKET)
@@ -411,7 +427,7 @@ class _Process:
         self.end = multiprocessing.util.Finalize(self, _end, (process, self._socket, self.calls), exitpriority=0)
 
     def exchange(self, request: Json) -> bytearray:
-        """Return the result of a call, without the CPU time at its end."""
+        """Send request and return the response, after removing and saving the CPU time appended to it."""
         answer = self.calls.exchange(request)
         self._seconds = int.from_bytes(answer[-8:], sys.byteorder) / 1e9
         del answer[-8:]
@@ -431,19 +447,19 @@ class _Process:
 
 
 def end_idle(owner: object) -> None:
-    """End the idle process, if it is this owner's."""
+    """Stop the idle Go process that was kept for owner, if there is one."""
     if (idle := _idle.pop(owner, None)) is not None:
         idle.process.end()
 
 
 @after_fork
 def _after_fork() -> None:
-    """Leave the idle process to the parent."""
+    """Forget the idle Go process in a forked child, since it belongs to the parent."""
     _idle.clear()
 
 
 def resizes_width_first() -> bool:
-    """Report whether the imported Pillow always resizes the width before the height."""
+    """Return whether the imported Pillow always resizes the width before the height."""
     return int(sys.modules["PIL"].__version__.partition(".")[0]) < 13
 
 
@@ -454,11 +470,14 @@ def _end(process: subprocess.Popen[bytes], messages: socket.socket, calls: Calls
 
 
 def _contents(files: Sequence[File]) -> list[FileBytes]:
-    """Return the bytes to send for each file. Paths become absolute, since the program may change its folder."""
+    """Return the bytes to send to Go for each file: either its content or its path.
+
+    Paths are made absolute, since the program may change its working directory.
+    """
     try:
         folder = os.path.join(os.getcwd(), "")
     except OSError:
-        folder = "\0"  # which makes relative paths fail, so that Python tries them
+        folder = "\0"  # makes relative paths fail in Go, so that they fall back to Python
     return [_path(file, folder) if isinstance(file, str) else memoryview(file).cast("B") for file in files]
 
 
@@ -470,12 +489,15 @@ def _path(path: str, folder: str) -> bytes:
 
 
 def _locations(buffers: Sequence[Buffer]) -> list[Location]:
-    """Return one location in each file that some buffers are in."""
+    """Return one Location for each distinct shared memory file that buffers use."""
     return list({buffer.location.file: buffer.location for buffer in buffers if buffer.location is not None}.values())
 
 
 def _parse_results(answer: bytearray, forms: Sequence[str]) -> list[FileResult]:
-    """Read the answer that feed.FileImages describes."""
+    """Parse Go's binary response into one FileResult per file. forms holds each file's output format.
+
+    The Go type feed.FileImages documents the encoding.
+    """
     numbers = numpy.frombuffer(answer, "int64", 5 * len(forms)).reshape(-1, 5)
     end = numbers.nbytes
     results = []

@@ -1,9 +1,8 @@
-"""Divert the calls of a library's functions, for one thread and for a short time.
+"""Temporarily intercept ("divert") calls to library functions, for one thread.
 
-A function is diverted by replacing its code, so it stays the same object. That reaches all names under which programs
-have imported it, and pickles and other patches don't notice. The new code calls a handler if the thread has a
-recording, and otherwise the old code. When the last thread has ended its recording, all functions get their old code
-back.
+A function is diverted by replacing its __code__, so it remains the same object. This covers every name under which
+it has been imported, and does not affect pickling or other patches. The new code calls a handler if the thread has
+a recording, and the original code otherwise. The original code is restored when the last thread stops recording.
 """
 
 from __future__ import annotations
@@ -17,7 +16,8 @@ from typing import Any
 
 from .._base.forks import after_fork
 
-# It takes the recording and the function's arguments. It returns the result, or NotImplemented to let the function run.
+# A handler takes the recording and the function's arguments. It returns the result, or NotImplemented to let the
+# original function run.
 Handler = Callable[..., object]
 
 
@@ -27,17 +27,17 @@ class _Thread(threading.local):
 
 thread = _Thread()
 lock = threading.RLock()
-_users: dict[Diversion, int] = {}  # how many threads need each
-dispatchers: dict[str, Callable[..., object]] = {}  # which the new code calls, by a key that it has as a constant
-_replaced: dict[int, CodeType] = {}  # the old code, by the id of the new
+_users: dict[Diversion, int] = {}  # the number of threads using each diversion
+dispatchers: dict[str, Callable[..., object]] = {}  # the replacement code looks up its dispatcher here
+_replaced: dict[int, CodeType] = {}  # original code objects, keyed by the id of their replacement
 
 
 class Diversion:
-    """A function without a closure, and its handler.
+    """Temporarily redirects calls of a function to a handler, by replacing the function's code object.
 
-    _frameworks.wrapping.wrap_in_place also replaces code, but permanently, and it changes the function's defaults too.
-    A Diversion begins and ends with each batch while other threads may call the function, so it must switch with a
-    single assignment.
+    The function must not have a closure. _frameworks.wrapping.wrap_in_place also replaces code, but permanently,
+    and it changes the function's defaults too. A Diversion is switched on and off for each batch while other
+    threads may be calling the function, so it must switch with a single assignment.
     """
 
     def __init__(self, function: FunctionType, handler: Handler) -> None:
@@ -51,30 +51,33 @@ class Diversion:
         _replaced[id(self._new)] = self._old
 
     def is_possible(self) -> bool:
-        """Report whether nobody else has replaced the function's code."""
+        """Return whether the function can be intercepted, meaning that nothing else has replaced its code."""
         return self._function.__code__ is self._old or self._function.__code__ is self._new
 
     def begin(self) -> None:
-        """Give the function the new code."""
+        """Start intercepting calls by installing the replacement code in the function."""
         vars(self._function)["__wrapped__"] = self.original  # inspect reads the signature and the source from it
         self._function.__code__ = self._new
 
     def end(self) -> None:
-        """Give the function its old code."""
+        """Stop intercepting calls by restoring the function's original code."""
         if self._function.__code__ is self._new:
             self._function.__code__ = self._old
         vars(self._function).pop("__wrapped__", None)
 
 
 def own_code(function: FunctionType) -> CodeType:
-    """Return the code that a function has when it isn't diverted."""
+    """Return the code object of function, ignoring any temporary replacement by a Diversion."""
     code = function.__code__
     return _replaced.get(id(code), code)
 
 
 @contextmanager
 def diverting(diversions: Sequence[Diversion]) -> Iterator[None]:
-    """Divert some functions. Their handlers run only in threads that have a recording."""
+    """Intercept the functions in diversions for the duration of the with block.
+
+    Their handlers run only in threads that have an active recording.
+    """
     with lock:
         for diversion in diversions:
             _users[diversion] = _users.get(diversion, 0) + 1
@@ -91,7 +94,10 @@ def diverting(diversions: Sequence[Diversion]) -> Iterator[None]:
 
 @contextmanager
 def recording_into(recording: object) -> Iterator[None]:
-    """Give this thread a recording. With None, diverted functions run as usual."""
+    """Make recording this thread's active recording for the duration of the with block.
+
+    If it is None, intercepted functions run normally.
+    """
     before = thread.recording
     thread.recording = recording
     pid = os.getpid()
@@ -102,7 +108,7 @@ def recording_into(recording: object) -> Iterator[None]:
 
 
 def _dispatcher(original: Callable[..., object], handler: Handler) -> Callable[..., object]:
-    is_for_images = original.__name__ != "convert_to_tensors"  # transformers calls that for sounds too
+    is_for_images = original.__name__ != "convert_to_tensors"  # transformers also calls it for audio
 
     def dispatch(*args: object, **kwargs: object) -> object:
         recording = thread.recording
@@ -111,7 +117,7 @@ def _dispatcher(original: Callable[..., object], handler: Handler) -> Callable[.
                 result = handler(recording, *args, **kwargs)
             except TypeError as error:
                 assert error.__traceback__ is not None
-                if error.__traceback__.tb_next is not None:  # otherwise the arguments don't fit the handler
+                if error.__traceback__.tb_next is not None:  # otherwise, the handler's signature didn't match
                     raise
             else:
                 if result is not NotImplemented:
@@ -122,9 +128,10 @@ def _dispatcher(original: Callable[..., object], handler: Handler) -> Callable[.
 
 
 def _code_that_calls(key: str, name: str) -> CodeType:
-    """Return code that calls a dispatcher, and that works with the globals of any module.
+    """Return a code object that forwards its arguments to dispatchers[key], and works in any module.
 
-    Another thread may run torch.compile on the code. That follows an import, but fails if a constant is a function.
+    The code finds the dispatcher through an import rather than a constant, because another thread may run
+    torch.compile on it, which fails on function constants.
     """
 
     def forward(*args: object, **kwargs: object) -> object:
@@ -138,7 +145,7 @@ def _code_that_calls(key: str, name: str) -> CodeType:
 
 @after_fork
 def _after_fork() -> None:
-    """End the recording, whose Go process and memory are the parent's."""
+    """Reset the lock and stop recording in a forked child, since the Go process belongs to the parent."""
     global lock
     lock = threading.RLock()
     thread.recording = None

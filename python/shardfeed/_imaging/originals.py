@@ -1,10 +1,10 @@
-"""Tell whether the functions of a module or class, and a module's imports, are those in its source file.
+"""Detect monkey patches by comparing the functions and imports of a module with its source file.
 
-A patch may be older than this package, and may copy the name of what it replaces. So we compare code objects with
-those that the module's loader reads from the file.
+A patch may have been applied before this package was imported, and may copy the name of the function that it
+replaces. So code objects are compared with those that the module's loader reads from the file.
 
-That is slow in a new fork, which copies the page of each object that it touches. A Snapshot lets it rely on its
-parent's answer.
+That is slow in a newly forked process, which copies the memory page of every object that it touches. A Snapshot
+lets the child reuse its parent's result.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _ANNOTATORS = ("__annotate__", "__annotate_func__")
 
 
 class Snapshot:
-    """The members of some modules and classes, and the code of their functions, at one moment."""
+    """A snapshot of the attributes and function code of modules and classes, to detect later patches."""
 
     def __init__(self, owners: Sequence[type | ModuleType]) -> None:
         self._views = [vars(owner).values() for owner in owners]
@@ -42,9 +42,9 @@ class Snapshot:
         self._codes = list(map(own_code, self._functions))
 
     def holds(self) -> bool:
-        """Report whether all values are still the same objects.
+        """Return whether every attribute and code object is the same as when the snapshot was taken.
 
-        Only ints may differ, since Pillow stores the state of its plugins in an int.
+        Changes to ints are ignored, since Pillow stores the state of its plugins in an int.
         """
         members = list(itertools.chain.from_iterable(self._views))
         if list(map(len, self._views)) != self._sizes:
@@ -65,7 +65,7 @@ def _module_code(name: str) -> CodeType | None:
 
 
 def read_source(module: str) -> None:
-    """Read and keep all that is needed to judge a module, without importing it."""
+    """Load and cache the code needed to check module for monkey patches, without importing it."""
     functions(module)
     _imports(module)
     for code in _nested(_module_code(module)):
@@ -85,20 +85,23 @@ def functions(module: str, cls: str = "") -> dict[str, list[CodeType]]:
         body = next((each for each in _nested(body) if each.co_name == cls), None)
     found: dict[str, list[CodeType]] = {}
     for code in _nested(body):
-        # The body of a class doesn't have the flag.
+        # Class bodies don't have the CO_NEWLOCALS flag.
         if code.co_flags & inspect.CO_NEWLOCALS and code.co_name not in _ANNOTATORS:
             found.setdefault(code.co_name, []).append(code)
     return found
 
 
 def is_original(value: Any, module: str, cls: str, name: str) -> bool:
-    """Report whether value is the function that the source defines under that name. cls is "" for the module's own."""
+    """Return whether value is the unpatched function that the source file defines as module.cls.name.
+
+    Pass cls="" for a module-level function.
+    """
     value = _unwrapped(value)
     return type(value) is FunctionType and own_code(value) in functions(module, cls).get(name, ())
 
 
 def _unwrapped(value: Any) -> Any:
-    """Return the function of a method or property, and any other value as it is."""
+    """Return the function behind a staticmethod, classmethod or property, or else value itself."""
     if type(value) in (staticmethod, classmethod):
         return value.__func__
     if type(value) is property:
@@ -107,14 +110,14 @@ def _unwrapped(value: Any) -> Any:
 
 
 def member(owner: object, path: str) -> Any:
-    """Return what a module or class has under a dotted name, or None."""
+    """Return the attribute of owner at the dotted path, or None if it doesn't exist."""
     for name in path.split("."):
         owner = getattr(owner, name, None)
     return owner
 
 
 def replaced(owner: type | ModuleType) -> list[str]:
-    """Return the names of the functions of a module or class that differ from its source, or are gone."""
+    """Return the names of the functions in a module or class that were monkey-patched or deleted."""
     module, cls = (owner.__module__, owner.__name__) if isinstance(owner, type) else (owner.__name__, "")
     members = vars(owner)
     names = []
@@ -127,10 +130,10 @@ def replaced(owner: type | ModuleType) -> list[str]:
 
 
 def rebound(module: ModuleType, only_packages: bool = False) -> list[str]:
-    """Return a module's imported globals that have since been replaced, such as F in torchvision.
+    """Return the names that module imported and that were later rebound, such as F in torchvision.
 
-    only_packages asks only about imports like that of PIL.Image, which can be patched without a change of the module's
-    globals.
+    With only_packages, check only imports of the form `import PIL.Image`, whose target can be replaced without
+    changing the module's globals.
     """
     members = vars(module)
     imports = _imports_of_packages(module.__name__) if only_packages else _imports(module.__name__)
@@ -138,8 +141,12 @@ def rebound(module: ModuleType, only_packages: bool = False) -> list[str]:
 
 
 def _is_imported_from(value: object, name: str, path: str) -> bool:
-    """Report whether a global is what importing a dotted path yields. Other libraries' functions are not checked."""
-    if type(value).__name__ == "lazy_import":  # since Python 3.15, an import may wait for its first use
+    """Return whether value, the global called name, is still the object imported from the dotted path.
+
+    Apart from modules, only objects imported from torch packages are checked. All others are assumed to be
+    unchanged.
+    """
+    if type(value).__name__ == "lazy_import":  # since Python 3.15, an import may be delayed until first use
         return True
     if sys.modules.get(path) is not None:
         if path.startswith(f"{name}."):  # import PIL.Image binds PIL, and code reaches the module through that
@@ -147,7 +154,7 @@ def _is_imported_from(value: object, name: str, path: str) -> bool:
                 return False
             value = member(value, path.partition(".")[2])
         if path.startswith(("PIL.", "torchvision.")) and (type(value) is not ModuleType or value.__name__ != path):
-            return False  # although sys.modules may have the replacement too
+            return False  # a replacement, even if it is also in sys.modules
         return value is sys.modules[path]
     source, _, attribute = path.rpartition(".")
     if not source.startswith("torch") or value is getattr(sys.modules.get(source), attribute, value):
@@ -160,7 +167,7 @@ def _is_imported_from(value: object, name: str, path: str) -> bool:
 def _imports(module: str) -> list[tuple[str, str]]:
     """Return the globals bound by a module's import statements, each with the dotted path that it imports."""
     found = []
-    operands: list[Any] = [None, None]  # of the last two instructions: an import's level, and the names after "from"
+    operands: list[Any] = [None, None]  # the last two values loaded: an import's level and fromlist
     source = path = ""
     for instruction in _until_last_import(_module_code(module)):
         if instruction.opname == "IMPORT_NAME":
@@ -173,7 +180,7 @@ def _imports(module: str) -> list[tuple[str, str]]:
         elif instruction.opname.startswith("STORE_") and path:
             found.append((instruction.argval, path))
             path = ""
-        elif instruction.opname.startswith("LOAD_"):  # which also ends an import of *
+        elif instruction.opname.startswith("LOAD_"):  # this also marks the end of a star import
             operands = [operands[1], instruction.argval]
             path = ""
     return found
@@ -185,7 +192,7 @@ def _imports_of_packages(module: str) -> list[tuple[str, str]]:
 
 
 def _until_last_import(code: CodeType | None) -> Iterator[dis.Instruction]:
-    """Yield a module's instructions up to the end of its imports. Decoding the others would take much longer."""
+    """Yield a module's bytecode instructions through its last import. Decoding them all would be slow."""
     if code is None:
         return
     last = 2 * max(code.co_code[::2].rfind(dis.opmap[name]) for name in ("IMPORT_NAME", "IMPORT_FROM"))
@@ -196,7 +203,7 @@ def _until_last_import(code: CodeType | None) -> Iterator[dis.Instruction]:
 
 
 def overridden(cls: type) -> list[str]:
-    """Return the names of properties added to a class, and of added methods that override inherited ones."""
+    """Return the names of properties and overriding methods that were added to cls after its definition."""
     own = functions(cls.__module__, cls.__name__)
     names = []
     for name, value in vars(cls).items():
@@ -209,7 +216,7 @@ def overridden(cls: type) -> list[str]:
 
 
 def is_from_library(value: object) -> bool:
-    """Report whether a callable is an unmodified function, class or type hint of a library that torchvision uses."""
+    """Return whether a callable is an unmodified function, class or type hint of a library that torchvision uses."""
     if isinstance(value, BuiltinFunctionType):
         return True
     if type(value) is FunctionType:
@@ -221,7 +228,7 @@ def is_from_library(value: object) -> bool:
 
 
 def is_defined(cls: type) -> bool:
-    """Report whether a class is the one defined in its module's source, rather than a subclass that replaced it."""
+    """Return whether a class is the one defined in its module's source, rather than a subclass that replaced it."""
     body = _module_code(cls.__module__)
     if not any(code.co_name == cls.__qualname__ for code in _nested(body)):
         return False

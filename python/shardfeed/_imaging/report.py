@@ -1,4 +1,4 @@
-"""What the loop tells its readers about native transforms, and what they tell it.
+"""Settings and statistics for native transforms, exchanged between the main process and its workers.
 
 A pickled Loader holds an empty Tally. If that class moves, add this module to _pickles.
 """
@@ -33,35 +33,36 @@ SMALL_FILES = "the images are so small that native execution only pays off after
 ON_TRIAL = "a few batches run in Python to measure whether native execution is faster"
 _NOTHING_TO_GAIN = frozenset({NO_CALLS, FEW_CALLS, CHEAP_CALLS, NO_GAIN, SMALL_FILES, ON_TRIAL})
 
-_MOST_REMEMBERED = 256  # entries of a cache. A schedule may change the transforms for each batch.
+_MOST_REMEMBERED = 256  # limited because a schedule may change the transforms for every batch
 
 
 def is_enabled() -> bool:
-    """Report whether the user allows fast paths that replace the program's code."""
+    """Return whether native image processing is enabled. Setting SHARDFEED_NATIVE=0 disables it."""
     return os.environ.get("SHARDFEED_NATIVE") != "0"
 
 
 def remember(known: dict[str, _Value], key: str, value: _Value) -> None:
-    """Add an entry to a cache, and drop the oldest if there are many."""
+    """Set cache[key] to value, and evict the oldest entry if the cache exceeds its size limit."""
     known[key] = value
     if len(known) > _MOST_REMEMBERED:
         del known[next(iter(known))]
 
 
 class Verdict(NamedTuple):
-    """The result of running a plan both in Go and in Python."""
+    """The result of a self-check that runs the same image operations in Go and in Python."""
 
-    difference: str  # "" if Go may run it
-    interleaves: bool = False  # see Plan
-    is_compared: bool = True  # False if the plan doesn't fit the test pictures, which is no cause for a warning
+    difference: str  # describes the mismatch, or "" if the results match
+    interleaves: bool = False  # whether the tensors produced in Python are stored channels-last
+    # False if a mismatch should not cause a warning, for example because the transforms could not run on the test
+    # images.
+    is_compared: bool = True
 
 
 class SharedVerdicts:
-    """An in-memory file through which forked workers share their verdicts.
+    """An in-memory file through which forked workers share the results of Go-versus-Python self-checks.
 
-    The first worker that needs a verdict runs the comparison while the others wait.
-
-    Each line has a key and its Verdict. Each key has a byte whose lock the kernel releases if its holder dies.
+    The first worker that needs a result runs the check while the others wait. Each line of the file holds a key
+    and its Verdict. Each key is guarded by a one-byte file lock, which the kernel releases if its holder dies.
     """
 
     def __init__(self, descriptor: int) -> None:
@@ -70,7 +71,7 @@ class SharedVerdicts:
     @staticmethod
     @contextmanager
     def for_forks() -> Iterator[SharedVerdicts]:
-        """Return the context in which to fork the workers."""
+        """Create a SharedVerdicts file that is inherited by workers forked inside the with block."""
         import fcntl
 
         descriptor = memory_file("shardfeed-verdicts")
@@ -81,12 +82,12 @@ class SharedVerdicts:
             os.close(descriptor)
 
     def verdict(self, key: str, compare: Callable[[], Verdict]) -> Verdict:
-        """Return another worker's Verdict for a key, or else that of compare."""
+        """Return the Verdict that a worker has stored for key, or else call compare and store its result."""
         import fcntl
 
         byte = zlib.crc32(key.encode())
         with ExitStack() as stack:
-            with suppress(OSError, ValueError):  # comparing again is always right
+            with suppress(OSError, ValueError):  # on error, it is always safe to repeat the comparison
                 fcntl.lockf(self._descriptor, fcntl.LOCK_EX, 1, byte)
                 stack.callback(fcntl.lockf, self._descriptor, fcntl.LOCK_UN, 1, byte)
                 lines = os.pread(self._descriptor, os.fstat(self._descriptor).st_size, 0).splitlines()
@@ -100,36 +101,37 @@ class SharedVerdicts:
 
 
 class Settings(NamedTuple):
-    """The loop's settings for a NativeRunner."""
+    """The settings for native image processing that the main process passes to each NativeRunner."""
 
-    # Why nothing may run natively, or "". The main process decides this, since a fork server has an older environment.
+    # Why native processing is disabled, or "". The main process decides this, since a fork server's environment
+    # variables may be out of date.
     obstacle: str
     local_ranks: int
-    ranks_on_cores: float  # how many of those share the cores of this one
-    verdicts: dict[str, Verdict]  # of the plans that earlier readers have compared
-    shared: SharedVerdicts | None = None  # only for workers that are forked
-    earlier_samples: int = 0  # how many samples the loader's earlier readers have made
+    ranks_on_cores: float  # the number of local ranks that share this rank's CPU cores
+    verdicts: dict[str, Verdict]  # cached self-check results from the loader's earlier batches
+    shared: SharedVerdicts | None = None  # shares new self-check results; set only for forked workers
+    earlier_samples: int = 0  # the number of samples that the loader has already produced
 
 
 @dataclass
 class Report:
-    """What a reader has done for one batch."""
+    """Statistics and diagnostics on the native (Go) image processing of one batch."""
 
-    samples: int = 0  # that were made natively, at least in part
+    samples: int = 0  # the number of samples processed at least partly in Go
     python_samples: int = 0
-    seconds: float = 0  # that it has waited for Go
-    transforms: list[str] = field(default_factory=list)  # that have run in Go
+    seconds: float = 0  # the time spent waiting for Go
+    transforms: list[str] = field(default_factory=list)  # the names of the transforms that ran in Go
     reason: str = ""  # why a transform or a Dataset runs in Python
-    refused: str = ""  # a file that Go has left to Python, and why
-    # How often each call has needed the pixels of a deferred image.
+    refused: str = ""  # describes a file that fell back to Python, with the reason
+    # How often each function forced a deferred image to be computed early.
     forced: dict[str, int] = field(default_factory=dict)
     warning: str = ""
-    verdicts: dict[str, Verdict] = field(default_factory=dict)  # that are new
-    has_images: bool = False  # whether the reader has met any
+    verdicts: dict[str, Verdict] = field(default_factory=dict)  # self-check results obtained since the last report
+    has_images: bool = False  # whether any image processing has been seen
 
 
 class Tally:
-    """The sum of a loader's reports."""
+    """Accumulates a loader's per-batch Reports on native image processing, and issues their warnings."""
 
     def __init__(self) -> None:
         self.total: Report | None = None
@@ -138,15 +140,16 @@ class Tally:
         self._forced: Counter[str] = Counter()
 
     def settings(self, local_ranks: int, ranks_on_cores: float) -> Settings:
-        """Return the settings for new readers."""
+        """Return the Settings for a new NativeRunner, including the self-check results collected so far."""
         obstacle = "" if is_enabled() else "SHARDFEED_NATIVE is 0"
         samples = 0 if self.total is None else self.total.samples + self.total.python_samples
         return Settings(obstacle, local_ranks, ranks_on_cores, dict(self._verdicts), earlier_samples=samples)
 
     def add(self, report: Report | None, begins_iteration: bool = False) -> None:
-        """Add a report, and issue its warning unless it was issued before.
+        """Add report to the totals, and issue its warning unless it was issued before.
 
-        The transforms and the reason describe only the latest iteration.
+        If begins_iteration is true, the transform names and the fallback reason of earlier iterations are
+        discarded.
         """
         if report is None:
             return
@@ -168,11 +171,11 @@ class Tally:
             warn(report.warning)
 
     def native_could_help(self) -> bool:
-        """Report whether the loader processes images, and native execution has not been found useless for them."""
+        """Return whether the loader processes images, and native execution has not been found useless for them."""
         return self.total is not None and self.total.has_images and self.total.reason not in _NOTHING_TO_GAIN
 
     def summary(self) -> dict[str, Any] | None:
-        """Return the value of native in a loader's stats."""
+        """Return the "native" entry of loader.stats(), or None if no report has been added yet."""
         if self.total is None:
             return None
         total = self.total
@@ -186,7 +189,7 @@ class Tally:
 
 
 def describe(summary: dict[str, Any]) -> str:
-    """Return some sentences about a summary, or "" if there were no images and nothing ran natively."""
+    """Format the result of Tally.summary as text. Return "" if there is no image processing to report."""
     native, python = summary["samples"], summary["python_samples"]
     if not (native or summary["transforms"] or summary["refused"]) and summary["reason"] in ("", NO_CALLS):
         return ""

@@ -1,4 +1,4 @@
-"""Decide whether Go may make the images of one reader, and collect what happens."""
+"""Decide whether a reader may process its images in Go, and collect statistics."""
 
 from __future__ import annotations
 
@@ -31,32 +31,33 @@ _ENDS = (
 
 
 class NativeRunner:
-    """The Engine of one reader, its obstacle, and its Report. workers is their number in this rank, or 0.
+    """Manages native (Go) image processing for one worker, or for the main process if there are none.
 
-    new_memory returns the memory for the results.
+    It owns the Go process, decides whether Go may be used, and collects statistics. new_memory creates the shared
+    memory allocator for the results. workers is the number of workers in this rank, or 0.
     """
 
     def __init__(self, settings: Settings, new_memory: Callable[[], Memory], workers: int) -> None:
         share = {"LocalRanks": settings.local_ranks, "RanksOnCores": settings.ranks_on_cores, "Readers": workers}
         self.engine = Engine(new_memory, share)
-        self.report = Report()  # of the current batch
-        self.readers = max(1, workers) * settings.local_ranks  # on this machine
+        self.report = Report()  # statistics for the current batch
+        self.readers = max(1, workers) * settings.local_ranks  # the number of loading processes on this machine
         self.earlier_samples = settings.earlier_samples
         self._settings = settings
         self._workers = workers
         self._verdicts = dict(settings.verdicts)
-        self._obstacle: str | None = None  # why nothing runs natively in this iteration. None if that isn't known yet.
-        self._last_batch: tuple[object, int] | None = None  # the arguments of note_batch
+        self._obstacle: str | None = None  # why Go is disabled in this iteration; None until checked
+        self._last_batch: tuple[object, int] | None = None  # the most recent arguments of note_batch
 
     def begin_iteration(self) -> None:
-        """Look for patches and settings again when Go is next needed."""
+        """Reset the cached check for monkey patches and settings, so that it reruns when Go is next needed."""
         self._obstacle = None
 
     def note_batch(self, epoch: object, number: int) -> bool:
-        """Call begin_iteration if a batch is the first that this reader gets of an iteration, and report whether it is.
+        """Return whether this batch starts a new iteration for this worker, and if so, call begin_iteration.
 
-        Workers aren't told when an iteration begins. They detect it from a changed epoch, or from a batch number that
-        has not increased.
+        Workers aren't told when an iteration begins. They detect it from a changed epoch, or from a batch number
+        that has not increased.
         """
         last = self._last_batch
         self._last_batch = epoch, number
@@ -66,7 +67,7 @@ class NativeRunner:
         return is_first
 
     def obstacle(self) -> str:
-        """Return why nothing runs natively in this iteration, or "".
+        """Return the reason why Go cannot process images in this iteration, or "" if it can.
 
         The first call in an iteration takes a few milliseconds.
         """
@@ -75,17 +76,17 @@ class NativeRunner:
         return self._obstacle
 
     def known_obstacle(self) -> str:
-        """Return the obstacle without looking for patches."""
+        """Return any already known reason why Go cannot be used, or "", without searching for monkey patches."""
         return self._obstacle or self._settings.obstacle
 
     def give_up(self, error: Exception) -> str:
-        """Make an error of the Engine the obstacle of this iteration, and return that."""
+        """Disable native processing for this iteration after an Engine error, and return the reason."""
         self._obstacle = self.explain(error)
         return self._obstacle
 
     def explain(self, error: Exception) -> str:
-        """Return the reason for an error of the Engine. Warn if it is unexpected."""
-        if isinstance(error, ValueError):  # the command has another version
+        """Return a message that describes an Engine error. Add a warning to the report if it is unexpected."""
+        if isinstance(error, ValueError):  # the shardfeed executable is a different version
             return str(error)
         if isinstance(error, Ended):
             self.report.warning = _ENDS
@@ -95,11 +96,11 @@ class NativeRunner:
         return f"the reader process failed to start: {error}"
 
     def is_worker(self) -> bool:
-        """Report whether the reader is a worker, whose memory the loop gets without a copy."""
+        """Return whether this runs in a worker, whose shared memory reaches the training loop without a copy."""
         return self._workers > 0
 
     def compute(self, deferred: Json, buffers: Sequence[Buffer]) -> list[Json] | None:
-        """Compute deferred images, as Engine.compute does. Return None if Go has computed none."""
+        """Call Engine.compute and return the images that Go rejected, or None if Go is disabled or failed."""
         began = perf_counter()
         try:
             return None if self._obstacle else self.engine.compute(deferred, buffers)
@@ -121,9 +122,9 @@ class NativeRunner:
         return [None if error else array for array, error in zip(arrays, errors)], next(filter(None, errors), "")
 
     def verdict(self, key: str, compare: Callable[[], Verdict]) -> Verdict:
-        """Return the result of compare.
+        """Return the cached self-check result for key, calling compare only if there is none.
 
-        compare runs only if neither this reader, an earlier one nor another worker has a Verdict for the key.
+        The cache includes results from earlier iterations and from other workers.
         """
         if key not in self._verdicts:
             shared = self._settings.shared
@@ -133,35 +134,38 @@ class NativeRunner:
         return self._verdicts[key]
 
     def difference(self, verdict: Verdict, names: str) -> str:
-        """Say how Go's results differ from those of the named functions, and warn, or return ""."""
+        """Describe the mismatch in verdict and add a warning to the report, or return "" if there is none.
+
+        names identifies the Python functions that Go was compared with.
+        """
         if not verdict.difference:
             return ""
         self.report.warning = _DIFFERS % f"{names} ({verdict.difference})"
         return f"the native results do not match {names}: {verdict.difference}"
 
     def any_difference(self) -> str:
-        """Say how Go's results have differed in any comparison with Python, or return ""."""
+        """Return the first unexpected mismatch that any self-check found between Go and Python, or ""."""
         differences = (verdict.difference for verdict in self._verdicts.values() if verdict.is_compared)
         return next(filter(None, differences), "")
 
     def count(self, native: int, python: int) -> None:
-        """Add samples to the report."""
+        """Add the numbers of samples processed natively and in Python to the current report."""
         self.report.samples += native
         self.report.python_samples += python
 
     def note(self, reason: str) -> None:
-        """Add to the report why something runs in Python. Warn if a library is the cause."""
+        """Record reason for a fallback to Python in the report, with a warning if a library caused it."""
         self.report.reason = self.report.reason or str(reason)
         if isinstance(reason, LibraryObstacle):
             self.report.warning = _BY_LIBRARY % (reason.versions, reason)
 
     def take_report(self) -> Report:
-        """Return what has happened since the last call."""
+        """Return the statistics collected since the last call, and start a new report."""
         report, self.report = self.report, Report()
         return report
 
     def close(self) -> None:
-        """End the Go process."""
+        """Stop the Go process."""
         self.engine.close()
 
     def _find_obstacle(self) -> str:

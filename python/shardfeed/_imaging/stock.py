@@ -21,7 +21,7 @@ from . import causes, originals
 
 _V2_FUNCTIONS = "torchvision.transforms.v2.functional"
 _PLUGINS = {"JPEG": "PIL.JpegImagePlugin", "PNG": "PIL.PngImagePlugin", "WEBP": "PIL.WebPImagePlugin"}
-# Modules whose functions and classes make a sample. patched checks the classes of transforms.
+# Modules whose functions and classes are involved in loading a sample. Transform classes are checked by patched().
 _MODULES = (
     "PIL.Image",
     "PIL.ImageEnhance",
@@ -47,9 +47,10 @@ _TORCH_FUNCTIONS = (
 )
 _TENSOR_METHODS = ("clone", "div", "div_", "item", "mul_", "normal_", "sub", "sub_", "to", "uniform_")
 _MODULE_METHODS = ("_call_impl", "_wrapped_call_impl", "__getattr__", "__getattribute__")
-# These have no part in a call. We read the attributes that __init__ has left.
+# Patches to these functions don't affect how a sample is loaded. A patched __init__ is harmless because the
+# attributes that it sets are read afterwards.
 _HARMLESS = frozenset(("__init__", "__repr__", "__str__", "extra_repr", "show", "save", "find_classes", "make_dataset"))
-# The first 16 bytes of ordinary files.
+# The first 16 bytes of typical JPEG, PNG and WebP files.
 _PREFIXES = (
     b"\xff\xd8\xff\xe0\x00\x10JFIF\x00\x01\x01\x00\x00\x01",
     b"\xff\xd8\xff\xe1\x10\x00Exif\x00\x00II*\x00",
@@ -60,16 +61,19 @@ _PREFIXES = (
 
 
 class _Finding(NamedTuple):
-    """What was found out about a class. It holds while the class and its bases have the same members."""
+    """The cached result of checking a class for monkey patches, valid until it or a base class changes."""
 
-    views: Sequence[Mapping[str, object]]  # of the members, now
-    copies: list[dict[str, object]]  # of the members, then
-    names: frozenset[str]  # of attributes with which an instance would override its class
-    patch: str  # the reason against Go, or ""
+    views: Sequence[Mapping[str, object]]  # live views of the __dict__ of the class and of each base
+    copies: list[dict[str, object]]  # copies of those dictionaries at the time of the check
+    names: frozenset[str]  # the class attributes that an instance must not override
+    patch: str  # describes the first patch found, or "" if there is none
 
 
 class _ModuleNames(NamedTuple):
-    """The names of the modules to search, when sys.modules had a certain length and last key."""
+    """A cached list of the modules to search for monkey patches.
+
+    length and last are the size and the last key of sys.modules when the list was built, to detect new imports.
+    """
 
     names: tuple[str, ...] = ()
     length: int = 0
@@ -77,25 +81,27 @@ class _ModuleNames(NamedTuple):
 
 
 _findings: dict[type, _Finding] = {}
-_unpatched: dict[ModuleType, originals.Snapshot] = {}  # modules as they were when a search found no patch
+_unpatched: dict[ModuleType, originals.Snapshot] = {}  # snapshots of the modules found to be unpatched
 _module_names = _ModuleNames()
 
 
 def search_before_forks() -> None:
-    """Search the libraries now, so that forked workers need only check that nothing has changed since."""
+    """Search the image libraries for monkey patches now, so that forked workers can reuse the result."""
     changed()
-    for (
-        name
-    ) in _PLUGINS.values():  # Pillow imports them for the first file. An earlier import would change their order.
+    # Pillow imports its plugins when it opens the first file. Importing them here would change their order.
+    for name in _PLUGINS.values():
         originals.read_source(name)
 
 
 def changed() -> str:
-    """Name a patch or setting that Go would bypass, or return "". Only new or changed modules are searched."""
+    """Describe a monkey patch or library setting that Go would bypass, or return "" if there is none.
+
+    Only modules that are new or have changed since the last call are searched.
+    """
     _findings.clear()  # the cache would miss a function whose code was replaced in place
     try:
         return next(_changes(), "")
-    except (AttributeError, KeyError, TypeError) as error:  # we look at private parts, which other versions may lack
+    except (AttributeError, KeyError, TypeError) as error:  # the checks use private APIs that may be missing
         problem = f"cannot check this version of torch, torchvision or Pillow for monkey patches ({error!r})"
         return causes.of_libraries(
             ". ".join(filter(None, [problem, *map(upgrade_advice, causes.CHECKED)])), *causes.CHECKED
@@ -103,7 +109,7 @@ def changed() -> str:
 
 
 def patched(transform: Transform) -> str:
-    """Name a patch or hook on an instance of a library class, or a patch on the class itself, or return ""."""
+    """Describe a monkey patch or forward hook on transform or its class, or return "" if there is none."""
     cls = type(transform)
     finding = _findings.get(cls)
     if finding is None or not _holds(finding):
@@ -126,7 +132,7 @@ def patched(transform: Transform) -> str:
 def _holds(finding: _Finding) -> bool:
     try:
         return all(map(operator.eq, finding.views, finding.copies))
-    except (RuntimeError, ValueError):  # a member has become an array
+    except (RuntimeError, ValueError):  # an attribute was replaced by an array, whose == has no truth value
         return False
 
 
@@ -205,7 +211,7 @@ def _changes_of_torch(torch: ModuleType) -> Iterator[str]:
             yield causes.patched(f"torch.Tensor.{name}", getattr(torch.Tensor, name))
     if torch.get_default_dtype() != torch.float32:
         yield f"the default dtype is {torch.get_default_dtype()}"
-    if _has_cpu_autocast(torch):  # which narrows the sums of a blur
+    if _has_cpu_autocast(torch):  # autocast lowers the precision of a blur
         yield ("CPU autocast is enabled")
     for mode in torch.overrides._get_current_function_mode_stack():
         if type(mode).__module__ != "torch.utils._device":
@@ -248,7 +254,7 @@ def _patches_in(module: ModuleType, with_classes: bool) -> list[str]:
     if module in _unpatched and _unpatched[module].holds():
         return originals.rebound(module, only_packages=True)
     classes = [value for value in list(vars(module).values()) if with_classes and _is_class_of(module, value)]
-    snapshot = originals.Snapshot([module, *classes])  # first, since another thread may patch during the search
+    snapshot = originals.Snapshot([module, *classes])  # taken first, since another thread may patch meanwhile
     patches = list(_search(module, with_classes))
     if not patches:
         _unpatched[module] = snapshot
@@ -260,7 +266,7 @@ def _search(module: ModuleType, with_classes: bool) -> Iterator[str]:
     yield from originals.rebound(module)
     defined = originals.functions(module.__name__)
     for name, value in vars(module).copy().items():
-        if name in defined or name.startswith("__") or not callable(value):  # Python and torch.compile add such names
+        if name in defined or name.startswith("__") or not callable(value):  # Python and torch.compile add __ names
             continue
         if not isinstance(value, type):
             if not originals.is_from_library(value):
@@ -276,11 +282,12 @@ def _is_class_of(module: ModuleType, value: object) -> bool:
 
 
 def _has_behaviour(cls: type) -> bool:
-    """Report whether a class is neither an enumeration, a named tuple nor a protocol. Python adds methods to those."""
+    """Return whether cls is not an enum, named tuple or protocol, to which Python itself adds methods."""
     return not (issubclass(cls, tuple) or hasattr(cls, "__members__") or getattr(cls, "_is_protocol", False))
 
 
 def _foreign_kernels(registry: dict[Any, dict[type, Any]]) -> Iterator[str]:
+    """Yield a message for each custom image or tensor kernel in torchvision's v2 kernel registry."""
     for function, kernels in registry.items():
         for cls, kernel in kernels.items():
             if cls.__name__ not in ("Image", "Tensor") or not originals.is_from_library(cls):

@@ -1,4 +1,4 @@
-"""Read the attributes of stock transforms as torchvision would. Each function refuses what it isn't sure of."""
+"""Parse the attributes of torchvision transforms as torchvision would, or raise Refusal if in doubt."""
 
 from __future__ import annotations
 
@@ -12,50 +12,53 @@ from .._base.hints import Transform
 from .._options.sequences import is_sequence
 
 _NUMBERS = (int, float, numpy.floating, numpy.integer)
-_FILTERS = {0: "nearest", 2: "bilinear", 3: "bicubic"}  # by Pillow's constants
+_FILTERS = {0: "nearest", 2: "bilinear", 3: "bicubic"}  # keyed by Pillow's resampling constants
 
-_logarithms: dict[tuple[float, float], list[float]] = {}  # of ratios, as torch computes them
+_logarithms: dict[tuple[float, float], list[float]] = {}  # torch's logarithms of each aspect ratio range
 
 
 class Refusal(Exception):
-    """Says why a transform can't run in Go."""
+    """Raised when a transform or Dataset can't be run in Go. The message explains why."""
 
 
 def unsupported(name: str, value: object) -> Refusal:
-    """Return the refusal of an argument."""
+    """Return the exception to raise when the transform argument name has an unsupported value."""
     return Refusal(f"{name}={value!r} is not supported")
 
 
 def number(name: str, value: object) -> float:
-    """Return a finite number."""
+    """Return the argument value as a float. Raise Refusal unless it is a finite number."""
     if not isinstance(value, _NUMBERS) or not math.isfinite(value):
         raise unsupported(name, value)
     return float(value)
 
 
 def integer(name: str, value: object, least: int = 0) -> int:
-    """Return an integer that is at least least, and fits into 31 bits."""
+    """Return the argument value if it is an int in the range [minimum, 2**31), or else raise Refusal."""
     if type(value) is not int or not least <= value < 2**31:
         raise unsupported(name, value)
     return value
 
 
 def sequence(name: str, value: object, *lengths: int) -> list[Any]:
-    """Return the items of a sequence that has one of the lengths."""
+    """Return the argument value as a list. Raise Refusal unless it is a sequence of an allowed length."""
     if not is_sequence(value) or len(value) not in lengths:
         raise unsupported(name, value)
     return list(value)
 
 
 def strict_list(name: str, value: object, *lengths: int) -> list[Any]:
-    """Like sequence, for an argument where torchvision raises an error for anything but a list or a tuple."""
+    """Return the argument value as a list. Raise Refusal unless it is a list or tuple of an allowed length.
+
+    Use this for arguments for which torchvision rejects other sequence types.
+    """
     if not isinstance(value, (list, tuple)):
         raise unsupported(name, value)
     return sequence(name, value, *lengths)
 
 
 def interval(name: str, value: object) -> list[float]:
-    """Return a minimum and a maximum."""
+    """Parse the argument value as a [low, high] range. Raise Refusal if it is not a valid range."""
     low, high = sequence(name, value, 2)
     if number(name, low) > number(name, high):
         raise unsupported(name, value)
@@ -63,12 +66,12 @@ def interval(name: str, value: object) -> list[float]:
 
 
 def ratio(transform: Transform, v2: bool) -> list[float]:
-    """Return the range of aspect ratios of a crop or an erased box."""
+    """Return the [low, high] aspect ratio range of a RandomResizedCrop or RandomErasing transform."""
     low, high = interval("ratio", transform.ratio)
-    # numpy's numbers would make torch take the logarithm in another dtype.
+    # With numpy scalars, torch would compute the logarithm in a different dtype.
     if low <= 0 or not all(type(each) in (int, float) for each in transform.ratio):
         raise unsupported("ratio", transform.ratio)
-    if v2:  # which has kept the logarithms since __init__
+    if v2:  # v2 transforms precompute the logarithms in __init__
         torch = sys.modules["torch"]
         if (low, high) not in _logarithms:
             _logarithms[low, high] = torch.log(torch.tensor([low, high], dtype=torch.float32, device="cpu")).tolist()
@@ -81,13 +84,16 @@ def ratio(transform: Transform, v2: bool) -> list[float]:
 
 
 def size(name: str, value: object) -> tuple[int, int]:
-    """Return two positive integers."""
+    """Parse the argument value as a pair of positive integers, or raise Refusal."""
     first, second = sequence(name, value, 2)
     return integer(name, first, 1), integer(name, second, 1)
 
 
 def interpolation(value: Any, v2: bool, is_picture: bool) -> str:
-    """Return "nearest", "bilinear" or "bicubic"."""
+    """Convert a torchvision interpolation argument to "nearest", "bilinear" or "bicubic".
+
+    Raise Refusal for any other mode. v2 is whether the transform is from torchvision.transforms.v2.
+    """
     name = None
     if type(value) is sys.modules["torchvision.transforms.functional"].InterpolationMode:
         name = value.value
@@ -96,26 +102,26 @@ def interpolation(value: Any, v2: bool, is_picture: bool) -> str:
     elif v2 and type(value) is str:
         name = value
     if name == "nearest-exact" and is_picture:
-        return "nearest"  # Pillow has only one
+        return "nearest"  # Pillow has only one nearest-neighbor filter
     if name not in _FILTERS.values():
         raise unsupported("interpolation", value)
     return str(name)
 
 
 def fill(value: object, channels: int, is_picture: bool) -> list[int]:
-    """Return red, green and blue."""
+    """Convert a torchvision fill argument to [red, green, blue]. Raise Refusal if it is unsupported."""
     if value is None:
         return [0, 0, 0]
     parts = [value] if isinstance(value, (int, float)) else strict_list("fill", value, 1, channels)
     levels = [number("fill", part) for part in parts]
-    # Pillow's images get the whole part.
+    # For Pillow images, fractional values are truncated.
     if not all(0 <= level <= 255 and (is_picture or level.is_integer()) for level in levels):
         raise unsupported("fill", value)
     return [int(level) for level in levels] * (3 // len(levels))
 
 
 def padding(value: object) -> list[int]:
-    """Return left, top, right and bottom."""
+    """Convert a torchvision padding argument to [left, top, right, bottom]."""
     if value is None:
         return [0, 0, 0, 0]
     parts = [value] if isinstance(value, int) else strict_list("padding", value, 1, 2, 4)
@@ -123,7 +129,7 @@ def padding(value: object) -> list[int]:
 
 
 def per_channel(name: str, value: object, channels: int) -> list[float]:
-    """Return a number for each channel, from numbers, arrays or tensors."""
+    """Broadcast value (a number, sequence, array or tensor) to a list with one float per channel."""
     parts = _plain(value)
     if isinstance(parts, _NUMBERS):
         parts = [parts]

@@ -15,15 +15,15 @@ from .folders import is_sequence
 
 
 class _Kind(NamedTuple):
-    """How a __getitem__ reads a row."""
+    """Describes how one of torchvision's in-memory Dataset classes stores its images and labels."""
 
     module: str
-    targets: str  # the attribute
-    axes: dict[int, str]  # of an image, by the number of dimensions of data
+    targets: str  # the name of the attribute that holds the labels
+    axes: dict[int, str]  # maps dataset.data.ndim to the axis order of one image, such as "yxc"
     is_tensor: bool = False
 
 
-# By the class that defines __getitem__. FashionMNIST, KMNIST, EMNIST and CIFAR100 inherit theirs.
+# Keyed by the class that defines __getitem__. FashionMNIST, KMNIST, EMNIST and CIFAR100 inherit theirs.
 _KINDS = {
     "QMNIST": _Kind("torchvision.datasets.mnist", "targets", {3: "yx"}, is_tensor=True),
     "MNIST": _Kind("torchvision.datasets.mnist", "targets", {3: "yx"}, is_tensor=True),
@@ -32,13 +32,16 @@ _KINDS = {
     "STL10": _Kind("torchvision.datasets.stl10", "labels", {4: "cyx"}),
     "USPS": _Kind("torchvision.datasets.usps", "targets", {3: "yx"}),
 }
-# A subclass that defines one of these may run its own code for each row.
+# A subclass that defines one of these may run custom code for each row.
 _HOOKS = frozenset("__getattribute__ __getitems__ data targets labels compat transform target_transform".split())
-_LARGEST = 1024  # side of an image
+_LARGEST = 1024  # the maximum image width and height
 
 
 def kind_of(dataset: UserDataset) -> str:
-    """Return the name of the class whose __getitem__ a Dataset has or overrides, or ""."""
+    """Return the name of the in-memory torchvision class, such as "MNIST", that dataset is an instance of.
+
+    Return "" if it is not an instance of a supported class.
+    """
     return next(
         (name for name, kind in _KINDS.items() if isinstance(dataset, getattr(sys.modules.get(kind.module), name, ()))),
         "",
@@ -46,7 +49,10 @@ def kind_of(dataset: UserDataset) -> str:
 
 
 def read(dataset: UserDataset, rows: Array) -> tuple[ImageRows, list[Sample]]:
-    """Return the images and the targets of an array of rows. Raise Refusal if Python must read them."""
+    """Return the images and targets at the indexes in rows, without calling dataset.__getitem__.
+
+    Raise Refusal if the dataset is unsupported, and must be read in Python.
+    """
     name = kind_of(dataset)
     _check_code(dataset, name)
     try:
@@ -63,6 +69,7 @@ def read(dataset: UserDataset, rows: Array) -> tuple[ImageRows, list[Sample]]:
 
 
 def _check_code(dataset: UserDataset, name: str) -> None:
+    """Raise Refusal unless dataset reads samples with the unmodified code of the named torchvision class."""
     cls = type(dataset)
     if not name:
         raise Refusal(f"{cls.__module__}.{cls.__qualname__} is not a supported in-memory torchvision dataset")
@@ -95,7 +102,7 @@ def _images(data: Any, kind: _Kind, rows: Array) -> ImageRows:
     if not -len(array) <= rows.min() <= rows.max() < len(array):
         raise IndexError("a sample index is out of range for dataset.data")
     axes = kind.axes[array.ndim]
-    # CIFAR, SVHN and STL10 hold transposed views. Copying them in the order of their memory is many times faster.
+    # CIFAR, SVHN and STL10 hold transposed views. Copying them in memory order is many times faster.
     order = sorted(range(1, array.ndim), key=lambda axis: -array.strides[axis])
     images = ImageRows(array.transpose(0, *order), "".join(axes[axis - 1] for axis in order), rows)
     if ("c" in axes and images.side("c") != 3) or not all(1 <= side <= _LARGEST for side in array.shape[1:]):
@@ -113,7 +120,7 @@ def _targets(dataset: UserDataset, name: str, rows: Array) -> list[Sample]:
         return [values[row] for row in rows.tolist()]
     torch = sys.modules["torch"]
     if type(values) is torch.Tensor and values.dtype is torch.int64:
-        values = values.numpy()  # whose items cost less
+        values = values.numpy()  # indexing an array is faster than indexing a tensor
     if name == "QMNIST":
         return [int(values[row][0]) for row in rows.tolist()]
     return [int(values[row]) for row in rows.tolist()]

@@ -1,4 +1,4 @@
-"""The samples that Go makes of one batch."""
+"""Access the samples of one batch that Go has decoded and transformed."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from .plan import Plan, skip_draws
 if TYPE_CHECKING:
     import torch
 
-_SMALL_GROUP = 1 << 22  # bytes
+_SMALL_GROUP = 1 << 22  # the group size grows while a group's results are smaller than this
 
 
 class SampleJob(NamedTuple):
-    """One sample to make."""
+    """The inputs that Go needs to decode and transform one sample."""
 
     plan: Plan
     file: File
-    seed: int  # of torch's generator
+    seed: int  # the sample's seed for torch's random number generator
 
 
 class NativeBatch:
@@ -30,11 +30,11 @@ class NativeBatch:
 
     If a job is None or Go rejects it, the caller loads that sample in Python.
 
-    Go processes `group` samples at a time, when the first of them is requested, and the earlier results are then
-    dropped. So request samples in increasing order.
+    Go processes group_size samples at a time, when the first of them is requested, and the earlier results are
+    then dropped. So request samples in increasing order.
 
-    With in_loop, results are copied out of shared memory. As in PyTorch, a batch without workers must not be shared
-    with forks.
+    If in_main_process is true, results are copied out of shared memory. As in PyTorch, a batch loaded without
+    workers must not be shared with forked processes.
     """
 
     def __init__(
@@ -47,37 +47,44 @@ class NativeBatch:
     ) -> None:
         self._jobs, self._rows, self._group, self._run = jobs, rows, group, run
         self._in_loop = in_loop
-        self._results: dict[int, FileResult] = {}  # of the last group, without errors
-        self._end = 0  # of that group
+        self._results: dict[int, FileResult] = {}  # the latest group's successful results, by sample index
+        self._end = 0  # the index just past the latest group
         self._make_group()
-        self.is_stacked = False  # whether all samples are tensors in the rows, and need no more transforms
+        self.is_stacked = False  # whether Go's results are all fully transformed tensors in the batch array
         if rows is not None and rows.shape.Form != "picture" and self._results:
             is_whole = not any(job.plan.rest for job in jobs if job is not None)
             self.is_stacked = is_whole and all(result.array is None for result in self._results.values())
 
     @cached_property
     def stacked(self) -> torch.Tensor:
-        """The tensor of all samples, if is_stacked. Rows that Go did not produce are undefined until put is called."""
+        """The batch as a single tensor. Valid only if is_stacked is true.
+
+        Rows that Go did not produce are undefined until put is called.
+        """
         assert self._rows is not None
         tensor: torch.Tensor = sys.modules["torch"].from_numpy(self._rows.array)
         return tensor.clone() if self._in_loop else tensor
 
     def has(self, k: int) -> bool:
-        """Report whether Go has made sample k."""
+        """Return whether Go produced sample k successfully, processing more samples first if necessary."""
         while k >= self._end:
             self._make_group()
         return k in self._results
 
     def drawn(self, k: int) -> int:
-        """Return the number of words that sample k has taken from torch's generator."""
+        """Return the number of 32-bit random words that Go consumed while transforming sample k."""
         return self._results[k].drawn
 
     def skip(self, k: int) -> None:
-        """Advance torch's generator by the words that Go has drawn for sample k."""
+        """Advance torch's random number generator past the numbers that Go consumed for sample k."""
         skip_draws(self.drawn(k))
 
     def finish(self, k: int) -> Sample:
-        """Return sample k after all transforms, and move the generators as they would. Seed those first."""
+        """Apply the remaining Python transforms to Go's result for sample k, and return the sample.
+
+        The caller must seed the random number generators first. They advance as if all transforms had run in
+        Python.
+        """
         job, result = self._jobs[k], self._results[k]
         assert job is not None
         self.skip(k)
@@ -91,15 +98,16 @@ class NativeBatch:
         return value
 
     def unstacked(self, k: int) -> Sample:
-        """Return Go's image in row k of stacked, with the class and strides that the Python transforms produce."""
+        """Return row k of the batch tensor, with the class and strides that the Python transforms produce."""
         job = self._jobs[k]
         assert job is not None
         return job.plan.value(self.stacked[k].numpy(), None)
 
     def put(self, k: int, value: Sample) -> bool:
-        """Copy an image that Python has made to row k of stacked, and report whether it fits.
+        """Copy value, an image loaded in Python, into row k of the batch tensor, and return True.
 
-        If it doesn't, the caller can't use stacked as the batch, and must collate separate images.
+        Return False if value is incompatible, for example in shape or dtype. The caller must then collate the
+        images individually instead of using the batch tensor.
         """
         torch = sys.modules["torch"]
         row = self.stacked[k]
@@ -128,4 +136,4 @@ class NativeBatch:
             self._end < len(self._jobs)
             and sum(result.array.nbytes for result in results if result.array is not None) < _SMALL_GROUP
         ):
-            self._group *= 4  # for small images, the calls would take longer than the work
+            self._group *= 4  # for small images, the per-call overhead would dominate

@@ -1,7 +1,7 @@
-"""Run a plan both in Go and in Python before it is trusted.
+"""A self-check that runs a plan in both Go and Python before the plan is used.
 
-The pictures and seeds are fixed, so that each worker, each rank and a resumed run decide alike. The transforms draw
-from a private generator, so other threads neither disturb the comparison nor notice it.
+The test images and seeds are fixed, so that all workers, ranks and resumed runs reach the same decision. The
+transforms use a private random number generator, so the check and other threads don't affect each other.
 """
 
 from __future__ import annotations
@@ -27,15 +27,18 @@ if TYPE_CHECKING:
     import torch
 
 _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
-_ARRAYS = 16  # that are compared
-_SIDE = 283  # of the pictures, which the usual sizes then scale down
-_LIMIT = 0.5  # of a mean difference that rounding can explain, in 255ths of the range of the pixels
+_ARRAYS = 16  # the number of test images for in-memory datasets
+_SIDE = 283  # the shorter side of the test images, which typical output sizes scale down
+_LIMIT = 0.5  # the largest mean pixel difference that rounding can explain, on a 0-255 scale
 _OTHER_NUMBERS = "the native and Python transforms consume different random numbers"
 _OTHER_BITS = Verdict("the native and Python transforms produce different values on this machine", is_compared=False)
 
 
 def compare(plan: Plan, engine: Engine) -> Verdict:
-    """Compare Go's results with those of the transforms. The generators stay as they were."""
+    """Run plan's transforms on test images in both Go and Python, and compare the results.
+
+    The global random number generators are left unchanged.
+    """
     if plan.input_shape is not None:
         return _compare_arrays(plan, engine)
     # The test images must be large enough for these crops.
@@ -50,14 +53,14 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     made = [(request, result) for request, result in zip(requests, results) if not result.error]
     if not made:
         return Verdict(f"the native transforms failed on every test image: {results[0].error}", is_compared=False)
-    before = get_states() if threading.active_count() == 1 else None  # otherwise a change may be another thread's
+    before = get_states() if threading.active_count() == 1 else None  # other threads could change the states
     with private_torch_generator() as generator:
         verdicts = [_compare_sample(plan, request, result, generator) for request, result in made]
     if before is not None and get_states() != before:
         set_states(before)
         return Verdict(_OTHER_NUMBERS)
     if different := [each for each in verdicts if each.difference]:
-        return max(different, key=lambda each: each.is_compared)  # one that warns comes first
+        return max(different, key=lambda each: each.is_compared)  # prefer a mismatch that causes a warning
     return Verdict("", all(each.interleaves for each in verdicts))
 
 
@@ -76,12 +79,15 @@ def failure_of(loader: TensorLoader) -> str:
 
 @functools.cache
 def small_file() -> bytes:
-    """Return a JPEG file."""
+    """Return the bytes of a small JPEG test image."""
     return _files(48)[0]
 
 
 def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
-    """Compare the results for arrays. They must have the same bits, but other bits are no cause for a warning."""
+    """Compare Go with Python for a plan whose inputs are in-memory arrays rather than files.
+
+    The pixel values must be bit-identical, but a mismatch in them does not cause a warning.
+    """
     from PIL import Image
 
     assert plan.input_shape is not None
@@ -122,7 +128,10 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
 
 
 def _files(side: int) -> list[bytes]:
-    """Return a wide JPEG file and a tall PNG file. Their colors change often enough to show a shift by one pixel."""
+    """Return two encoded test images, a landscape JPEG and a portrait PNG, with the given shorter side.
+
+    They contain enough detail to reveal a one-pixel shift.
+    """
     from PIL import Image
 
     colors = numpy.random.RandomState(0).randint(20, 236, (side // 6, side // 6, 3), "uint8")
@@ -157,7 +166,7 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
         return Verdict(f"the Python transforms raised {type(error).__name__}, but the native ones did not: {error}")
     if torch_state(generator) != after_go:
         return Verdict(_OTHER_NUMBERS)
-    assert result.array is not None  # Go had no rows to write to
+    assert result.array is not None  # no batch array was passed to engine.run
     ours = plan.value(result.array, request.file)
     if _kind(ours) != _kind(theirs):
         return Verdict(f"the native transforms returned {_kind(ours)}, but Python returned {_kind(theirs)}")
@@ -171,7 +180,7 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
 
 
 def _kind(value: Sample) -> str:
-    """Describe a value, but not its pixels."""
+    """Describe the type and format of a tensor or Pillow image, excluding its pixel values."""
     name = f"{type(value).__module__}.{type(value).__name__}"
     if isinstance(value, sys.modules["torch"].Tensor):
         return f"a {name} of {value.dtype} and shape {tuple(value.shape)} on {value.device}"
@@ -179,7 +188,7 @@ def _kind(value: Sample) -> str:
 
 
 def _level(plan: Plan) -> float | Array:
-    """Return what one of 255 levels of a pixel becomes in each channel of the result."""
+    """Return how much plan's output changes, per channel, when an 8-bit pixel value changes by 1."""
     level: float | Array = 1 / 255 if plan.shape.Form == "floats" else 1.0
     for op in all_of(plan.ops):
         if op["Op"] == "Normalize":

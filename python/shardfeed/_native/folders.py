@@ -16,8 +16,8 @@ from .loaders import tensor_loader
 
 _FOLDERS = "torchvision.datasets.folder"
 _DATASETS = "torch.utils.data.dataset"
-# The classes that we follow, each with the class that defines its __getitem__. ImageNet is torchvision's own
-# subclass, and only lists its files differently.
+# The supported Dataset classes, each mapped to the class that defines its __getitem__. ImageNet is torchvision's
+# subclass of ImageFolder, and only lists its files differently.
 _READERS = {
     (_FOLDERS, "ImageFolder"): (_FOLDERS, "DatasetFolder"),
     ("torchvision.datasets.imagenet", "ImageNet"): (_FOLDERS, "DatasetFolder"),
@@ -27,7 +27,8 @@ _READERS = {
 _SEQUENCES = (list, tuple, range, numpy.ndarray)
 _INTEGERS = frozenset((numpy.int32, numpy.int64, numpy.longlong, numpy.uint32, numpy.uint64))
 
-_proven: dict[type, tuple[str, object, object]] = {}  # the reader of a class, its __getitem__ and its __getitems__
+# Caches the result of _verify_class for each class found to be unmodified.
+_proven: dict[type, tuple[str, object, object]] = {}
 
 
 def locate(dataset: UserDataset, row: Index) -> tuple[UserDataset, int] | None:
@@ -45,12 +46,12 @@ def locate(dataset: UserDataset, row: Index) -> tuple[UserDataset, int] | None:
                 dataset, row = row_of_concatenation(dataset, index)
             else:
                 return None
-    except (AttributeError, IndexError, TypeError):  # Python then reads the row, and raises the program's own error
+    except (AttributeError, IndexError, TypeError):  # Python then reads the row, and raises the usual error
         return None
 
 
 def refusal(dataset: UserDataset) -> str:
-    """Say why Python must read some or all rows of a Dataset, or return ""."""
+    """Return the reason why Go cannot load every row of dataset, or "" if it can."""
     _proven.clear()  # the cache would miss a function whose code was replaced in place
     return next(filter(None, map(_refusal_of_part, _parts(dataset))), "")
 
@@ -76,12 +77,15 @@ def _index(row: Index) -> int:
 
 
 def is_sequence(values: object) -> bool:
-    """Report whether indexing runs none of the program's code."""
+    """Return whether values is a list, tuple, range, array or tensor, so that indexing runs no user code."""
     return plain_type(values) in _SEQUENCES or type(values) is getattr(sys.modules.get("torch"), "Tensor", None)
 
 
 def reader_of(dataset: UserDataset) -> str:
-    """Return the name of the stock class whose code reads the rows of a Dataset, or ""."""
+    """Return the name of the library class that implements dataset's __getitem__, such as "Subset".
+
+    Return "" if the dataset's class is unsupported or has been patched.
+    """
     cls = type(dataset)
     proven = _proven.get(cls)
     if proven is None or cls.__getitem__ is not proven[1]:
@@ -95,7 +99,10 @@ def reader_of(dataset: UserDataset) -> str:
 
 
 def _prove(cls: Any) -> tuple[str, object, object] | None:
-    """Check that a class and its methods for reading are stock. Return its entry of _proven, or None."""
+    """Check that cls is a supported Dataset class whose __getitem__ and __getitems__ are unpatched.
+
+    If so, cache and return the name of the class that defines them, and the two methods. Otherwise, return None.
+    """
     if (cls.__module__, cls.__qualname__) not in _READERS or not originals.is_defined(cls):
         return None
     module, reader = _READERS[cls.__module__, cls.__qualname__]
@@ -124,7 +131,7 @@ def _refusal_of_part(dataset: UserDataset) -> str:
 
 
 def _refusal_of_folder(folder: UserDataset) -> str:
-    module = sys.modules[_FOLDERS]  # stock.changed vouches for its functions
+    module = sys.modules[_FOLDERS]  # stock.changed checks this module's functions for patches
     if (
         folder.loader is not module.default_loader
         and folder.loader is not module.pil_loader

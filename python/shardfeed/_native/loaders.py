@@ -15,14 +15,14 @@ _MODULE = "torchvision.io.image"
 
 
 class TensorLoader(NamedTuple):
-    """A loader that Go can replace for JPEG files."""
+    """An ImageFolder loader that decodes files to tensors, and that Go can replace for JPEG files."""
 
     function: Callable[[str], Sample]
     name: str
     keeps_gray: bool
 
     def load(self, content: bytes) -> Sample:
-        """Call the function for a file with this content."""
+        """Write content to an in-memory file, and call the loader function on its path."""
         with open(memory_file("picture"), "wb") as file:
             file.write(content)
             file.seek(0)  # on macOS, opening the path copies the descriptor, with its offset
@@ -30,7 +30,10 @@ class TensorLoader(NamedTuple):
 
 
 def tensor_loader(loader: Any) -> TensorLoader | None:
-    """Describe a loader, or return None if it is another function or has other arguments."""
+    """Return a TensorLoader if loader is torchvision's decode_image or read_image, or else None.
+
+    A functools.partial is also accepted if it only sets mode to RGB or UNCHANGED.
+    """
     module = sys.modules.get(_MODULE)
     is_partial = type(loader) is functools.partial and not loader.args
     function, options = (loader.func, loader.keywords) if is_partial else (loader, {})
@@ -45,7 +48,7 @@ def tensor_loader(loader: Any) -> TensorLoader | None:
 
 
 def patch() -> str:
-    """Name a patch of torchvision.io, or return ""."""
+    """Describe a monkey patch in torchvision.io.image, or return "" if there is none."""
     module = sys.modules[_MODULE]
     names = originals.replaced(module) + originals.rebound(module)
     return causes.patched(f"{_MODULE}.{names[0]}", originals.member(module, names[0])) if names else ""

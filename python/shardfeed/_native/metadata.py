@@ -1,4 +1,4 @@
-"""Read the info that a Pillow image of a file would have, without decoding the pixels if possible."""
+"""Read a file's Pillow metadata (Image.info), without decoding the pixels if possible."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from .._imaging.engine import File
 
 Info = dict[Any, Any]
 
-# These keys of the info only describe how a file is encoded.
+# These Image.info keys only describe how a file is encoded.
 _ENCODING = frozenset(
     (
         "adobe",
@@ -33,13 +33,13 @@ _ENCODING = frozenset(
 
 
 def info_of(file: File) -> Info:
-    """Return Image.open(file).convert("RGB").info. file is a path, or bytes with the content."""
+    """Return Image.open(file).convert("RGB").info. file is either a path or the file's content."""
     pillow = sys.modules["PIL.Image"]
     with _open(file) as opened:
         image = pillow.open(opened)
         added = None if "transparency" in image.info else _added_by_loading(image, opened)
         if added is not None:
-            # Pillow decides what the conversion does to the info.
+            # Convert a 1×1 image instead, so that Pillow still decides how the conversion affects the info.
             header = image
             image = pillow.new(header.mode, (1, 1))
             image.info = {**header.info, **added}
@@ -48,12 +48,12 @@ def info_of(file: File) -> Info:
 
 
 def may_have_metadata(file: File) -> bool:
-    """Report whether a file's info may go beyond its encoding, such as EXIF, an ICC profile or a resolution."""
+    """Return whether an image file may contain metadata such as EXIF, an ICC profile or a resolution."""
     try:
         with _open(file) as opened:
             image = sys.modules["PIL.Image"].open(opened)
             return not _ENCODING.issuperset(image.info) or _added_by_loading(image, opened) is None
-    except Exception:  # Python then reads the file, and raises the program's own error
+    except Exception:  # Python then reads the file, and raises the usual error
         return True
 
 
@@ -62,7 +62,7 @@ def _open(file: File) -> BinaryIO:
 
 
 def _added_by_loading(image: Any, opened: BinaryIO) -> Info | None:
-    """Return what loading the pixels would add to the info, or None if only loading them can tell."""
+    """Return the entries that image.load() would add to image.info, or None if they can't be predicted."""
     if image.format == "JPEG" or (image.format == "PNG" and not image.is_animated and _ends_with_pixels(opened)):
         return {}
     if image.format == "WEBP" and not _is_animation(opened):
@@ -71,7 +71,7 @@ def _added_by_loading(image: Any, opened: BinaryIO) -> Info | None:
 
 
 def _ends_with_pixels(png: BinaryIO) -> bool:
-    """Report whether a PNG file has no other chunk between its first IDAT and IEND."""
+    """Return whether a PNG file has no other chunk between its first IDAT and IEND."""
     position = png.tell()
     png.seek(8)
     kinds: list[bytes] = []
@@ -85,7 +85,7 @@ def _ends_with_pixels(png: BinaryIO) -> bool:
 
 
 def _is_animation(webp: BinaryIO) -> bool:
-    """Report whether a WebP file has the animation flag, even if it has one frame."""
+    """Return whether a WebP file has the animation flag, even if it has one frame."""
     webp.seek(12)
     header = webp.read(9)
     return header.startswith(b"VP8X") and bool(header[8] & 2)
@@ -93,7 +93,7 @@ def _is_animation(webp: BinaryIO) -> bool:
 
 @functools.cache
 def _added_to_still_webp() -> Info:
-    """Return the time stamp and duration that this version of Pillow gives to a still image."""
+    """Return the Image.info entries (timestamp and duration) that Pillow adds on loading a still WebP."""
     pillow, file = sys.modules["PIL.Image"], io.BytesIO()
     pillow.new("RGB", (1, 1)).save(file, "WEBP")
     image = pillow.open(file)

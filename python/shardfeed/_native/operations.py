@@ -1,4 +1,4 @@
-"""Turn one stock transform into an operation of the Go package augment."""
+"""Translate an unmodified torchvision transform into an operation for the Go package augment."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .arguments import Refusal, integer, interval, number, unsupported
 
 PICTURE, BYTES, FLOATS = "picture", "bytes", "floats"
 _FORM_NAMES = {PICTURE: "a Pillow image", BYTES: "a tensor of uint8", FLOATS: "a tensor of floats"}
-# What has become of the info of a Pillow image. UNKNOWN means that it depends on the draws or the file.
+# Whether a Pillow image still has its Image.info. UNKNOWN means that this depends on random choices or on the file.
 KEPT, DROPPED, UNKNOWN = "kept", "dropped", "unknown"
 
 _POLICY = (
@@ -35,19 +35,19 @@ _POLICY = (
 
 
 class ImageState(NamedTuple):
-    """What is known of the image between two transforms."""
+    """The properties that an image is known to have at one point in a sequence of transforms."""
 
     form: str = PICTURE
     channels: int = 3
-    wrapped: bool = False  # as a tv_tensors.Image
-    least: tuple[int, int] = (1, 1)  # the smallest height and width that it can have
+    wrapped: bool = False  # whether the image is a tv_tensors.Image
+    least: tuple[int, int] = (1, 1)  # the smallest possible (height, width)
     info: str = KEPT
-    exact: bool = False  # whether no bit may differ from Python's
+    exact: bool = False  # whether results must be bit-identical to Python's
 
     def with_info(self, info: str) -> ImageState:
-        """Return the state after an operation that keeps the info, drops it, or may do either.
+        """Return the state after an operation whose effect on Image.info is KEPT, DROPPED or UNKNOWN.
 
-        Info that was dropped earlier is never restored.
+        Metadata that was dropped earlier is never restored.
         """
         return self if info == KEPT or self.info == DROPPED else self._replace(info=info)
 
@@ -57,7 +57,7 @@ Translated = tuple[Op, ImageState]
 
 
 def _resampling(transform: Transform, v2: bool, state: ImageState) -> Op:
-    """Return the fields that both kinds of resize have."""
+    """Return the interpolation fields shared by the Resize and RandomResizedCrop operations."""
     name = arguments.interpolation(transform.interpolation, v2, state.form == PICTURE)
     if state.form != PICTURE and name != "nearest" and transform.antialias is not True:
         raise unsupported("antialias", transform.antialias)
@@ -82,7 +82,7 @@ def _type_of(state: ImageState) -> Any:
 
 
 def accepts(transform: Transform, state: ImageState) -> bool:
-    """Report whether a transform of v2 works on the image. If not, it passes the image on."""
+    """Return whether a torchvision v2 transform applies to this image type, rather than passing it through."""
     cls = _type_of(state)
     is_pure_tensor = sys.modules["torchvision.transforms.v2._utils"].is_pure_tensor
     for accepted in transform._transformed_types:
@@ -128,7 +128,7 @@ def _covers(state: ImageState, height: int, width: int) -> bool:
 
 def _center_crop(transform: Transform, v2: bool, state: ImageState) -> Translated:
     height, width = arguments.size("size", transform.size)
-    info = KEPT if _covers(state, height, width) else UNKNOWN  # padding drops most of it
+    info = KEPT if _covers(state, height, width) else UNKNOWN  # padding drops most of Image.info
     return {"Op": "CenterCrop", "Height": height, "Width": width}, state.with_info(info)._replace(least=(height, width))
 
 
@@ -161,6 +161,7 @@ def _flip(transform: Transform, v2: bool, state: ImageState) -> Translated:
 
 
 def _policy(transform: Transform, v2: bool, state: ImageState) -> Translated:
+    """Translate a RandAugment or TrivialAugmentWide transform into a Go operation."""
     cls = type(transform)
     if v2:
         space = transform._AUGMENTATION_SPACE
@@ -321,7 +322,7 @@ def _identity(transform: Transform, v2: bool, state: ImageState) -> Translated:
     return {"Op": "Identity"}, state
 
 
-# By the name of the class, in v1 or v2.
+# Keyed by the name of the transform class, in torchvision v1 or v2.
 TRANSLATORS: dict[str, Callable[[Transform, bool, ImageState], Translated]] = {
     "CenterCrop": _center_crop,
     "ColorJitter": _color_jitter,

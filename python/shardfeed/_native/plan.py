@@ -1,4 +1,4 @@
-"""A transform, divided between Go and Python."""
+"""The split of a sequence of transforms between Go and Python."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ _FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize
 
 
 class Plan:
-    """Go runs the first count transforms of a translation, with a result of this shape, and Python runs the rest.
+    """A split of a transform pipeline: Go runs the first count transforms, and Python runs the rest.
 
-    options are more fields of Go's images.Recipe.
+    shape describes Go's output. options holds additional fields for the Go type images.Recipe.
     """
 
     def __init__(
         self, translation: Translation, count: int, shape: Shape, options: Json, loader: TensorLoader | None
     ) -> None:
-        self.loader = loader  # None for Pillow
+        self.loader = loader  # None if Pillow decodes the files
         self.shape = shape
         self.input_shape = translation.input_shape
         self.ops = translation.ops[:count]
@@ -34,22 +34,25 @@ class Plan:
         self.native = translation.transforms[:count]  # the transforms that Go replaces
         self.rest = translation.transforms[count:]
         self.is_random = any(op["Op"] not in _FIXED for op in all_of(self.ops))
-        self.interleaves = False  # whether Python's tensors keep the channels of a pixel together, as Pillow does
+        self.interleaves = False  # whether the tensors produced in Python are stored channels-last
         self._translation = translation
 
     def admits(self, file: File) -> bool:
-        """Report whether Go may process a file, which requires that later transforms see the same metadata."""
+        """Return whether Go can process file without changing the Image.info that later transforms see."""
         return self._translation.admits(len(self.native), file)
 
     def value(self, array: Array, file: File | None) -> Sample:
-        """Return what the native transforms return in Python, from Go's array."""
+        """Convert Go's output array to the Pillow image or tensor that the replaced transforms would return."""
         if self.interleaves:
             array = numpy.stack(list(array), axis=-1).transpose(2, 0, 1)
         return self._translation.value(len(self.native), array, file)
 
 
 def input_operations(input_shape: Shape | None, loader: TensorLoader | None) -> list[Json]:
-    """Return no-op operations that tell Go the form of the input, or the size and channels of an array."""
+    """Return the operations to prepend so that Go knows the input format. They don't change any pixels.
+
+    They declare either that files are decoded to tensors, or the size and channel count of in-memory images.
+    """
     if input_shape is None:
         return [] if loader is None else [{"Op": "ToBytes"}]
     size = {"Op": "CenterCrop", "Height": input_shape.Height, "Width": input_shape.Width}
@@ -57,14 +60,18 @@ def input_operations(input_shape: Shape | None, loader: TensorLoader | None) -> 
 
 
 def all_of(ops: list[Json]) -> Iterator[Json]:
-    """Yield some operations, and those within them."""
+    """Yield each operation in ops, followed by its nested operations, recursively."""
     for op in ops:
         yield op
         yield from all_of(op.get("Then", []))
 
 
 def skip_draws(words: int) -> None:
-    """Advance torch's generator by some 32-bit words, unless this thread can't have seeded it."""
+    """Advance torch's random number generator by the given number of 32-bit words.
+
+    Do nothing if this thread neither controls the global generator nor has a private one, since it cannot have
+    seeded it.
+    """
     if words and (owns_generators() or private_generator() is not None):
         torch = sys.modules["torch"]
         torch.empty(words, dtype=torch.int32, device="cpu").random_()

@@ -21,13 +21,13 @@ from .transforms import Translation, name_of, translate
 
 
 class Planner:
-    """Plans and runs the native transforms of one reader, and adds what happens to the report of its NativeRunner."""
+    """Decides which torchvision transforms can run in Go, runs them, and adds statistics to runner.report."""
 
     def __init__(self, runner: NativeRunner) -> None:
         self.runner = runner
         self._engine = runner.engine
-        self._supported: dict[str, tuple[int, str, Shape]] = {}  # by the JSON of the operations
-        self._last_shape: Shape | None = None  # of all results of the last call, if they had the same
+        self._supported: dict[str, tuple[int, str, Shape]] = {}  # Go's answers, keyed by the operations as JSON
+        self._last_shape: Shape | None = None  # the shape of the last call's results, if all had the same shape
 
     def plan(
         self,
@@ -37,10 +37,11 @@ class Planner:
         input_shape: Shape | None = None,
         loader: TensorLoader | None = None,
     ) -> Plan | None:
-        """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
+        """Split transform, in its current state, between Go and Python. Return None if nothing can run in Go.
 
-        upright applies the EXIF orientation. With only_rgb, Go rejects files that have a different mode. input_shape is
-        the shape of the input, if that is an array and not a file. loader decodes the files, if Pillow doesn't.
+        If upright is true, Go applies the EXIF orientation. If only_rgb is true, Go rejects files in other modes.
+        input_shape is given if the inputs are arrays rather than files. loader is given if the files are decoded
+        by torchvision rather than Pillow.
         """
         plan, reason = None, self.runner.obstacle()
         options = {"Upright": upright, "OnlyRGB": only_rgb}
@@ -60,7 +61,7 @@ class Planner:
         return plan
 
     def run(self, jobs: Sequence[SampleJob | None]) -> NativeBatch:
-        """Make the samples of a batch. The caller makes those that have no job."""
+        """Decode and transform a batch in Go. The caller must load any sample whose job is None."""
         plans = {job.plan for job in jobs if job is not None}
         self.runner.count(0, sum(job is None for job in jobs))
         has_rest = any(plan.rest for plan in plans)
@@ -68,14 +69,15 @@ class Planner:
         shape = self._expected_shape(plans, has_rest)
         if shape is not None:
             return NativeBatch(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, in_loop)
-        # Go's images may be far larger than what the rest makes of them, so only a few are in memory at once.
+        # Go's images may be far larger than the output of the remaining transforms, so keep only a few in memory.
         group = max(4, (os.cpu_count() or 1) // self.runner.readers) if has_rest else len(jobs)
         return NativeBatch(jobs, None, group, self._run, in_loop)
 
     def run_series(self, series: Series, start: int) -> list[int]:
-        """Process the images from index start until Go rejects one.
+        """Transform the images in series from index start, until Go rejects one.
 
-        Return the words that each image would consume from torch's random number generator.
+        Return the number of 32-bit words that each completed image would consume from torch's random number
+        generator.
         """
         if self.runner.known_obstacle():
             return []
@@ -90,16 +92,19 @@ class Planner:
         return drawn
 
     def drop_plans(self, reason: str) -> None:
-        """Note why the plans for this batch aren't used, and take their transforms out of the report."""
+        """Record that this batch falls back to Python for reason, and clear the report's native transforms."""
         self.runner.report.transforms = []
         self.runner.note(reason)
 
     def refuse(self, file: str, why: str) -> None:
-        """Add to the report why a file has no job."""
+        """Record in the report that file is loaded in Python instead of Go, and why."""
         self.runner.report.refused = f"{file}: {why}"
 
     def _divide(self, translation: Translation, options: Json, loader: TensorLoader | None) -> tuple[Plan | None, str]:
-        """Return the plan, if there is one, and why Python runs the rest."""
+        """Split the translated transforms into a prefix that runs in Go and a remainder that runs in Python.
+
+        Return the Plan (None if nothing can run in Go), and the reason why the remainder needs Python.
+        """
         if not translation.ops:
             return None, translation.reason or "there is no transform"
         leading = input_operations(translation.input_shape, loader)
@@ -113,7 +118,7 @@ class Planner:
             _, _, shape = self._ask(leading + translation.ops[:count])
         if all(op["Op"] == "Identity" for op in translation.ops[:count]):
             return None, reason or "the transform is a no-op"
-        limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
+        limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # Pillow warns about larger images
         plan = Plan(
             translation,
             count,
@@ -135,19 +140,19 @@ class Planner:
         if key not in self._supported:
             try:
                 remember(self._supported, key, self._engine.supported(ops))
-            except ValueError as error:  # the command has another version
+            except ValueError as error:  # the shardfeed executable is a different version
                 remember(self._supported, key, (0, str(error), Shape("picture", 0, 0, 0)))
         return self._supported[key]
 
     def _expected_shape(self, plans: set[Plan], has_rest: bool) -> Shape | None:
-        """Return the shape that the results will probably have."""
+        """Predict the common shape of Go's output images for a batch, or return None if that is not possible."""
         shapes = {plan.shape for plan in plans}
         if len(shapes) != 1:
             return None
         shape = shapes.pop()
         if shape.Height and shape.Width:
             return shape
-        # The files of a folder often have one size.
+        # The images in a folder often all have the same size.
         last = self._last_shape
         return last if last is not None and last[:2] == shape[:2] and not has_rest else None
 
@@ -176,7 +181,7 @@ class Planner:
 
 
 def _refusal(translation: Translation, count: int, why: str) -> str:
-    """Return Go's reason against an operation, with the name of its transform instead of its own."""
+    """Reword Go's reason for rejecting the operation at index, so that it names the Python transform."""
     return f"{name_of(translation.transforms[count])}: {why.removeprefix(translation.ops[count]['Op'] + ': ')}"
 
 

@@ -1,7 +1,7 @@
-"""Find the first operation of a plan whose last bits the libraries of this machine compute differently than Go.
+"""Find the first operation in a plan that the installed libraries round differently than Go.
 
-They depend on the processor, and on how a library was built. A difference is not an error, so there is no warning. The
-plan ends before that operation, and the rest runs in Python, where Go still computes the calls that can be deferred.
+Rounding depends on the CPU, and on how a library was built. A difference is not an error, so there is no warning.
+That operation and all later ones run in Python, where their calls may still be deferred to Go.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ _JITTERS = {"Brightness": "brightness", "Contrast": "contrast", "Saturation": "c
 _POLICIES = ("RandAugment", "TrivialAugmentWide")
 _OF_POLICIES = ("brightness", "color", "contrast", "sharpness", "autocontrast", "equalize")
 _RESIZES = ("Resize", "RandomResizedCrop")
-_WITH_RANGES = ("ColorJitter", "RandomErasing", "RandomResizedCrop")  # which draw with uniform_
-_DRAWS = 64  # that are compared
+_WITH_RANGES = ("ColorJitter", "RandomErasing", "RandomResizedCrop")  # these operations call Tensor.uniform_
+_DRAWS = 64  # the number of random values to compare
 
 
 def count_alike(runner: NativeRunner, ops: list[Json], is_file: bool, loader: TensorLoader | None) -> tuple[int, str]:
-    """Return how many leading operations match the libraries bit for bit, and why the next one does not.
+    """Count the leading operations in ops for which Go matches Pillow and torch bit for bit.
 
-    Errors from the Engine propagate.
+    Return the count, and the reason why the next operation differs, or "". Errors from the Go process propagate.
     """
     if is_file and (why := _difference_of_decoding(runner, loader)):
         return 0, why
@@ -55,7 +55,7 @@ def _difference_of_decoding(runner: NativeRunner, loader: TensorLoader | None) -
 
 
 def _differences(runner: NativeRunner, op: Json, is_tensor: bool) -> Iterator[str]:
-    """Yield the reasons to leave an operation to Python."""
+    """Yield a message for each way in which Go would round op differently than the installed libraries."""
     kind = op["Op"]
     if kind in _WITH_RANGES and not _holds(runner, "uniform_", _is_uniform_fused):
         yield ("PyTorch and the native implementation round random numbers differently on this CPU")
@@ -69,7 +69,7 @@ def _differences(runner: NativeRunner, op: Json, is_tensor: bool) -> Iterator[st
 
 
 def _names_in_pillow(op: Json) -> list[str]:
-    """Return Pillow's operations that an operation of a plan may use on a picture."""
+    """Return the names of the Pillow operations that the transform op may apply to a Pillow image."""
     kind = op["Op"]
     if kind in _RESIZES:
         return ["nearest resize" if op["Interpolation"] == "nearest" else "resize"]
@@ -81,14 +81,14 @@ def _names_in_pillow(op: Json) -> list[str]:
 
 
 def _holds(runner: NativeRunner, name: str, test: Callable[[], bool]) -> bool:
-    """Return the result of a test, which runs once."""
+    """Return the result of test(), which is cached under name so that the test runs only once."""
     return not runner.verdict(
         f"the rounding of {name}", lambda: Verdict("" if test() else name, is_compared=False)
     ).difference
 
 
 def _gives(engine: Engine, ops: list[Json], tensor: Sample) -> bool:
-    """Report whether Go makes a tensor of bytes from the small file."""
+    """Return whether Go produces the uint8 tensor expected when it applies ops to the small test JPEG."""
     (result,) = engine.run([FileRequest({"Ops": [{"Op": "ToBytes"}, *ops]}, "bytes", small_file(), 0, 0)])
     return result.array is not None and numpy.array_equal(result.array, tensor.numpy())
 
@@ -102,7 +102,7 @@ def _resizes_alike(engine: Engine, mode: str) -> bool:
 
 
 def _fused(x: Sample, y: Sample, z: Sample) -> list[float]:
-    """Return x*y+z for numbers of float32, rounded once, as Go's package torchrand does."""
+    """Return x*y+z in float32 without rounding the product first, as the Go package torchrand does."""
     values: list[float] = (numpy.asarray(x, "float64") * numpy.float64(y) + numpy.float64(z)).astype("float32").tolist()
     return values
 
@@ -119,7 +119,10 @@ def _is_uniform_fused() -> bool:
 
 
 def _is_linspace_fused() -> bool:
-    """Compare the second half, which PyTorch counts back from the end."""
+    """Return whether torch.linspace uses fused multiply-add on this CPU, as Go assumes.
+
+    This checks the second half of the values, which PyTorch computes backwards from the end point.
+    """
     torch = sys.modules["torch"]
     end = numpy.float32(0.9)
     magnitudes = torch.linspace(0, float(end), 31, dtype=torch.float32, device="cpu").tolist()

@@ -1,4 +1,4 @@
-"""Turn the leading stock transforms of a Compose into operations for Go, and Go's result into the next one's input."""
+"""Translate the leading transforms of a Compose into Go operations, and convert Go's result back."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _libraries: dict[type, str] = {}
 
 
 class Translation:
-    """A transform as a flat list of transforms, with Go's operations for the leading ones."""
+    """A flattened transform pipeline, with equivalent Go operations for as long a prefix as possible."""
 
     def __init__(
         self,
@@ -34,24 +34,25 @@ class Translation:
         input_shape: Shape | None,
     ) -> None:
         self.input_shape = input_shape  # None for files
-        self.transforms = transforms  # all of them, flattened up to the first without an op
-        self.ops = ops  # one for each of the leading transforms that are proven stock
-        self.reason = reason  # names the first transform without an op, and says why; "" if there is none
-        self._states = states  # before each op, and after the last
+        self.transforms = transforms  # all transforms, flattened up to the first untranslatable one
+        self.ops = ops  # one Go operation per translated transform
+        self.reason = reason  # why translation stopped, or "" if all transforms were translated
+        self._states = states  # the image's state before each operation, and after the last
         self._shows_info: dict[int, bool] = {}
 
     def admits(self, n: int, file: File) -> bool:
-        """Report whether value, after n transforms, can give the next one the metadata of this file that Python would.
+        """Return whether Go can run the first n transforms on file without visibly changing its Image.info.
 
-        An unknown transform may read the info of a Pillow image. Some ops keep it or drop it, depending on their draws.
+        A later custom transform may read Image.info, and some operations keep or drop it depending on random
+        choices.
         """
         return self._states[n].info != UNKNOWN or not self._info_is_seen(n) or not metadata.may_have_metadata(file)
 
     def value(self, n: int, array: Array, file: File | None) -> Sample:
-        """Return what Python would have after the first n transforms, given Go's result.
+        """Convert Go's output array to the Pillow image or tensor that the first n transforms would return.
 
-        file is a path that isn't bytes, bytes with the file's content, or None for no info. It must be admitted.
-        A Pillow image is a copy. A tensor shares the memory of a writable array.
+        file supplies Image.info. It is a str path, the file's content, or None for no metadata, and admits(n,
+        file) must be true. A Pillow image is a copy of array. A tensor shares its memory if array is writable.
         """
         state = self._states[n]
         if state.form != PICTURE:
@@ -73,12 +74,11 @@ class Translation:
 def translate(
     transform: Transform, keeps_info: bool = True, input_shape: Shape | None = None, is_tensor: bool = False
 ) -> Translation:
-    """Translate a transform in its current state.
+    """Translate as much of transform as possible into Go operations, based on its current attributes.
 
-    None means no transforms. Unless keeps_info is set, the input may lack its file's info.
-
-    input_shape is given if the input is an array. Then only operations with exactly Python's bits are used.
-    is_tensor means that a file is decoded to a tensor of uint8.
+    transform may be None. If keeps_info is false, the input image may have lost its Image.info. input_shape is
+    given if the input is an in-memory array, in which case only bit-exact operations are used. is_tensor means
+    that files are decoded to uint8 tensors.
     """
     transforms = [] if transform is None else [transform]
     ops: list[Op] = []
@@ -90,7 +90,7 @@ def translate(
             )
         ]
     reason = ""
-    # Flatten only up to the program's first own transform, which may change the later ones for each sample.
+    # Flatten only up to the first custom transform, which may modify the later ones for each sample.
     while len(ops) < len(transforms):
         each = transforms[len(ops)]
         if parts := _parts(each):
@@ -107,7 +107,7 @@ def translate(
 
 
 def name_of(transform: Transform) -> str:
-    """Return the name of a transform's class, or of a function. torchvision's own need no module."""
+    """Return a display name for transform, qualified by its module unless it is a torch(vision) class."""
     named = transform if inspect.isroutine(transform) or isinstance(transform, type) else type(transform)
     if _library(type(transform)):
         return str(named.__name__)
@@ -115,7 +115,7 @@ def name_of(transform: Transform) -> str:
 
 
 def _library(cls: type) -> str:
-    """Return the library whose source defines a class, or ""."""
+    """Return which library defines cls: "v1" or "v2" for torchvision transforms, "torch", or "" if none."""
     if cls in _libraries:
         return _libraries[cls]
     module = cls.__module__
@@ -132,14 +132,17 @@ def _is_stock(value: object, *names: str) -> bool:
 
 
 def _members(transforms: Transform) -> list[Transform]:
-    """Return the transforms in a Compose or RandomApply, or nothing if only Python can list them."""
+    """Convert the transforms attribute of a Compose or RandomApply to a list.
+
+    Return [] if it is a custom container whose iteration order cannot be trusted.
+    """
     if (is_sequence(transforms) and _has_plain_order(transforms)) or _is_stock(transforms, "ModuleList", "Sequential"):
         return list(transforms)
     return []
 
 
 def _has_plain_order(items: Any) -> bool:
-    """Report whether a sequence has the __iter__ of Python or OmegaConf. One of the user's might shuffle."""
+    """Return whether items uses a standard or OmegaConf __iter__. A user-defined one might shuffle."""
     return getattr(type(items).__iter__, "__module__", "builtins") in (
         "builtins",
         "collections.abc",
@@ -148,7 +151,7 @@ def _has_plain_order(items: Any) -> bool:
 
 
 def _parts(transform: Transform) -> list[Transform]:
-    """Return the transforms that a transform only calls in turn, or nothing if it does more."""
+    """Return the children of a Compose, Sequential or trivial wrapper, or [] for any other transform."""
     if _is_stock(transform, "Compose"):
         return _members(transform.transforms)
     if _is_stock(transform, "Sequential"):
@@ -157,14 +160,15 @@ def _parts(transform: Transform) -> list[Transform]:
     return [inner] if inner is not None and _library(type(inner)) else []
 
 
+# Never called: _wrapped_transform compares a wrapper's __call__ with this function's bytecode.
 def _wrapper_pattern(self: Any, image: Any) -> Any:
     return self.transforms(image)
 
 
 def _wrapped_transform(wrapper: Transform) -> Transform:
-    """Return wrapper.name if its __call__ is no more than `return self.name(image)`, and else None.
+    """Return the inner transform if wrapper's __call__ is just `return self.<attribute>(image)`, or None.
 
-    The presets of torchvision's training scripts are such wrappers.
+    The presets in torchvision's reference training scripts have this form.
     """
     cls = type(wrapper)
     call = inspect.getattr_static(cls, "__call__", None)
@@ -178,7 +182,7 @@ def _wrapped_transform(wrapper: Transform) -> Transform:
 
 
 def _behavior(code: CodeType) -> tuple[object, ...]:
-    """Return what a function does, apart from its names."""
+    """Return a key that is equal for functions with the same bytecode, even if they use different names."""
     return code.co_code, code.co_argcount, code.co_kwonlyargcount, len(code.co_names)
 
 
@@ -239,7 +243,7 @@ def _random_apply(transform: Transform, v2: bool, state: ImageState) -> Translat
 
 
 def _preset(preset: Transform, v2: bool, state: ImageState) -> Translated:
-    """Translate what weights.transforms() returns for torchvision's classifiers."""
+    """Translate torchvision's ImageClassification preset, from weights.transforms(), into a Go operation."""
     v1 = sys.modules["torchvision.transforms"]
     parts = [
         v1.Resize(preset.resize_size, preset.interpolation, antialias=preset.antialias),
@@ -256,7 +260,10 @@ _OF_SEVERAL = {"RandomApply": _random_apply, "ImageClassification": _preset}
 
 
 def _translate_all(transforms: list[Transform], state: ImageState) -> tuple[list[Op], ImageState]:
-    """Translate the parts of a transform, or raise the Refusal of one."""
+    """Translate all transforms, and return their Go operations and the final image state.
+
+    Raise Refusal if any of them is unsupported.
+    """
     ops = []
     for each in transforms:
         try:
@@ -268,7 +275,7 @@ def _translate_all(transforms: list[Transform], state: ImageState) -> tuple[list
 
 
 def _may_read_info(transforms: list[Transform]) -> bool:
-    """Report whether code other than torchvision's gets to see the Pillow image that these transforms are given."""
+    """Return whether user code could see the input image's Image.info, during or after transforms."""
     for each in transforms:
         if not _ignores_info(each):
             return True
@@ -278,7 +285,7 @@ def _may_read_info(transforms: list[Transform]) -> bool:
 
 
 def _ignores_info(transform: Transform) -> bool:
-    """Report whether a transform runs only torchvision's code, which never reads the info."""
+    """Return whether transform runs only torchvision code, which never reads a Pillow image's metadata."""
     name = type(transform).__name__
     if _library(type(transform)) not in (_V1, _V2) or name == "Lambda" or stock.patched(transform):
         return False
