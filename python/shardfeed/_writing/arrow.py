@@ -1,4 +1,4 @@
-"""Send Go the rows of Arrow data that Python has in memory, so that it can copy their values."""
+"""Send in-memory Arrow data to the Go process, which copies its values into the shards."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ _UNSUPPORTED = re.compile(r"decimal(32|64)\(")  # matches the names of the Arrow
 
 
 class ArrowSource:
-    """Sends ranges of a datasets.Dataset or a pyarrow.Table to Go, as Arrow streams.
+    """Serializes row ranges of a datasets.Dataset or pyarrow.Table as Arrow IPC streams for the Go writer.
 
-    gives_dicts says that the transform sees each image as a dict of bytes and path, instead of a decoded image. The
-    output then has such dicts as well.
+    Set `images_as_dicts` if the transform receives images as {"bytes", "path"} dicts instead of decoded images.
+    The written dataset then returns them as dicts too.
     """
 
     def __init__(self, data: Any, gives_dicts: bool = False) -> None:
@@ -37,26 +37,32 @@ class ArrowSource:
         else:
             self._data = formatted(data).with_format("arrow")
             self._schema, stored = self._data.features.arrow_schema, self._data.data
-        # These are the columns that Go can copy.
+        # The columns that the Go process can copy.
         self.names = [field.name for field in self._schema if not _UNSUPPORTED.search(str(field.type))]
         self.types = {field.name: str(field.type) for field in self._schema}
         self._metadata = _metadata(self._schema, gives_dicts)
-        # Rows may name files whose sizes aren't known yet, so blocks of such rows stay small.
+        # Rows may reference external files of unknown size, so keep the blocks small in that case.
         most = 256 if "path: string" in str(self._schema.types) else 1 << 16
-        self.step = max(1, min(most, BLOCK_BYTES * stored.num_rows // max(1, stored.nbytes)))  # the rows in a block
+        self.step = max(1, min(most, BLOCK_BYTES * stored.num_rows // max(1, stored.nbytes)))  # rows per block
 
     def schema(self) -> bytes:
         """Return the schema, encoded as an Arrow stream without rows."""
         return _stream(self._schema.with_metadata(self._metadata), ())
 
     def blocks(self, span: range, before: int = 0) -> Iterator[Block]:
-        """Yield a range of rows as blocks, unchanged. before is added to the row numbers in error messages."""
+        """Yield the rows in `span` as blocks, unchanged.
+
+        `row_offset` is added to the row numbers in error messages.
+        """
         for first in span[:: self.step]:
             rows = range(first, min(first + self.step, span.stop))
             yield encode({"rows": len(rows)}, source=self.message(rows, None, before))
 
     def message(self, rows: range, names: Sequence[str] | None, before: int = 0) -> bytes:
-        """Return some columns of some rows for Go, or all columns if names is None."""
+        """Serialize a row range as a JSON header line followed by an Arrow IPC stream.
+
+        `names` selects the columns (None for all). `row_offset` is added to the row numbers in error messages.
+        """
         table = self._table(rows, names)
         for i, field in enumerate(table.schema):
             with naming(field.name):
@@ -75,13 +81,16 @@ class ArrowSource:
         table = self._data[rows.start : rows.stop]
         if names is None:
             return table
-        # The transform has seen these columns as plain Arrow data, so the marks that shardfeed's shards put on them are
-        # dropped.
+        # The transform received these columns as plain Arrow data, so drop shardfeed's logical type annotations.
         table = table.select(names)
         return pyarrow.table(table.columns, schema=pyarrow.schema(map(_without_meaning, table.schema)))
 
     def _with_files(self, name: str, column: Any, first: int) -> Any:
-        """Return a column with the bytes of the files that datasets knows only by their paths."""
+        """Return `column` with the contents of any files that it references by path embedded as bytes.
+
+        Nested file references are only resolved for a datasets.Dataset. `first_row` is the index of the column's
+        first row, for error messages.
+        """
         if "path: string" not in str(column.type) or not any(map(_lacks_files, column.chunks)):
             return column
         if _is_file(column.type):
@@ -94,7 +103,10 @@ class ArrowSource:
 
 
 def table_of(data: Any) -> Any:
-    """Return data that exports Arrow as a table. If a frame has a column that Arrow can't hold, the error names it."""
+    """Convert Arrow-compatible data, such as a DataFrame, to a pyarrow.Table.
+
+    If a column cannot be converted, raise a ValueError that includes its name.
+    """
     advice = (
         "To store the values as Python objects, pass {name: list(frame[name]) for name in frame.columns} to write()."
     )
@@ -111,7 +123,7 @@ def table_of(data: Any) -> Any:
 
 
 def row_of(table: Any, row: int) -> dict[str, Any]:
-    """Return a row of a table as Python's values."""
+    """Return one row of a pyarrow.Table as a dict of Python values."""
     try:
         return dict(table.slice(row, 1).to_pylist()[0])
     except (pyarrow.ArrowException, *BAD_VALUE):
@@ -122,7 +134,10 @@ def row_of(table: Any, row: int) -> dict[str, Any]:
 
 
 def taken(data: Any, rows: range) -> Any:
-    """Return a copy of some rows of a table or an array. The pickle of a slice would have all rows."""
+    """Copy a range of rows out of an Arrow table or array.
+
+    Unlike a slice, the copy can be pickled without including all the other rows.
+    """
     if isinstance(data, pyarrow.Table):
         plain = pyarrow.schema(
             [field.with_type(_without_views(field.type)) for field in data.schema], data.schema.metadata
@@ -134,7 +149,7 @@ def taken(data: Any, rows: range) -> Any:
 
 @contextmanager
 def naming(column: object, advice: str = ("Convert the column to a different type, or remove it.")) -> Iterator[None]:
-    """Turn a library's error about some values into a ValueError that names their column."""
+    """Re-raise conversion errors as a ValueError that includes the column name and `advice`."""
     try:
         yield
     except (pyarrow.ArrowException, *BAD_VALUE) as error:
@@ -150,9 +165,9 @@ def _stream(schema: Any, tables: Sequence[Any]) -> bytes:
 
 
 def _metadata(schema: Any, gives_dicts: bool) -> dict[str, str]:
-    """Return the schema metadata that Go reads.
+    """Build the Hugging Face and pandas schema metadata to send to the Go process.
 
-    A struct of bytes and path counts as an image, unless a feature specifies otherwise.
+    A {bytes, path} struct is treated as an image, unless the schema declares a different feature type for it.
     """
     stored = schema.metadata or {}
     features = json.loads(stored.get(b"huggingface", b"{}")).get("info", {}).get("features") or {}
@@ -168,19 +183,22 @@ def _metadata(schema: Any, gives_dicts: bool) -> dict[str, str]:
 
 
 def _undecoded(feature: dict[str, Any]) -> dict[str, Any]:
-    """Mark an Image feature so that its values stay dicts of bytes and path. Return any other feature as it is."""
+    """Set decode=False on a copy of a serialized Image feature. Return other features unchanged."""
     return {**feature, "decode": False} if feature.get("_type") == "Image" else feature
 
 
 def _without_meaning(field: Any) -> Any:
-    """Return a field without the metadata in which shards record its logical type, such as JSON stored as text."""
+    """Return `field` without shardfeed's logical type annotation, such as "JSON stored as text"."""
     return field.with_metadata(
         {key: value for key, value in (field.metadata or {}).items() if key != b"shardfeed:kind"}
     )
 
 
 def _without_encoding(column: Any) -> Any:
-    """Return a column without dictionary encoding or views, whose slices would carry the values of all rows."""
+    """Convert a dictionary-encoded or view-typed Arrow column to a plain one.
+
+    Otherwise, serializing a slice would include the values of the entire column.
+    """
     if types.is_dictionary(column.type):
         return pyarrow.chunked_array(
             [_without_encoding(chunk.dictionary).take(chunk.indices) for chunk in column.chunks]
@@ -190,7 +208,10 @@ def _without_encoding(column: Any) -> Any:
 
 
 def _without_views(kind: Any) -> Any:
-    """Replace Polars' view types with large strings and binaries, including inside lists and structs."""
+    """Replace string_view and binary_view, which Polars uses, with large_string and large_binary.
+
+    Types nested in lists and structs are replaced too.
+    """
     if types.is_struct(kind):
         return pyarrow.struct([field.with_type(_without_views(field.type)) for field in kind])
     if types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
@@ -204,14 +225,14 @@ def _without_views(kind: Any) -> Any:
 
 
 def _is_file(kind: Any) -> bool:
-    """Report whether an Arrow type is the struct of bytes and path that datasets uses for images and other files."""
+    """Return whether an Arrow type is the {bytes, path} struct that Hugging Face uses for files."""
     return bool(types.is_struct(kind)) and {field.name for field in kind} == {"bytes", "path"}
 
 
 def _lacks_files(array: Any) -> bool:
-    """Report whether an array has a file without bytes, perhaps in its lists or structs.
+    """Return whether `array` contains a {bytes, path} struct with missing bytes, at any depth.
 
-    A struct with path before bytes also counts, so that the caller rebuilds it with its fields in the usual order.
+    Also return True if the two fields are in reverse order, so that the caller rebuilds the struct.
     """
     if _is_file(array.type):
         fields = dict(zip((field.name for field in array.type), array.flatten()))
@@ -225,9 +246,9 @@ def _lacks_files(array: Any) -> bool:
 
 
 def _read_files(name: str, column: Any, first: int) -> Any:
-    """Return a column of files, reading missing bytes from their paths.
+    """Fill in the missing bytes in a column of {bytes, path} structs by reading the files from disk.
 
-    first is the number of the column's first row, for error messages.
+    `name` and `first_row` identify the column and its first row in error messages.
     """
     files = column.to_pylist()
     for row, file in enumerate(files, first):

@@ -1,4 +1,4 @@
-"""Read the rows of a pyarrow.Table or a datasets.Dataset, so that a transform's result can refer to them."""
+"""Read rows from a pyarrow.Table or datasets.Dataset in a form that lets unchanged values be copied."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ def classes_of(schema: pyarrow.Schema) -> dict[str, str]:
 
 
 def converts_images(data: datasets.Dataset) -> bool:
-    """Report whether datasets gives some images another mode than their files have."""
+    """Return whether any Image feature in `data` specifies a mode, such as "RGB", to convert images to."""
     return any(getattr(leaf, "mode", None) for leaf in leaves(data.features))
 
 
 def decodes_sounds(feature: object) -> bool:
-    """Report whether a feature has audio that datasets decodes into arrays, as it does before version 4."""
+    """Return whether `feature` contains audio that is decoded to arrays (only in datasets < 4.0)."""
     import datasets  # type: ignore[import-untyped, import-not-found, unused-ignore]
 
     return not hasattr(datasets, "List") and any(
@@ -41,10 +41,10 @@ def decodes_sounds(feature: object) -> bool:
 
 
 class DatasetRows:
-    """Reads the rows of a datasets.Dataset so that their images remember their files.
+    """Reads rows from a datasets.Dataset, keeping each image linked to its original file.
 
-    It turns image decoding off in a copy of the Dataset, and makes the images itself. write can then store the original
-    file of an unchanged image, instead of encoding it again.
+    It disables image decoding on a copy of the Dataset and creates the images itself. This lets write() store the
+    original file of an unchanged image instead of re-encoding it.
     """
 
     def __init__(self, data: datasets.Dataset) -> None:
@@ -62,16 +62,16 @@ class DatasetRows:
 
 
 def remembering(features: datasets.Features) -> datasets.Features:
-    """Return equal features whose images remember their files."""
+    """Return a copy of `features` whose decoded images keep a reference to their original files."""
     return type(features)(
         {name: _with_leaves(feature, partial(_remembering, f"column {name!r}")) for name, feature in features.items()}
     )
 
 
 def _remembering(where: str, feature: Any) -> Any:
-    """Return a copy of an Image feature that decodes with _decoded, or any other feature unchanged.
+    """Return a copy of an Image feature whose decoded images keep a reference to their original files.
 
-    where names the column in error messages.
+    Features that do not decode images are returned unchanged. `location` identifies the column in error messages.
     """
     if not _is_decoded_image(feature):
         return feature
@@ -81,16 +81,16 @@ def _remembering(where: str, feature: Any) -> Any:
 
 
 def _decoded(feature: datasets.Image, where: str, value: Any, **options: Any) -> object:
-    """Return an image that is linked to its file.
+    """Replacement for datasets.Image.decode_example that keeps a reference to the original file.
 
-    If the file is neither embedded in the value nor on this machine, datasets decodes it.
+    Falls back to the standard decoder if the file is neither embedded in `value` nor on the local disk.
     """
     is_here = isinstance(value, dict) and (value["bytes"] is not None or os.path.isfile(value["path"] or ""))
     return image_of(value, feature, where) if is_here else feature.decode_example(value, **options)
 
 
 def has_images(features: object) -> bool:
-    """Report whether datasets decodes some images of these features."""
+    """Return whether `features` contains an Image feature with decoding enabled, at any depth."""
     return any(map(_is_decoded_image, leaves(features)))
 
 
@@ -110,7 +110,7 @@ def leaves(feature: object) -> list[Any]:
 
 
 def _with_leaves(feature: Any, replace: Callable[[Any], Any]) -> Any:
-    """Return a copy of a nested feature with replace(leaf) in place of each innermost feature."""
+    """Return a copy of a nested Hugging Face feature with `replace` applied to each leaf feature."""
     if isinstance(feature, Mapping):
         return {name: _with_leaves(field, replace) for name, field in feature.items()}
     if isinstance(feature, list):
@@ -123,7 +123,7 @@ def _with_leaves(feature: Any, replace: Callable[[Any], Any]) -> Any:
 
 
 def map_leaves(value: Any, feature: Any, replace: Callable[[Any, Any], Any]) -> Any:
-    """Return a nested value with replace(leaf, its feature) in place of each leaf that isn't None."""
+    """Return a copy of a nested value with `replace(leaf, leaf_feature)` applied to each non-None leaf."""
     if value is None:
         return None
     if isinstance(feature, Mapping):
@@ -146,7 +146,11 @@ def image_of(
     where: str,
     image_in: Callable[[bytes, str], Any] = originals.as_in_datasets,
 ) -> object:
-    """Return the image that the feature would decode. image_in makes the image of a file."""
+    """Convert a {"bytes", "path"} dict to the same image that `feature.decode_example` would return.
+
+    For embedded and local files, the image is created by `open_image(file_bytes, location)`. `location` identifies
+    the column in error messages.
+    """
     file = value["bytes"]
     if file is None and os.path.isfile(value["path"] or ""):
         file = Path(value["path"]).read_bytes()

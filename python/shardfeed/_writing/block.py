@@ -1,7 +1,7 @@
-"""Encode a block, the unit in which Python sends rows to Go's package writing.
+"""Encode blocks, the units in which Python sends rows to the Go package `writing`.
 
-A block has the Arrow data that it refers to, if there is any, then a header as one line of JSON, and then the arrays of
-its columns.
+A block consists of the Arrow source data that it references (if any), a one-line JSON header, and the column
+arrays.
 """
 
 from __future__ import annotations
@@ -17,18 +17,21 @@ from .pieces import Column
 
 
 class Block(NamedTuple):
-    """Some encoded rows: see Go's writing.header."""
+    """A group of rows, encoded for the Go process that writes the shards. See writing.header in Go."""
 
-    rows: int  # how many rows it stores
-    used: int  # how many source rows gave them; a transform may drop rows or add some
-    data: Any  # an array of bytes, or None if Go holds the block already
-    unhashed: int = 0  # a probe's hash skips this many bytes at the start of data
-    held: int = 0  # the block's number in the Go process if that holds it, or else 0
+    rows: int  # number of output rows
+    used: int  # number of source rows consumed; differs from `rows` if the transform drops or adds rows
+    data: Any  # the encoded bytes as a uint8 array, or None if they were already sent to the Go process
+    unhashed: int = 0  # offset in `data` at which the checksummed bytes start
+    held: int = 0  # ID that the Go process assigned to the block if it was already sent, otherwise 0
     images: ImageNotes | None = None
 
 
 def encode(header: dict[str, Any], columns: Sequence[Column] = (), source: bytes = b"") -> Block:
-    """Return a block that has no dropped rows. source is the message with the Arrow data that its columns refer to."""
+    """Serialize `header` and `columns` into a Block, assuming one output row per source row.
+
+    `source` is the serialized Arrow data that the columns reference, if any.
+    """
     described = [
         {"name": c.name, "cells": c.cells is not None, "pieces": [piece.description for piece in c.pieces]}
         for c in columns

@@ -1,6 +1,6 @@
-"""Hash the user's data, code and settings whole, to notice that they have changed.
+"""Hash the user's data, code and settings in depth, to detect changes.
 
-Unfinished writes store these hashes, so they must not change. fingerprint.py lists the package's other hashers.
+Unfinished writes store these hashes, so the algorithms must not change. fingerprint.py lists the other hashers.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ from .fingerprint import spread
 if TYPE_CHECKING:
     import pyarrow
 
-# These limits keep hashing to a few seconds. Data beyond them is only sampled, or left out.
-_MAX_VALUES = 500_000  # a container of numbers or text counts as one
+# These limits keep hashing to a few seconds. Data beyond them is sampled or skipped.
+_MAX_VALUES = 500_000  # a container of numbers or strings counts as one value
 _MAX_BYTES = 1 << 30
 
 _PLAIN = frozenset({int, float, complex, bool, str, bytes, type(None)})
-# Python or torch calls these methods implicitly, so they count even if the user's code never names them.
+# Python or PyTorch calls these methods implicitly, so they are hashed even if user code never mentions them.
 _IMPLICIT = {
     "__call__",
     "__getitem__",
@@ -54,14 +54,14 @@ _IMPLICIT = {
     "__init__",
     "forward",
 }
-# Objects of these modules, such as locks and loggers, differ between runs of one program, so they aren't hashed.
+# Objects from these modules, such as locks and loggers, differ from run to run, so they aren't hashed.
 _VOLATILE = re.compile(
     r"_?(logging|thread|threading|multiprocessing|concurrent|queue|asyncio|random|socket|ssl|subprocess|io|os|tempfile|weakref|tqdm|numpy\.random)(\.|$)"
 )
 
 
 class DataDigest:
-    """A hash of numbers, text, arrays, tables and their containers. Equal data has the same hash in every process."""
+    """Hashes numbers, strings, arrays, tables and containers. The hash is stable across processes."""
 
     def __init__(self, root: object) -> None:
         self.objects: list[object] = []  # the values of other types, which the caller can pass to CodeDigest
@@ -76,7 +76,7 @@ class DataDigest:
 
     def _walk(self, values: Iterable[object]) -> None:
         queue = deque(values)
-        while queue:  # breadth first, so that one large value doesn't hide the others
+        while queue:  # breadth-first, so that one large value can't use up the whole budget
             with suppress(Exception):  # skip the contents of a value that can't be read, such as a sparse tensor
                 inner = list(islice(self._visit(queue.popleft()), self._values_left))
                 self._values_left -= len(inner)
@@ -88,7 +88,7 @@ class DataDigest:
         self._bytes_left -= 8 * len(text)  # formatting is slow, so each byte counts eight times
 
     def _visit(self, value: Any) -> Iterable[object]:
-        """Hash a value without its children, and return the children for _walk to visit."""
+        """Hash `value` itself, and return the nested values that remain to be hashed."""
         kind = plain_type(value)
         if isinstance(value, (str, bytes, bytearray)):
             self._add(kind.__name__, len(value))
@@ -113,9 +113,10 @@ class DataDigest:
         return ()
 
     def _sequence(self, values: Sequence[object]) -> Iterable[object]:
-        """Hash a sequence of plain values at once, or return its items to visit.
+        """Hash a sequence, and return the items that remain to be hashed individually.
 
-        If few bytes of the limit are left, only 64 items count.
+        Sequences of primitive values are normally hashed in one step. If the sequence is too long for the
+        remaining byte budget, only 64 evenly spaced items are used.
         """
         self._add(len(values))
         if self._bytes_left < 16 * len(values):
@@ -124,19 +125,19 @@ class DataDigest:
         if not kinds <= _PLAIN:
             return values
         if kinds & {str, bytes} and sum(len(value) for value in values if isinstance(value, (str, bytes))) > 1 << 22:
-            return values  # long text is faster without ascii
+            return values  # long strings are faster to hash individually than through ascii()
         self._add(list(values))
         return ()
 
     def _dict(self, mapping: dict[object, object]) -> Iterable[object]:
-        # Sort the keys, since a dict such as a vocabulary may have another order in each process.
+        # Sort the keys, since the order of a dict such as a vocabulary may vary between processes.
         keys = sorted(mapping, key=ascii) if _PLAIN.issuperset(map(type, mapping)) else list(mapping)
         return chain(self._sequence(keys), self._sequence([mapping[key] for key in keys]))
 
     def _array(self, value: Any) -> Iterable[object]:
         self._add(str(value.dtype), tuple(value.shape))
         if hasattr(value, "detach"):
-            if value.numel() * value.element_size() > self._bytes_left:  # such as a model on a GPU
+            if value.numel() * value.element_size() > self._bytes_left:  # e.g. model weights on a GPU
                 value = value.flatten()[:: value.numel() // 4096 + 1]
             value = value.detach().cpu()
             value = (value.float() if str(value.dtype) == "torch.bfloat16" else value).numpy()
@@ -156,7 +157,7 @@ class DataDigest:
         self._bytes_left -= array.nbytes
 
     def _table(self, table: pyarrow.Table) -> Iterable[object]:
-        """Hash values, and not buffers, which differ between equal tables."""
+        """Hash an Arrow table by value, because equal tables can have different underlying buffers."""
         from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
 
         self._add(table.column_names, table.num_rows)
@@ -176,33 +177,35 @@ class DataDigest:
 
 
 class CodeDigest(DataDigest):
-    """Hashes the user's functions, and all values that they can reach.
+    """Hashes the user's functions and all values reachable from them.
 
-    The property code covers only the functions, and hash covers the values as well. Either may change while the rows
-    stay the same, so a change is only a reason to compare rows.
+    The `code` property covers only the functions, while `hash` also covers the values. Either can change without
+    affecting the output, so a mismatch only means that the written rows should be verified.
 
-    An attribute of a module, a class or a Namespace counts only if its name occurs in the user's code. If a transform
-    reads args.size, then args.size is hashed, but args.part, which differs between processes, is not.
+    An attribute of a module, class or Namespace is hashed only if its name appears in user code. For example, if a
+    transform reads args.size, then args.size is hashed, but args.part, which differs between processes, is not.
     """
 
     def __init__(self, root: object) -> None:
         self._functions: set[bytes] = set()
         self._seen: dict[int, object] = {}
         self._names = set(_IMPLICIT)
-        self._namespaces: list[
-            tuple[Mapping[str, object], set[str]]
-        ] = []  # each with the names that were hashed so far
+        self._namespaces: list[tuple[Mapping[str, object], set[str]]] = []  # (namespace, names already hashed)
         super().__init__(root)
         while attributes := self._new_attributes():
             self._walk(attributes)
 
     @property
     def code(self) -> str:
-        """The hash of the functions alone."""
+        """The hash of the functions' code, excluding the variables that they reference."""
         return sha256(b"".join(sorted(self._functions))).hexdigest()[:16]
 
     def _new_attributes(self) -> list[object]:
-        """Return the unhashed attributes that the code seen so far refers to. They may lead to more code."""
+        """Return (name, value) pairs for the attributes that visited code mentions but that aren't hashed yet.
+
+        Each attribute is returned only once. Hashing it may uncover more code, so call this until the result is
+        empty.
+        """
         attributes: list[object] = []
         for namespace, hashed in self._namespaces:
             names = sorted(self._names.intersection(namespace) - hashed)
@@ -247,7 +250,10 @@ class CodeDigest(DataDigest):
         return self._instance(value)
 
     def _code(self, code: CodeType, variables: Mapping[str, object]) -> list[object]:
-        """Hash the instructions of a function, and return its constants and the global variables that it names."""
+        """Hash a code object's bytecode and constants, and return the values of the globals that it reads.
+
+        For library code, only return the function name.
+        """
         if origin(code.co_filename) != "user":
             return [code.co_name]
         constants = [constant for constant in code.co_consts if not isinstance(constant, CodeType)]
@@ -261,10 +267,10 @@ class CodeDigest(DataDigest):
         return [*(variables.get(name) for name in sorted(loaded)), *chain.from_iterable(inner)]
 
     def _namespace(self, value: ModuleType | type) -> list[object]:
-        """Keep the attributes of a module or class for _new_attributes, and return its name.
+        """Register a module or class so that the attributes referenced by user code are hashed later.
 
-        A spawned process calls its main module __mp_main__, so that name is replaced to give all processes the same
-        hash.
+        Return a list containing its name. __mp_main__, the main module of a spawned process, is normalized to
+        __main__ so that all processes compute the same hash.
         """
         if isinstance(value, type):
             self._namespaces += [
@@ -277,7 +283,7 @@ class CodeDigest(DataDigest):
         return [value.__name__.replace("__mp_main__", "__main__")]
 
     def _instance(self, value: Any) -> list[object]:
-        """Return the values that stand for an object in the hash: usually its class and its attributes."""
+        """Return the values to hash for an arbitrary object, usually its class and its attributes."""
         kind = type(value)
         module = kind.__module__
         if (_VOLATILE.match(module) and origin_of(sys.modules.get(module)) != "user") or kind.__name__ == "Generator":
@@ -304,7 +310,7 @@ class CodeDigest(DataDigest):
             return [{str(name): value[name] for name in value.columns}]
         if attributes or origin_of(sys.modules.get(module)) == "user":
             return [kind, attributes]
-        with suppress(Exception):  # an object of an extension, such as a tokenizer, whose repr may be truncated
+        with suppress(Exception):  # a C extension object, such as a tokenizer, whose repr may be truncated
             state = value.__reduce_ex__(2)
             return [state if isinstance(state, str) else state[1:3], getattr(value, "__self__", None)]
         return [re.sub("0x[0-9a-f]+", "", repr(value))]

@@ -1,7 +1,7 @@
-"""List uncounted files, and divide them among the tasks of an executor.
+"""List uncounted files and divide them among an executor's tasks.
 
-Files are uncounted if their number of rows is unknown until they are read, as with JSON lines. They can't be divided by
-rows without that extra pass, so each task gets whole files, with about the same total size.
+Files are uncounted if their row count is unknown until they are read, as with JSON Lines. Dividing them by row
+would take an extra pass, so each task gets whole files, balanced by total size.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from .scanning import Columns, FileGroup, FileShare, advising, open_files, open_
 
 
 class _Input(NamedTuple):
-    """The smallest unit of work: one file, or all files of a path that can't be divided."""
+    """The smallest unit of work for a task: a single file, or an entire source path that can't be split."""
 
-    path: int  # an index into the Division's paths
-    file: int | None  # the file's number within that path, or None for all its files
+    path: int  # index of the source path
+    file: int | None  # index of the file within the source path, or None for all of its files
     size: int  # in bytes
     name: str
 
 
 def files_of_stream(stream: Stream) -> Files:
-    """Return the files and the reading options of a Stream. transforms.joined takes its transform."""
+    """Return a Stream's files and read options, without its transform (see transforms.chain_transforms)."""
     files = stream._files
     if not isinstance(files, Streamed) or files.length:
         raise TypeError(
@@ -43,9 +43,10 @@ def files_of_stream(stream: Stream) -> Files:
 
 
 def divide(data: Any, transform: object, seed: int | None, is_released: bool) -> Division | None:
-    """Return a Division if the data has uncounted files, or else None.
+    """List the source files and return a FilePartitioner that distributes them among tasks.
 
-    data is a Stream, a Dataset, a path or a list of paths.
+    `data` is a Stream, a Dataset, a path or a list of paths. Return None if the data should be split by row
+    instead: either all row counts are known, or the Dataset uses an operation other than concat().
     """
     if isinstance(data, Stream):
         paths: list[Files] | None = [files_of_stream(data)]
@@ -63,7 +64,10 @@ def divide(data: Any, transform: object, seed: int | None, is_released: bool) ->
 
 
 def _concatenated(files: Files) -> list[Files] | None:
-    """Flatten nested concats into copies of their paths, in order. Return None if the data has any other operation."""
+    """Flatten nested concat() operations into an ordered list of copies of their inputs.
+
+    Return None if `files` involves any other dataset operation.
+    """
     if not isinstance(files, Operation):
         return [files.changed()]
     parts = [_concatenated(part) for part in files._of]
@@ -73,16 +77,20 @@ def _concatenated(files: Files) -> list[Files] | None:
 
 
 def _listed(files: Files) -> dict[str, Any]:
-    """List a path's files in Go. The result has their count, their total size, and whether they are uncounted."""
+    """Ask the Go process to list the files, and return its summary.
+
+    The summary includes the file count ("Files"), the total size ("Bytes"), and whether the row counts are unknown
+    ("Uncounted").
+    """
     with closing(open_files(files, {"Scan": {"OnlyList": True}})) as feed:
         return dict(feed.table["listing"])
 
 
 class Division:
-    """Uncounted files, and how they are divided among tasks.
+    """Distributes files with unknown row counts, such as JSON Lines files, among an executor's tasks.
 
-    If the user has passed a Dataset, it has read all rows already, and counted is that Dataset. Its length and column
-    types then apply. Otherwise counted is None, and the first rows of the first path decide the columns.
+    If the user passed a Dataset as the source, `dataset` is that Dataset. It has already scanned every row, so its
+    length and column types are used. Otherwise, the schema is inferred from the first rows of the first path.
     """
 
     def __init__(
@@ -102,15 +110,15 @@ class Division:
         self.options = [dict(files.options) for files in paths]
         self._request = request
         self._paths = paths if counted is None else [_with_types(files, counted) for files in paths]
-        self._known: dict[int, str] = {}  # by path: see FileGroup.known
-        self._declared: dict[int, str | None] = {}  # by path: see FileGroup.declared
+        self._known: dict[int, str] = {}  # FileGroup.scan_metadata by path index
+        self._declared: dict[int, str | None] = {}  # FileGroup.declared by path index
         self._inputs: list[_Input] = []
         columns = None if counted is None else Columns.of(counted._table, "all rows", True)
         for number, listing in enumerate(listings):
             columns = self._add(number, listing, columns)
         assert columns is not None
         self.columns = columns
-        self.size = sum(each.size for each in self._inputs)  # the bytes of all files
+        self.size = sum(each.size for each in self._inputs)  # total size in bytes
         for name in transform.keys() - set(columns.names) if isinstance(transform, Mapping) else ():
             raise ValueError(
                 f"A transform was specified for column {name!r}, which does not exist. Available columns: "
@@ -118,11 +126,10 @@ class Division:
             )
 
     def _add(self, number: int, listing: dict[str, Any], columns: Columns | None) -> Columns:
-        """Add the inputs of a path, and return the columns that all rows must have.
+        """Register the files of one source path as inputs, and return the schema that all rows must match.
 
-        If columns is None, this path determines them.
-
-        A later path that goes to a single task isn't opened here, since that task checks its columns itself.
+        If `columns` is None, the schema is inferred from this path. Apart from the first path, a path is only
+        opened here if it can be split among tasks. Otherwise, the task that reads it validates the schema.
         """
         files = self._paths[number]
         is_divided = listing["Uncounted"] and listing["Files"] > 1
@@ -148,11 +155,11 @@ class Division:
         return columns
 
     def __len__(self) -> int:
-        """Return the most tasks that the files allow."""
+        """Return the number of indivisible inputs, which is the maximum number of tasks."""
         return len(self._inputs)
 
     def spans(self, parts: int) -> list[range]:
-        """Return a non-empty range of inputs for each part, with about the same number of bytes in each."""
+        """Split the input files into `parts` non-empty index ranges of roughly equal size in bytes."""
         ends = list(accumulate(each.size + 1 for each in self._inputs))
         middles = [end - each.size // 2 for end, each in zip(ends, self._inputs)]
         starts = [0]
@@ -162,7 +169,7 @@ class Division:
         return list(map(range, starts, [*starts[1:], len(ends)]))
 
     def share(self, span: range) -> FileShare:
-        """Return the files that a task reads for a range of inputs."""
+        """Describe the input files with indices in `span`, for the task that will read them."""
         groups = []
         for number, inputs in groupby(self._inputs[span.start : span.stop], lambda each: each.path):
             numbers = [each.file for each in inputs if each.file is not None]
@@ -176,20 +183,20 @@ class Division:
         )
 
     def name(self, number: int) -> str:
-        """Name an input for messages."""
+        """Return the file name or path of an input, for use in messages."""
         return self._inputs[number].name
 
     def check_unchanged(self) -> None:
-        """List the files again. A changed or removed one is an error, and a new one gives a warning."""
+        """List the files again. Raise if a file was modified or removed, and warn if one was added."""
         for files in self._paths:
             _listed(files)
 
 
 def _with_types(files: Files, counted: Dataset) -> Files:
-    """Return files with explicit types for the columns that their first rows could get wrong.
+    """Return `files` with explicit types for the columns that can't be inferred reliably from the first rows.
 
-    The types come from the Dataset, which has seen all rows. They are the full lists of categories, and float64, which
-    is also the type of a column that has only nulls.
+    The types are taken from `dataset`, which has scanned every row. This applies to categorical columns, which
+    need the full list of categories, and to float64 columns, which include columns that contain only nulls.
     """
     types = dict(files.options.get("types", {}))
     types.update({column: counted.categories[column] for column in types if column in counted.categories})

@@ -1,8 +1,8 @@
-"""Write with an executor: divide the data into parts, submit a task for each, and join them.
+"""Write with an executor: divide the data into parts, submit a task for each, and join the results.
 
-The driver is the process that calls write. A doubt is a possible change of the rows that probes can't rule out, so it
-gives only a warning. A finding says whether the transform remembers earlier rows, and max combines the findings of
-several tasks.
+The driver is the process that calls write(). An "unverified change" is a possible change in the output that probes
+can't rule out, so it only causes a warning. A Finding records whether the transform is stateful, and the findings
+of several tasks are combined with max().
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from .rows import Rows
 from .sources import lists_paths
 from .tasks import TOKEN, Check, Outcome, Settings, WriteTask, process
 
-# A write has _USUAL_TASKS by default, or fewer if the data is small. It has more, up to _MOST_TASKS, if each task would
-# otherwise exceed _TASK_BYTES or _TASK_ROWS.
+# A write uses _DEFAULT_TASKS tasks, or fewer if the data is small. It uses more, up to _MAX_TASKS, if each task
+# would otherwise exceed _TASK_BYTES or _TASK_ROWS.
 _USUAL_TASKS, _MOST_TASKS = 64, 4096
 _TASK_BYTES, _TASK_ROWS = 256 << 20, 250_000
-_MOST_CHECKS = 128  # after a change, at most this many stored parts are checked
+_MOST_CHECKS = 128  # maximum number of stored parts to verify after the code or settings change
 
 _WORKERS_DIFFER = "The executor's workers do not all have the same code, settings or transform state"
 
@@ -55,7 +55,10 @@ def write(
     image_format: ImageFormat,
     job_version: int,
 ) -> int:
-    """Write to a path that target.check has returned, and return the number of rows."""
+    """Write `data` using the executor's workers, and return the number of rows written.
+
+    `path` must already have been validated by target.check().
+    """
     division = None
     if isinstance(data, (str, bytes, os.PathLike, Stream)) or is_plain(data) or lists_paths(data, transform, names):
         division = divide(data, transform, seed, job_version == target.RELEASED_VERSION)
@@ -102,7 +105,7 @@ def write(
         try:
             driver.try_out(earlier, data)
         except Exception:
-            if not earlier.parts:  # there is nothing to keep
+            if not earlier.parts:  # no earlier progress to preserve
                 with suppress(OSError, ValueError):
                     target.discard(path)
             raise
@@ -121,7 +124,10 @@ def _indivisible(data: object) -> TypeError:
 
 
 def _count(rows: Rows, division: Division | None, rows_per_shard: int, tasks: int | None) -> int:
-    """Return the number of tasks. It doesn't depend on the executor, whose size may change."""
+    """Return how many tasks to split the write into. `tasks` is the number requested, if any.
+
+    The result does not depend on the executor's worker count, which may change.
+    """
     if division is not None:
         return min(len(division), tasks or min(_MOST_TASKS, max(_USUAL_TASKS, division.size // _TASK_BYTES)))
     if not rows.length:
@@ -135,7 +141,7 @@ def _count(rows: Rows, division: Division | None, rows_per_shard: int, tasks: in
 
 
 class _Driver:
-    """Runs the tasks of a job that has begun."""
+    """Coordinates a distributed write: submits its tasks, reports progress and verifies the results."""
 
     def __init__(
         self, settings: Settings, rows: Rows, division: Division | None, runner: TaskRunner, watch: target.StatusWatcher
@@ -143,13 +149,13 @@ class _Driver:
         self._settings, self._rows, self._division, self._runner, self._watch = settings, rows, division, runner, watch
         self._spans = [] if division is None else division.spans(settings.parts)
         self._length = rows.length if division is None else division.length
-        self._checked: dict[int, object] = {}  # the probe of each changed part that _check has seen
-        self._checkers: set[str] = set()  # the hashes of the code of the workers that _check has used
-        self._memory = rows.memory  # collects whether any task has seen the transform remember rows
-        self._next_look = 0.0  # when _show may ask for the status again
+        self._checked: dict[int, object] = {}  # probe record of each changed part that has been verified
+        self._checkers: set[str] = set()  # code hashes of the workers that verified parts
+        self._memory = rows.memory  # accumulates the tasks' statefulness findings
+        self._next_look = 0.0  # earliest time at which to poll the job status again
 
     def try_out(self, earlier: target.Status, data: object) -> None:
-        """Check, without writing, that the workers can run the write and can reproduce the rows already stored."""
+        """Check, without writing, that the workers can run the job and reproduce any rows already stored."""
         stored = {number: part for number, part in earlier.progress.items() if part.probe}
         changed = self._changed(stored)
         try:
@@ -163,7 +169,7 @@ class _Driver:
             raise unsendable(lost, data) from lost.__cause__
 
     def complete(self, earlier: target.Status) -> None:
-        """Run the parts that aren't done, and check that all belong together."""
+        """Write the unfinished parts, and then verify that all parts are consistent with each other."""
         if earlier.finished:
             return
         done = {number for number, part in earlier.progress.items() if part.done}
@@ -179,7 +185,7 @@ class _Driver:
         if not self._memory.finding.is_certain:
             warn_of_memory(self._memory)
         parts = self._watch.status(probes=True).progress
-        self._check_changed(self._changed(parts))  # tasks of an earlier driver may have written them meanwhile
+        self._check_changed(self._changed(parts))  # an earlier driver's tasks may have written parts
         self._compare_workers(parts)
         if self._division is None:
             return
@@ -194,11 +200,11 @@ class _Driver:
             )
 
     def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:
-        """If the workers that stored the parts differed in code or settings, compute some stored rows again.
+        """Recompute a sample of the written rows if the workers ran different code or settings.
 
-        Different rows are an error. Matching rows still cause a warning, since the executor may have chosen the same
-        worker again. For a part that _check_changed has seen, the worker that checked it counts, and not the one that
-        wrote it.
+        A mismatch raises ValueError. A match still causes a warning, because the executor may have run the check
+        on the worker that wrote the rows. Parts that _verify_changed_parts has verified are attributed to the
+        worker that verified them rather than the one that wrote them.
         """
         workers = {
             number: ProbeRecord(part.probe).workers
@@ -236,7 +242,7 @@ class _Driver:
         return checks
 
     def _task(self, kind: type[_Task], number: int) -> _Task:
-        """Return the WriteTask or Check for a part, with its rows or, if the data is divided by file, its files."""
+        """Create a task of type `task_class` for part `number`, with the rows or files assigned to that part."""
         settings = self._settings
         if self._division is None:
             span = job._span(number, settings.parts, self._rows, settings.rows_per_shard)
@@ -248,12 +254,15 @@ class _Driver:
         return kind(settings, number, self._division.share(span), range(NO_END), name)
 
     def _changed(self, parts: dict[int, target.PartStatus]) -> dict[int, target.PartStatus]:
-        """Return the unchecked parts that were written with different code or settings than the current ones."""
+        """Return the parts that were written with different code, settings or files and aren't verified yet."""
         changed = {number: part for number, part in parts.items() if ProbeRecord(part.probe).changes(self._rows)}
         return {number: part for number, part in changed.items() if self._checked.get(number) != part.probe}
 
     def _check(self, parts: dict[int, target.PartStatus]) -> None:
-        """Have workers recompute some stored rows of these parts. Raise if they differ, and warn if inconclusive."""
+        """Verify already written parts by having workers recompute a sample of their rows.
+
+        Raise ValueError on a mismatch, and warn if the result is inconclusive.
+        """
         numbers = sorted(parts)
         checks = self._checks([numbers[k] for k in spread(len(numbers), _MOST_CHECKS)], parts)
         doubts: set[str] = set()
@@ -267,12 +276,12 @@ class _Driver:
             warn_of(doubts, f"the rows in {self._settings.path}", self._memory)
 
     def _check_changed(self, changed: dict[int, target.PartStatus]) -> None:
-        """Check the parts that _changed has returned, and record them so that it doesn't return them again."""
+        """Verify the parts returned by _find_changed_parts, and mark them so that they aren't verified again."""
         self._check(changed)
         self._checked.update({number: part.probe for number, part in changed.items()})
 
     def _count_skipped(self, total: Outcome, outcome: Outcome) -> None:
-        """Add a task's skipped rows to the total for the whole write. Raise OSError if that exceeds skip_bad."""
+        """Add a task's skipped-row counts to `total`. Raise OSError if a count exceeds the skip_bad limit."""
         total.undecodable += outcome.undecodable
         total.failed += outcome.failed
         limits = 0 if self._division is None else self._division.may_skip, self._rows.skip_bad
@@ -283,7 +292,7 @@ class _Driver:
                 )
 
     def _show(self, progress: job.ProgressLine) -> None:
-        """Update the progress line from the stored status of the job."""
+        """Poll the job's status and refresh the progress display, if an update is due."""
         began = time.monotonic()
         if began < self._next_look or not progress.is_due(began):
             return
@@ -292,6 +301,6 @@ class _Driver:
         self._next_look = began + max(1, 10 * (time.monotonic() - began))
         used = sum(part.used for part in parts)
         prefix = f"{sum(part.done for part in parts)} / {self._settings.parts} tasks, "
-        if target.is_url(self._settings.path):  # the count moves by whole shards
+        if target.is_url(self._settings.path):  # the count only advances when a whole shard is uploaded
             prefix += "uploaded "
         progress.show(used, max(0, used - sum(part.rows for part in parts)), prefix)

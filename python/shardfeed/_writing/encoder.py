@@ -1,4 +1,4 @@
-"""Encode the results of a transform as blocks, for Go's package writing."""
+"""Encode a transform's results as blocks for the Go package `writing`."""
 
 from __future__ import annotations
 
@@ -20,31 +20,33 @@ from .values import BAD_VALUE, RowError, named, numbers
 if TYPE_CHECKING:
     from .arrow import ArrowSource
 
-Put = Callable[[bytes], int]  # gives a block to the process that holds its source, and returns its number there
+Put = Callable[[bytes], int]  # sends a block to the Go process that holds its source rows, and returns its ID
 
-_ARRAY_BYTES = 4 << 20  # the size that of_arrays aims at for a block
+_ARRAY_BYTES = 4 << 20  # target block size for encode_arrays
 
 
 class Encoder:
-    """Turns a list of rows into a Block. It is the collate function of write's Loader, so it runs in the workers.
+    """Encodes a list of rows as a Block. It runs in the workers, as the collate function for write().
 
-    names has the column names for rows that are tuples. drops says that a row that is None is left out.
+    `names` provides the column names for tuple rows. If `drop_none` is set, rows that are None are dropped.
     """
 
-    _keeps = "source"  # asks Go to hold the rows, and to give each image its file: see Go's rows.Keep
+    _keeps = "source"  # tells the Go process to retain source rows and send original image files (rows.Keep)
 
     def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
         self._names, self._drops = names, drops
         self.image_format: ImageFormat = LOSSLESS
         self.tracking = Tracking()
-        self.mixed: Collection[str] = ()  # the keys in which the source has values of any type
-        self.arrow: ArrowSource | None = None  # the source, if Python has it as Arrow data
+        self.mixed: Collection[str] = ()  # source columns whose values can be of any type
+        self.arrow: ArrowSource | None = None  # set if the source is Arrow data in this process
 
     def __call__(self, rows: list[Any], put: Put | None = None, continued: Sequence[int] = ()) -> Block | RowError:
-        """Return the rows as a Block, or a RowError for a row that can't be stored.
+        """Encode `rows` as a Block, or return a RowError if a row can't be stored.
 
-        A transform may make several rows from one source row. continued lists each row that is followed by another from
-        the same source row: if the first source row gave three rows, it begins with 0 and 1.
+        If `send_block` is given, it is called to send the encoded bytes to the Go process immediately.
+
+        A transform may expand one source row into several rows. `continued` lists the indices of all but the last
+        row of each expansion. For example, if the first source row produced three rows, it starts with [0, 1].
         """
         given = rows
         dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
@@ -63,9 +65,10 @@ class Encoder:
         return self._block(header, columns, notes, put)
 
     def of_calls(self, results: list[MarkedColumns | None], put: Put | None) -> Block | None:
-        """Encode the results of a batched transform column by column, without making rows of them.
+        """Encode the results of a batched transform column by column, without converting them to rows.
 
-        Return None if the results have different keys, or a value is bad. The caller then encodes them row by row.
+        Return None if column names were specified, the results have different keys, or a value is invalid. The
+        caller then falls back to encoding row by row.
         """
         calls = [result for result in results if result is not None]
         if self._names or len({tuple(call.columns) for call in calls}) != 1:
@@ -93,7 +96,11 @@ class Encoder:
         )
 
     def _block(self, header: dict[str, Any], columns: list[Column], notes: ImageNotes, put: Put | None) -> Block:
-        """Encode columns as a Block. With put, the bytes go to Go now, and the Block has only their number there."""
+        """Serialize `header` and `columns` into a Block.
+
+        If `send_block` is given, the bytes are sent to the Go process immediately, and the Block carries an ID
+        instead.
+        """
         source = b"" if self.arrow is None else self._source_of(columns)
         used = header["rows"] + len(header["dropped"]) - len(header["continued"])
         block = encode(header, columns, source)._replace(used=used, images=notes)
@@ -106,9 +113,10 @@ class Encoder:
         return column_of(name, values, partial(self.image_format.file_of, name, notes=notes), key in self.mixed, copied)
 
     def _source_of(self, columns: list[Column]) -> bytes:
-        """Return a message with the Arrow rows that the columns copy from, and rebase their references onto it.
+        """Serialize the Arrow source rows that `columns` reference, and rebase the references in place.
 
-        If they refer to rows 640 to 703 of the source, only those are sent, and the references become 0 to 63.
+        For example, if the columns reference source rows 640 to 703, only those rows are serialized, and the
+        references become 0 to 63.
         """
         assert self.arrow is not None
         copies = [
@@ -125,9 +133,9 @@ class Encoder:
         return self.arrow.message(range(first, last + 1), names)
 
     def of_arrays(self, data: Mapping[Any, Any], span: range, before: int) -> Iterator[Block]:
-        """Yield a range of rows from a dict of arrays or lists, as blocks.
+        """Encode the rows in `span` from a dict of arrays or lists, and yield them as blocks.
 
-        before is added to the row numbers in error messages.
+        `row_offset` is added to the row numbers in error messages.
         """
         step = BLOCK
         in_arrow = () if self.arrow is None else self.arrow.names
@@ -153,17 +161,20 @@ class Encoder:
             return Column(str(key), [Piece({"source": key})])
         part = values[rows.start : rows.stop]
         if hasattr(part, "dtype") and 0 not in part.shape:
-            # This fails for arrays of objects or text. Those are encoded value by value below, with errors that name
-            # the column.
+            # This fails for object and string arrays. Those are encoded value by value below, where errors include
+            # the column name.
             with suppress(*BAD_VALUE):
                 return Column(str(key), [of_array(numbers(part), array=True)])
         return self._column(key, list(part), notes)
 
 
 def _by_key(rows: list[Any], names: Sequence[str] | None) -> tuple[Mapping[Any, Sequence[Any]], bool]:
-    """Return the values of each key, and whether the rows are tuples. A dict that lacks a key has None there."""
+    """Transpose rows into columns, and return (values by column name, whether the rows are tuples).
+
+    Keys that are missing from a dict row are filled with None.
+    """
     kinds = set(map(type, rows))
-    if kinds == {tuple} and len(set(map(len, rows))) == 1 and rows[0]:  # the loop below is slower
+    if kinds == {tuple} and len(set(map(len, rows))) == 1 and rows[0]:  # fast path
         return named(0, tuple(zip(*rows)), names), True
     if not names and (columns := columns_of(rows, dict)) is not None:
         return dict(columns), False

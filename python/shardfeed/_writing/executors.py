@@ -1,4 +1,4 @@
-"""Give tasks to the user's executor, wait for them, and explain its failures."""
+"""Submit tasks to the user's executor, wait for them, and turn executor failures into helpful errors."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from . import Executor, Future
 from .task_pickling import pickle_module_of
 from .tasks import Outcome, WriteTask, run
 
-_PAUSE = 0.02  # the shortest wait between two polls of the tasks, in seconds
+_PAUSE = 0.02  # minimum time between polls, in seconds
 
 
 class TaskLost(Exception):
-    """The executor has failed to return a task's result. __cause__ is the executor's exception."""
+    """Raised when the executor fails to accept a task or return its result. __cause__ is the original error."""
 
     def __init__(self, task: WriteTask) -> None:
         super().__init__(task.name)
@@ -34,15 +34,15 @@ class TaskRunner:
         self._submit: Callable[..., Any] = executor.submit
         self._options: dict[str, object] = {}
         if any(kind.__module__ == "distributed.client" for kind in type(executor).__mro__):
-            self._options["pure"] = False  # or Dask would pickle each task again, to hash it
+            self._options["pure"] = False  # otherwise Dask pickles each task a second time to hash it
         self._pickle_module = pickle_module_of(executor)
         self._warned: set[str] = set()
 
     def outcomes(self, tasks: Iterable[WriteTask], meanwhile: Callable[[], None]) -> Generator[Outcome, None, None]:
-        """Submit the tasks, and yield their outcomes as they finish. meanwhile is called between polls.
+        """Submit `tasks` and yield their outcomes as they finish, calling `on_poll` between polls.
 
-        Raise the first exception of a task, or TaskLost if the executor fails. That cancels the remaining tasks, and so
-        does closing the generator.
+        The first exception from a task is re-raised, and a failure of the executor itself raises TaskLost. The
+        remaining tasks are cancelled on error, or when the generator is closed.
         """
         pending: dict[WriteTask, Any] = {}
         try:
@@ -52,7 +52,7 @@ class TaskRunner:
                     pending[task] = future = self._submit(run, task, **self._options)
                 except Exception as error:
                     raise TaskLost(task) from error
-                if hasattr(future, "done") and future.done():  # some executors run it at once
+                if hasattr(future, "done") and future.done():  # some executors run tasks synchronously
                     yield self._outcome(task, pending.pop(task))
             while pending:
                 began = time.monotonic()
@@ -96,7 +96,7 @@ class TaskRunner:
 
 
 def died(lost: TaskLost) -> RuntimeError:
-    """Return the error for a task that was lost after the executor had run others."""
+    """Build the user-facing error for an executor failure in mid-job, such as a crashed worker."""
     return RuntimeError(
         f"The executor failed to complete {lost.task.name} ({_summary(lost)}). A worker may have died, for example by "
         "exceeding its memory or time limit. To continue from the rows already written, call write() again with "
@@ -105,7 +105,10 @@ def died(lost: TaskLost) -> RuntimeError:
 
 
 def unsendable(lost: TaskLost, data: object) -> Exception:
-    """Return the error for a lost trial task. That runs no user code on new rows, so the likely cause is pickling."""
+    """Build the user-facing error for an executor failure during the initial dry run.
+
+    The dry run doesn't transform any new rows, so the likely cause is a pickling problem.
+    """
     code = " and ".join(_code_of(lost.task.settings.transform, data)) or f"the rows of the {type(data).__name__}"
     advice = (
         "Define functions and classes at the top level of a module that the workers can import, and create files, "
@@ -137,7 +140,10 @@ def _name_of(function: object) -> str:
 
 
 def _summary(lost: TaskLost) -> str:
-    """Summarize an executor's error in one line: the last worker exception that it quotes, or its first line."""
+    """Summarize the executor's exception in one line.
+
+    Use the last error in the worker traceback that its message contains, or else the first line of the message.
+    """
     first, _, rest = str(lost.__cause__).strip().partition("\n")
     quoted = re.findall(r"^[\w.]+Error: .*", rest, re.MULTILINE)
     text = quoted[-1] if quoted else first

@@ -1,6 +1,6 @@
-"""The sources of write that are files. The Go process reads them, and sources.py has all other kinds.
+"""File-based sources for write(), which the Go process reads. All other sources are in sources.py.
 
-The base class in source.py explains the attributes and methods that these classes override.
+The base class in source.py documents the attributes and methods that these classes override.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from .source import SourceOptions, WriteSource
 
 
 class CountedFiles(WriteSource):
-    """The WriteSource for a shardfeed.Dataset, whose number of rows is known. Call learn before any other method."""
+    """The WriteSource for a shardfeed.Dataset, whose row count is known.
+
+    Call load_metadata() before any other method.
+    """
 
     is_files = True
 
@@ -28,7 +31,7 @@ class CountedFiles(WriteSource):
         super().__init__(data, data, len(data))
 
     def learn(self, stepper: Stepper) -> None:
-        """Take the columns and the reading options from the Loader, once that has opened the files."""
+        """Copy the column schema and read options from the Loader that opened the files."""
         if stepper.table["buckets"]:
             raise ValueError("Cannot write a bucketed Dataset. Pass the Dataset to write() before calling bucket().")
         self._stepper = stepper
@@ -45,10 +48,10 @@ class CountedFiles(WriteSource):
 
 
 class UncountedFiles(WriteSource):
-    """The WriteSource for files whose number of rows is unknown, and which are therefore read from first row to last.
+    """The WriteSource for files whose row count is unknown, and which must be read sequentially.
 
-    In the process that calls write, share has all files of division. In an executor's task, it has only that task's
-    files, and division is None.
+    `share` lists the files to read. In the process that called write(), these are all the source files. In an
+    executor task, they are the files assigned to that task, and `partitioner` is None.
     """
 
     is_files = True
@@ -58,7 +61,7 @@ class UncountedFiles(WriteSource):
         self._division = division
         self._is_batched = options.is_batched
         self.iterable = HeldScan(share)
-        if options.is_released:  # this resumes a write of v0.2.0 or v0.3.0, whose rows pass through the calling process
+        if options.is_released:  # in a write started by v0.2.0 or v0.3.0, rows pass through the calling process
             from .released import scanning
 
             self.indexed = scanning.SentRows()
@@ -100,13 +103,13 @@ class UncountedFiles(WriteSource):
 
 
 class _HeldRows:
-    """A placeholder Dataset for the Loader.
+    """A placeholder that satisfies the Loader's need for a Dataset.
 
-    It is never indexed, since each step has a HeldRows, whose rows the workers fetch from Go.
+    It is never indexed, because the workers fetch their rows directly from the Go process.
     """
 
     _is_held = True
-    _makes_new_rows = True  # no user code makes these rows, so they need no seeding and no copying
+    _makes_new_rows = True  # no user code creates these rows, so they need no seeding or copying
 
     def __len__(self) -> int:
         return 1
@@ -116,5 +119,5 @@ class _HeldRows:
 
 
 def _changes_images(files: Files) -> bool:
-    """Report whether any part of the data has image options, so that a row's image may differ from its file."""
+    """Return whether any of the files are read with image options, which may alter the stored images."""
     return any("Images" in config_of(each.options) for each in (files, *files.leaves()))

@@ -1,8 +1,8 @@
-"""Hash a sample of the source's data, for the plan of a write.
+"""Hash a sample of the source data, to identify it in a write's plan.
 
-This is one of four hashers of values. The results of each are stored, so none may change, and they can't be merged. Use
-one of them before you write a fifth: _writing/digest.py (whole data, and code), _dataloader/state/fingerprint.py
-(batches and indices), digest in _transforms/pickled.py (a Stream's rows).
+This is one of four value hashers. All of their results are persisted, so they can be neither changed nor merged.
+Reuse one rather than adding a fifth. The other three are _writing/digest.py (complete data, and code),
+_dataloader/state/fingerprint.py (batches and indices) and _transforms/pickled.py (a Stream's rows).
 """
 
 from __future__ import annotations
@@ -15,30 +15,33 @@ from typing import Any
 
 from .._base.stand_ins import is_instance, plain_type
 
-_SAMPLE = 4096  # about this many items of a long list or array are hashed
-_BUDGET = 200_000  # the most values to visit in all
+_SAMPLE = 4096  # approximate number of items to hash from a long list or array
+_BUDGET = 200_000  # maximum total number of values to visit
 
 
 def of_data(value: object) -> str:
-    """Hash numbers, text, arrays and their containers. Equal data has the same hash in every process."""
+    """Return a hash of `value` that is stable across processes. Large arrays and containers are sampled."""
     return _Walk().hash(value)
 
 
 def spread(length: int, most: int = _SAMPLE) -> list[int]:
-    """Return up to most evenly spaced indices, including the first and the last: spread(10, 4) is [0, 3, 6, 9]."""
+    """Return up to `max_count` evenly spaced indices in range(length), including the first and last.
+
+    For example, spaced_indices(10, 4) returns [0, 3, 6, 9].
+    """
     return list(range(length)) if length <= most else [k * (length - 1) // (most - 1) for k in range(most)]
 
 
 class _Walk:
-    """Computes one hash by visiting a value and the values nested in it."""
+    """Hashes a nested data structure, sampling large arrays and containers."""
 
     def __init__(self) -> None:
         self._sum = blake2b(digest_size=8)
 
     def hash(self, root: object) -> str:
         queue = [root]
-        for value in queue:  # breadth first, so that one large value doesn't hide the others
-            # Skip the contents of a value that can't be read, such as a tensor that numpy can't hold.
+        for value in queue:  # breadth-first, so that one large value can't use up the whole budget
+            # Skip the contents of a value that can't be read, such as a tensor that can't be converted to NumPy.
             with suppress(Exception):
                 queue += islice(self._visit(value), _BUDGET - len(queue))
         return self._sum.hexdigest()
@@ -47,8 +50,8 @@ class _Walk:
         self._sum.update(ascii(values).encode())
 
     def _visit(self, value: Any) -> Iterable[object]:
-        """Hash a value without its children, and return the children to visit."""
-        # See copy_row.
+        """Hash `value` itself, and return the nested values that remain to be hashed."""
+        # Copying an image loses its class, so copy_row records the class in copy_of.
         kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else plain_type(value)
         self._add(kind.__qualname__)
         if isinstance(value, (str, bytes)):
@@ -67,9 +70,9 @@ class _Walk:
         return ()
 
     def _array(self, value: Any) -> Iterable[object]:
-        """Hash an array's type, shape and evenly spaced items.
+        """Hash an array's dtype, shape and an evenly spaced sample of its elements.
 
-        If the items are objects (O) or strings (T), return them for the caller to visit.
+        For object and variable-length string arrays, return the sampled elements for the caller to hash.
         """
         self._add(str(value.dtype), tuple(value.shape))
         if hasattr(value, "detach"):

@@ -1,6 +1,6 @@
-"""Communicate with the Go process that reads a write's files, holds their rows and writes the shards.
+"""Communicate with the Go reader process when it both reads the source files and writes the shards.
 
-See Go's feed/write.go.
+The rows stay in that process. The Go side is feed/write.go.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from .._feed.held import HeldRows
 from .program import EXCEPTIONS, Conversation
 from .scanning import FileGroup, FileShare, advising, open_like
 
-_MOST_WAITING = 2  # send_held waits while Go has more blocks than this that it hasn't begun to write
+_MOST_WAITING = 2  # send_block_id waits while more than this many blocks are queued for writing
 
 
 class FeedProgram(Conversation):
-    """The Conversation for a write whose source is files.
+    """A WriterSession that runs in the Go process that is already reading the source files.
 
-    Program starts a new process. This class instead uses the one that reads the files, which holds the rows to copy.
+    Unlike SubprocessSession, it starts no new process, because the reader already holds the rows to be copied.
     """
 
     def __init__(self, calls: Calls, path: str, rows_per_shard: int) -> None:
@@ -38,7 +38,7 @@ class FeedProgram(Conversation):
             raise
         self.input, self.answers = self._socket.makefile("wb"), self._socket.makefile("rb")
         self._waiting = 0
-        self._ended: dict[str, str] | None = None  # Go's last line, which has its error if the write failed
+        self._ended: dict[str, str] | None = None  # the final message, which includes any error
 
     def send_held(self, number: int) -> None:
         self.input.write(b'{"held": %d}\n' % number)
@@ -54,7 +54,10 @@ class FeedProgram(Conversation):
         return answer
 
     def _read(self) -> Any:
-        """Return Go's next line of JSON, or None after the last. A line with "taken" acknowledges one block."""
+        """Read the next JSON message from the Go process, or return None once the session has ended.
+
+        A "taken" message acknowledges one block, and decrements the count of pending blocks.
+        """
         if self._ended is not None:
             return None
         try:
@@ -69,7 +72,7 @@ class FeedProgram(Conversation):
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         with self._socket, self.answers:
-            with suppress(OSError):  # the process has ended
+            with suppress(OSError):  # the process may have exited already
                 self.input.close()
                 self._socket.shutdown(socket.SHUT_WR)
             while self._read() is not None:
@@ -85,7 +88,10 @@ class FeedProgram(Conversation):
 
 
 class _Scan:
-    """A group of files that is open in the Go process. Opening the next _Scan closes it, so close has nothing to do."""
+    """A sequential scan over a group of files, performed by the Go process.
+
+    close() is a no-op, because starting the next scan closes this one.
+    """
 
     def __init__(self, calls: Calls, files: Files, request: RequestFields) -> None:
         self._calls = calls
@@ -103,21 +109,21 @@ class _Scan:
 
 
 class HeldScan:
-    """Reads ranges of rows from uncounted files. The rows stay in the Go process, and Python gets handles to them.
+    """Reads row ranges from files whose row count is unknown.
 
-    The files can only be read forward. If a range begins before the current position, the scan restarts at the first
-    file.
+    The row data stays in the Go process, and Python only receives handles. The files can only be read forward, so
+    requesting a range before the current position restarts the scan at the first file.
     """
 
     def __init__(self, share: FileShare) -> None:
         self._share = share
-        self._groups: Iterator[FileGroup] = iter(())  # the groups that follow the current one
+        self._groups: Iterator[FileGroup] = iter(())  # file groups not opened yet
         self._current: tuple[FileGroup, _Scan] | None = None
-        self._next: int | None = None  # the number of the next row; None before the first read
+        self._next: int | None = None  # index of the next row; None before the first read
         self._bad_before = 0  # how many bad rows were skipped in earlier groups
 
     def read(self, span: range, calls: Calls, size: Callable[[], int]) -> Generator[HeldRows, None, None]:
-        """Yield the rows of a range in blocks of up to size() rows. No block spans two files."""
+        """Yield handles to the rows in `span`, in blocks of up to block_size() rows from a single file."""
         if self._next is None or span.start < self._next:
             self._groups = iter(self._share.groups)
             self._current = None
@@ -144,7 +150,7 @@ class HeldScan:
             )
 
     def _open(self, calls: Calls) -> bool:
-        """Open the next group of files, unless one is open. Return False if no group is left."""
+        """Open the next group of files if none is currently open. Return False if there are no more groups."""
         if self._current is None and (group := next(self._groups, None)) is not None:
             request = self._share.request_of(group)
             with advising():
@@ -157,4 +163,4 @@ class HeldScan:
         return self._current is not None
 
     def close(self) -> None:
-        """Do nothing, since the files close with the process."""
+        """Do nothing. The files are closed when the Go process exits."""

@@ -1,4 +1,4 @@
-"""Replace the metadata in a JPEG, PNG or WebP file, and leave its encoded pixels as they are."""
+"""Replace the metadata in a JPEG, PNG or WebP file without re-encoding its pixels."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ _JPEG, _PNG = b"\xff\xd8", b"\x89PNG"
 _MARKER = re.compile(rb"\xff[^\x00\x01\xd0-\xd8\xff]")
 _END = b"\xff\xd9"
 _RARE_FRAMES = (
-    b"\xc3\xc5\xc6\xc7\xc9\xca\xcb\xcd\xce\xcf"  # lossless, hierarchical and arithmetic coding, which Go doesn't decode
+    # Frame markers for lossless, hierarchical and arithmetic-coded JPEG files, none of which the Go decoder
+    # supports.
+    b"\xc3\xc5\xc6\xc7\xc9\xca\xcb\xcd\xce\xcf"
 )
-_SEGMENT_BYTES = 65533  # the most data that a JPEG segment holds
-_PROFILE_BYTES = _SEGMENT_BYTES - 14  # each segment of a color profile begins with its name, its number and the count
-# The marker of each kind of metadata, and how its segments begin.
+_SEGMENT_BYTES = 65533  # maximum payload size of a JPEG segment
+_PROFILE_BYTES = _SEGMENT_BYTES - 14  # each ICC segment starts with an identifier, an index and a count
+# The JPEG marker and payload prefix for each kind of metadata.
 _SEGMENTS = {
     "exif": (b"\xff\xe1", EXIF_PREFIX),
     "xmp": (b"\xff\xe1", b"http://ns.adobe.com/xap/1.0/\0"),
@@ -31,12 +33,13 @@ _SEGMENTS = {
 }
 _PNG_KEYS = {b"eXIf": "exif", b"iCCP": "icc_profile"}
 _PNG_KEYWORDS = {RAW_EXIF: "exif", XMP_TEXT: "xmp"}
-_WEBP_CHUNKS = {"icc_profile": (b"ICCP", 0x20), "exif": (b"EXIF", 0x08), "xmp": (b"XMP ", 0x04)}  # with their flags
+# The WebP chunk ID and the VP8X header flag for each kind of metadata.
+_WEBP_CHUNKS = {"icc_profile": (b"ICCP", 0x20), "exif": (b"EXIF", 0x08), "xmp": (b"XMP ", 0x04)}
 _WEBP_ALPHA = 0x10
 
 
 def is_readable(file: bytes) -> bool:
-    """Report whether a Dataset can read an image file. This checks the file's structure, and doesn't decode it."""
+    """Return whether shardfeed can read an image file, judging by its structure without decoding it."""
     if file.startswith(_JPEG):
         markers = [segment[:2] for segment in _segments(file)]
         return _END in markers and not any(marker[1] in _RARE_FRAMES for marker in markers)
@@ -51,11 +54,11 @@ def is_readable(file: bytes) -> bool:
 
 
 def with_metadata(file: bytes, changes: Info) -> bytes | None:
-    """Return a copy of a file with changed metadata, or None if the format cannot store it.
+    """Return a copy of an image file with the metadata `changes` applied. A None value removes an entry.
 
-    A value of None removes the entry.
+    Return None if the file format cannot store the new metadata.
     """
-    if changes.get("photoshop"):  # Pillow has parsed this entry, so a changed one can only be removed
+    if changes.get("photoshop"):  # Pillow exposes this entry in parsed form, so it can only be removed
         changes = {**changes, "photoshop": None}
     entries = {
         key: as_bytes(value.tobytes() if hasattr(value, "tobytes") else value or b"") for key, value in changes.items()
@@ -70,7 +73,7 @@ def with_metadata(file: bytes, changes: Info) -> bytes | None:
 
 
 def _segments(file: bytes) -> Iterator[bytes]:
-    """Yield the segments of a JPEG file's first image, each with the encoded pixels that follow it."""
+    """Yield the segments of a JPEG file's primary image, each including any scan data that follows it."""
     marker = _MARKER.search(file, 2)
     while marker is not None and marker[0] != _END:
         start = marker.start()
@@ -81,10 +84,10 @@ def _segments(file: bytes) -> Iterator[bytes]:
 
 
 def _jpeg_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
-    """Return a JPEG file with these entries replaced, or None if one is too large.
+    """Return a copy of a JPEG file with the given metadata entries replaced, or None if one is too large.
 
-    Embedded images, such as previews, are dropped, since they have the old metadata. Text entries other than the
-    comment are ignored, since JPEG has no place for them.
+    Embedded images, such as previews, are dropped because they contain the old metadata. Text entries other than
+    the comment are ignored, because JPEG cannot store them.
     """
     names = {*entries, "more images", *(["more xmp"] if "xmp" in entries else [])}
     replaced = [_SEGMENTS[name] for name in names if name in _SEGMENTS]
@@ -106,12 +109,15 @@ def _jpeg_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
             if len(prefix + part) > _SEGMENT_BYTES:
                 return None
             added.append(marker + struct.pack(">H", 2 + len(prefix + part)) + prefix + part)
-    first = int(kept[0].startswith(b"\xff\xe0"))  # JFIF's segment stays the first
+    first = int(kept[0].startswith(b"\xff\xe0"))  # the JFIF segment must stay first
     return b"".join([_JPEG, *kept[:first], *added, *kept[first:]])
 
 
 def _png_with(file: bytes, entries: dict[str, bytes]) -> bytes:
-    """Return a PNG file with these entries replaced. The new chunks directly follow the header chunk."""
+    """Return a copy of a PNG file with the given metadata entries replaced.
+
+    New chunks are inserted directly after the IHDR chunk.
+    """
     kept = []
     for kind, start, end in png_chunks(file):
         name = _PNG_KEYS.get(kind)
@@ -137,7 +143,10 @@ def _png_chunk(name: str, data: bytes) -> bytes:
 
 
 def _webp_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
-    """Return a WebP file with these entries replaced, or None if there is a comment, which WebP can't hold."""
+    """Return a copy of a WebP file with the given metadata entries replaced.
+
+    Return None if `entries` includes a comment, which WebP cannot store.
+    """
     if entries.get("comment"):
         return None
     chunks = []
@@ -146,7 +155,7 @@ def _webp_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
         size = int.from_bytes(file[start + 4 : start + 8], "little")
         chunks.append((file[start : start + 4], file[start + 8 : start + 8 + size]))
         start += 8 + size + size % 2
-    # Metadata needs the extended header, VP8X, which has a flag for each kind. A simple file gets a new one.
+    # Metadata requires the extended header (VP8X), which has a flag for each kind. Create it if it is missing.
     if chunks[0][0] == b"VP8X":
         header = bytearray(chunks.pop(0)[1])
     else:

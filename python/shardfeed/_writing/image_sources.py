@@ -1,4 +1,7 @@
-"""Read other libraries' datasets so that images stay linked to their files, without modifying the user's objects."""
+"""Adapt third-party datasets so that images stay linked to their original files.
+
+The user's objects are never modified.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +17,10 @@ from . import arrow_rows
 
 
 def map_style(data: Any) -> Any:
-    """Return a map-style Dataset with the same rows, whose images remember their files if possible.
+    """Adapt a map-style Dataset so that its images keep a reference to their original files, if possible.
 
-    torchvision's DatasetFolder is copied and gets a wrapped loader, also inside torch's Subset and ConcatDataset. Any
-    other Dataset is returned as it is.
+    A torchvision DatasetFolder is copied and its loader is wrapped, including inside a Subset or ConcatDataset.
+    Any other Dataset is returned unchanged.
     """
     changes: dict[str, Any] = {}
     if _is_instance(data, "torchvision.datasets", "DatasetFolder") and "loader" in vars(data):
@@ -33,7 +36,10 @@ def map_style(data: Any) -> Any:
 
 
 def iterable(data: Any) -> Any:
-    """Adapt a datasets.IterableDataset so that images stay linked to their files. Other iterables pass through."""
+    """Adapt a datasets.IterableDataset so that its images keep a reference to their original files.
+
+    Any other iterable is returned unchanged.
+    """
     return _of_stream(data) if is_stream_of_datasets(data) else data
 
 
@@ -42,7 +48,11 @@ def is_stream_of_datasets(data: object) -> bool:
 
 
 def _of_stream(part: Any) -> Any:
-    """Replace the features in part of a stream. Each step, such as a filter, decodes images with its own features."""
+    """Recursively patch the Features in a datasets.IterableDataset to link images to their original files.
+
+    Every pipeline stage, such as a filter, has a separate Features object for decoding images. `node` is the
+    dataset or an object nested in it, and is copied rather than modified.
+    """
     if _is_instance(part, "datasets", "Features"):
         return arrow_rows.remembering(part) if arrow_rows.has_images(part) else part
     if type(part) is list:
@@ -55,10 +65,10 @@ def _of_stream(part: Any) -> Any:
 
 
 def _with(value: Any, changes: dict[str, Any]) -> Any:
-    """Return a shallow copy of an object with some attributes replaced, or the object itself if changes is empty."""
+    """Return a shallow copy of `value` with the attributes in `changes` set, or `value` if there are none."""
     if not changes:
         return value
-    other = object.__new__(type(value))  # with copy.copy, a stream would share its attributes
+    other = object.__new__(type(value))  # with copy.copy, an IterableDataset would share its attributes
     vars(other).update(vars(value), **changes)
     return other
 
@@ -68,7 +78,10 @@ def _is_instance(value: object, module: str, name: str) -> bool:
 
 
 def _loaded(loader: Callable[[Any], Any], path: Any) -> object:
-    """Call a DatasetFolder's loader and link the image to its file, unless it comes straight from Image.open."""
+    """Load an image with a DatasetFolder's `loader`, and attach a reference to its original file.
+
+    An image that comes straight from Image.open is returned unchanged.
+    """
     image = loader(path)
     if not originals.is_image(image) or image.format is not None or not os.path.isfile(path):
         return image

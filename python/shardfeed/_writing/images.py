@@ -1,10 +1,10 @@
-"""Choose the file that is stored for a Pillow image.
+"""Produce the encoded file to store for a Pillow image.
 
-If the pixels are unchanged, the image's original file is stored, so no quality is lost. If only the metadata or the
-orientation differs, the file gets new metadata and keeps its encoded pixels.
+If the pixels are unchanged, the image's original file is stored, so no quality is lost. If only the metadata or
+the orientation differs, the file gets new metadata and keeps its encoded pixels.
 
-Any other image is encoded again. It keeps its color profile and its comment. As with Pillow's save, it loses the EXIF
-and XMP data that it has inherited, since those describe the photo before the change, and may have a thumbnail of it.
+Any other image is re-encoded, and keeps its color profile and comment. As with Pillow's save(), inherited EXIF and
+XMP data is dropped, because it describes the image before the change and may include a thumbnail of it.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 _DEFAULT_QUALITY = 90
-_LOSSY_MODES = {"jpeg": ("L", "RGB"), "webp": ("RGB", "RGBA")}  # the modes that each lossy format can hold
+_LOSSY_MODES = {"jpeg": ("L", "RGB"), "webp": ("RGB", "RGBA")}  # image modes that each lossy format supports
 _PNG_MODES = ("1", "L", "LA", "P", "RGB", "RGBA", "I;16")
 _TIFF_MODES = ("CMYK", "F", "I", "I;16B", "LAB", "PA")
-_KEPT_FORMATS = ("JPEG", "MPO", "PNG", "WEBP")  # for_pickle sends files of these formats instead of their pixels
+_KEPT_FORMATS = ("JPEG", "MPO", "PNG", "WEBP")  # formats that are pickled as files rather than as pixels
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
-_FEW_VALUES = 64  # a gray image with at most this many different values is taken to be a mask
+_FEW_VALUES = 64  # a grayscale image with at most this many distinct values is treated as a mask
 _WHERE = "the image's file"
 
 
 class Codec(NamedTuple):
-    """A format, with its quality if it is lossy."""
+    """An image file format and its quality setting, which is 0 for a lossless format."""
 
     name: str = "png"
     quality: int = 0
 
 
 class ImageNotes(NamedTuple):
-    """A block's column names and its warnings about image_format.
+    """The column names seen and the image_format warnings produced while encoding a block of rows.
 
-    Workers collect the warnings, and the process that called write issues them.
+    Workers collect the warnings, and the process that called write() issues them.
     """
 
     columns: set[str]
@@ -53,14 +53,17 @@ class ImageNotes(NamedTuple):
 
 
 class ImageFormat(NamedTuple):
-    """How images without a file of their own are stored."""
+    """The codecs for encoding new or modified images: a default, and per-column overrides."""
 
     default: Codec = Codec()
     columns: Mapping[str, Codec] = {}
 
     @classmethod
     def of(cls, name: object, quality: object) -> ImageFormat:
-        """Validate and combine image_format and image_quality. Each is a single value or a dict keyed by column."""
+        """Build an ImageFormat from the image_format (`name`) and image_quality arguments of write().
+
+        Each is either a single value or a dict keyed by column name.
+        """
         names = _by_column("image_format", name)
         qualities = _by_column("image_quality", quality)
         codecs = {}
@@ -76,7 +79,7 @@ class ImageFormat(NamedTuple):
         return cls(codecs[None], {column: codec for column, codec in codecs.items() if column is not None})
 
     def plan(self) -> dict[str, str]:
-        """Return the entries for the write's plan, so that a resume with another format or quality is refused."""
+        """Return the image settings to save with the job, so that resuming with different ones is rejected."""
         plan = (
             {"image_format": self.default.name, "image_quality": str(self.default.quality)}
             if self.default.quality
@@ -88,7 +91,7 @@ class ImageFormat(NamedTuple):
         return plan
 
     def warnings_for(self, columns: Collection[str]) -> list[str]:
-        """Return a warning for each column that the options name, but that isn't among the written columns."""
+        """Return a warning for each column that has image settings but is not in `columns`."""
         unknown = [name for name in self.columns if name not in columns]
         return [
             f"Column {name!r} is specified in image_format or image_quality, but does not exist in the data."
@@ -96,7 +99,10 @@ class ImageFormat(NamedTuple):
         ]
 
     def file_of(self, column: str, image: Image, notes: ImageNotes | None = None) -> bytes:
-        """Return the file to store for an image of a column."""
+        """Return the encoded bytes to store for `image`, reusing its original file if possible.
+
+        Otherwise, the image is encoded with the codec for `column`. Any warnings are added to `notes`.
+        """
         original = _original_of(image)
         if original is not None and (file := _kept_file(image, original)):
             return file
@@ -116,7 +122,7 @@ LOSSLESS = ImageFormat()
 
 
 def _by_column(option: str, value: object) -> dict[str | None, object]:
-    """Return the values of an option by column. None stands for all columns."""
+    """Normalize an option's value to a dict keyed by column name, where the key None means all columns."""
     if not isinstance(value, Mapping):
         return {} if value is None else {None: value}
     for column in value:
@@ -135,7 +141,7 @@ def _codec(name: object, quality: object) -> Codec:
 
 
 def _original_of(image: Image) -> Original | None:
-    """Return the file that an image is linked to or was opened from, or None if it is missing or unreadable."""
+    """Return the file that `image` was loaded from, or None if it is unknown or unreadable."""
     original = originals.original_of(image)
     if original is None and image.format in originals.OPENED_FORMATS and (file := originals.read_again(image)):
         original = Original(file, _WHERE, False, Turning.NEVER)
@@ -146,9 +152,9 @@ def _original_of(image: Image) -> Original | None:
 
 
 def _kept_file(image: Image, original: Original) -> bytes | None:
-    """Return the original file, updated with the image's metadata.
+    """Return the bytes of the image's original file, updated with the image's current metadata.
 
-    Return None if a Dataset would read a different image from it.
+    Return None if the file can't be reused because reading it back would not reproduce `image`.
     """
     if not original.has_pixels_of(
         image, is_its_file=originals.original_of(image) is None
@@ -169,7 +175,7 @@ def _kept_file(image: Image, original: Original) -> bytes | None:
 
 
 def _new_file(image: Image, codec: Codec, original: Original | None) -> bytes:
-    """Encode an image with its metadata. If the codec's format can't hold the metadata, try PNG, and then TIFF."""
+    """Encode an image with its metadata, falling back to PNG and then TIFF if `codec` can't store it."""
     info = originals.info_of(image)
     inherited = originals.inherited_by(image) if original is None else original.header().info
     changed = image_info.changes(inherited, info)
@@ -189,17 +195,20 @@ def _new_file(image: Image, codec: Codec, original: Original | None) -> bytes:
         file = encoded(image, attempt, profile)
         if entries:
             file = image_files.with_metadata(file, entries) or b""
-        with suppress(OSError):  # Pillow refuses a PNG file with a profile or a text above 1 MiB
+        with suppress(OSError):  # Pillow rejects PNG files with a profile or text chunk larger than 1 MiB
             originals.opened(file, _WHERE)
             return file
     file = _tiff_file(image, profile, entries)
-    originals.opened(file, _WHERE)  # fails if the image has more pixels than Pillow reads
+    originals.opened(file, _WHERE)  # raises if the image exceeds Pillow's pixel limit
     return file
 
 
 def _tiff_file(image: Image, profile: bytes, entries: Info) -> bytes:
-    """Encode an image whose mode or metadata PNG can't hold."""
-    if "transparency" in image.info:  # only PNG holds that, so the metadata is dropped instead
+    """Encode an image as TIFF, the fallback for modes and metadata that PNG does not support.
+
+    An image with a "transparency" entry is encoded as PNG without the metadata instead.
+    """
+    if "transparency" in image.info:  # only PNG supports this entry
         return encoded(image, Codec(), b"")
     tags = image_info.exif_in({"exif": entries.get("exif")})
     for key, tag in ("xmp", 700), ("comment", 270):
@@ -211,11 +220,11 @@ def _tiff_file(image: Image, profile: bytes, entries: Info) -> bytes:
 
 
 def encoded(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
-    """Encode an image with a codec, or as PNG or TIFF if the codec does not support its mode.
+    """Encode an image with `codec`, or as PNG or TIFF if the codec does not support the image's mode.
 
-    profile replaces the image's color profile.
+    If `profile` is given, it replaces the image's ICC color profile.
     """
-    if image.mode == "I" and _fits_16_bits(image):  # store it as PNG, since batches can't decode TIFF
+    if image.mode == "I" and _fits_16_bits(image):  # use PNG, since TIFF can't be decoded into batches
         image = pillow().Image.frombytes("I;16", image.size, image.tobytes("raw", "I;16B"), "raw", "I;16B")
     options = {} if profile is None else {"icc_profile": profile, "xmp": b""}  # Pillow 11.0 would copy the XMP data
     file = io.BytesIO()
@@ -229,7 +238,7 @@ def encoded(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
     elif image.mode in _PNG_MODES:
         image.save(file, "PNG", **options)
     elif image.mode in _TIFF_MODES:
-        image.copy().save(file, "TIFF", **options)  # the copy lacks the tags of a TIFF file, such as its compression
+        image.copy().save(file, "TIFF", **options)  # copy() drops inherited TIFF tags, such as compression
     else:
         raise ValueError(
             f"Cannot encode an image with mode {image.mode}. Convert it with .convert('RGB'), or return "
@@ -244,7 +253,10 @@ def _fits_16_bits(image: Any) -> bool:
 
 
 def opened_file(image: Image) -> bytes | None:
-    """Return the file of an image that the program has opened, unless it has changed the pixels."""
+    """Return the contents of the file from which user code opened `image` with Image.open.
+
+    Return None if the pixels have been modified, or if the file is unavailable or is not a JPEG, PNG or WebP file.
+    """
     file = originals.read_again(image) if image.format in _KEPT_FORMATS and originals.KEY not in image.info else None
     if not file:
         return None
@@ -256,10 +268,10 @@ def opened_file(image: Image) -> bytes | None:
 
 
 def for_pickle(value: Any) -> Any:
-    """Wrap the images in a value so that they keep their files when the value is pickled.
+    """Wrap the PIL images in `value` so that pickling preserves their original files.
 
-    Pillow would pickle only the pixels, and the other process would have to encode the image again. This function looks
-    into dicts, lists and tuples.
+    Pillow would pickle only the pixels, forcing the receiving process to re-encode the image. Dicts, lists and
+    tuples are searched recursively.
     """
     kind = type(value)
     if kind in _SCALARS or "PIL.Image" not in sys.modules:

@@ -1,4 +1,4 @@
-"""Read ranges of the rows of an iterable."""
+"""Read row ranges from an iterable."""
 
 from __future__ import annotations
 
@@ -12,34 +12,34 @@ from .._base.warning import warn
 from .._workers.copying import copy_row
 from .program import BLOCK
 
-NO_END = sys.maxsize  # the end of a range that goes to the last row
+NO_END = sys.maxsize  # the stop value of an open-ended row range
 
 
 class SequentialRows:
-    """Reads ranges of rows from an iterable, in this process.
+    """Reads row ranges from an iterable, in the current process.
 
-    It keeps the last block, because a probe may read past the row at which the write resumes. A range that begins even
-    earlier restarts the iterable.
+    The most recent block of rows is buffered, because verifying a resumed write may read past the resume position.
+    Requesting a range that starts before that block restarts the iterable.
     """
 
     def __init__(self, data: Iterable[object], length: int | None) -> None:
         self._data = data
         self._length = length
         self._rows: Iterator[object] = self._read()
-        self._next = 0  # the number of the row that _rows yields next
-        self._last: list[Any] = []  # the last block, which ends just before that row
+        self._next = 0  # index of the row that _rows yields next
+        self._last: list[Any] = []  # the most recent block, which ends just before _next_row
 
     @cached_property
     def head(self) -> list[Any]:
-        """The first block of rows, which read still yields later. Access this before the first call to read."""
+        """The first block of rows, peeked without consuming them. Access this before calling read()."""
         head = list(islice(self._rows, BLOCK))
         self._rows = chain(head, self._rows)
         return head
 
     def read(self, span: range) -> Generator[tuple[range, list[Any]], None, None]:
-        """Yield some rows at a time, with their numbers."""
+        """Yield the rows in `span` one block at a time, as (row indices, rows) pairs."""
         first = span.start
-        # Only a write in parts goes back this far, and its data can be iterated again.
+        # Only a multi-part write rewinds this far, and its data can be iterated again.
         if first < self._next - len(self._last):
             self._rows, self._next = self._read(), 0
         elif first < self._next:
@@ -57,14 +57,15 @@ class SequentialRows:
             yield positions, rows
 
     def close(self) -> None:
-        """Drop the iterator, so that a generator ends now, and not when garbage is collected."""
+        """Release the iterator, so that a generator is finalized now rather than by the garbage collector."""
         self._rows = iter(())
 
     def _read(self) -> Iterator[object]:
-        """Yield a copy of each row.
+        """Iterate over the data from the start, yielding a copy of each row.
 
-        A StopIteration that escapes from the user's code looks like the end of the data, and would lose rows silently.
-        So this raises if the iterator continues after its end, and warns if it gave fewer rows than its len().
+        A StopIteration that escapes from user code looks like the end of the data, and would silently lose rows.
+        To detect this, raise RuntimeError if an iterator such as map() yields more rows after stopping, and warn
+        if there were fewer rows than len() reported.
         """
         rows = iter(self._data)
         count = 0

@@ -1,4 +1,4 @@
-"""Send the rows of one part to the Go program, beginning after those that it has stored already."""
+"""Send the rows of one part to the Go writer, skipping those that are already stored."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from .program import BLOCK, Conversation, Overtaken, Program
 from .rows import Rows
 from .target import StatusWatcher, is_url
 
-_PROBE_SECONDS = 0.5  # with large blocks, new probes are sent to Go at most this often
+_PROBE_SECONDS = 0.5  # minimum interval between probe updates when blocks are large
 
 
 def run(
@@ -32,17 +32,18 @@ def run(
     span: range | None = None,
     driven: bool = False,
 ) -> int:
-    """Write one part, and return its number of rows. path is a result of target.check.
+    """Write one part of the dataset to `path`, and return the number of rows in that part.
 
-    span, if given, is the range of source rows to write, instead of the range that follows from part. driven says that
-    this is an executor's task. It then shows no progress, and leaves it to driver.py to check and join the parts.
+    `path` must already have been validated by target.check(). `span`, if given, overrides the range of source rows
+    implied by `part`. Set `is_task` when running as an executor task: no progress is shown, and driver.py is
+    responsible for verifying and joining the parts.
     """
     with closing(rows):
         number, parts = _checked(part)
         rows.is_partial = parts > 1
         if span is None:
             span = _span(number, parts, rows, rows_per_shard)
-        job: dict[str, Any] | None = None  # without one, Go keeps no progress
+        job: dict[str, Any] | None = None  # None tells the Go process not to save progress
         if rows.keeps_progress:
             rows.identify()
             job = {
@@ -55,7 +56,10 @@ def run(
 
 
 def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, object]:
-    """Return the fields of Go's writing.Job that are the same for all parts. Call rows.identify first."""
+    """Return the job settings that all parts share, as fields of the Go struct writing.Job.
+
+    Call rows.compute_identity() first.
+    """
     plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
     return {
         "Version": rows.job_version,
@@ -68,18 +72,21 @@ def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[
 
 
 class _Attempt:
-    """This process's attempt to write a part. In object storage, other attempts at the part may run concurrently."""
+    """One process's attempt to write a part of the dataset.
+
+    In object storage, other processes may be trying to write the same part concurrently.
+    """
 
     def __init__(self, path: str, rows: Rows, rows_per_shard: int, span: range, resume: bool, driven: bool) -> None:
         self._path, self._rows, self._rows_per_shard, self._span = path, rows, rows_per_shard, span
         self._resume, self._driven = resume, driven
         self._expected = range(rows.length or 0)[span.start : span.stop]
-        self._begun = False  # whether rows were sent
+        self._begun = False  # whether this attempt has started sending rows
 
     def finish(self, job: dict[str, Any] | None) -> int:
-        """Complete the part and return its number of rows.
+        """Write the part to completion, and return its row count.
 
-        If another attempt stores different shards first, resume after those.
+        If a concurrent attempt stores conflicting shards first, resume after those shards where possible.
         """
         while True:
             try:
@@ -87,7 +94,7 @@ class _Attempt:
             except Overtaken:
                 if job is None:
                     raise
-                if self._rows.is_sequential and self._rows.length is None:  # it can't be read again
+                if self._rows.is_sequential and self._rows.length is None:  # the source can't be read again
                     with closing(StatusWatcher(self._path)) as watch:
                         status = watch.status()
                     if not status.finished or status.plan != job["Plan"]:
@@ -104,7 +111,7 @@ class _Attempt:
                 raise
 
     def _run(self, job: dict[str, Any] | None) -> int:
-        """Make one attempt: check the stored rows, send the remaining ones, and return the part's number of rows."""
+        """Verify the rows already stored for this part, send the remaining rows, and return the total count."""
         arrow = None
         if self._rows.is_released and self._rows.arrow is not None and self._expected:
             from .released.arrow import Stream as ArrowSender  # imports pyarrow
@@ -143,7 +150,10 @@ class _Attempt:
                 raise
 
     def _send_blocks(self, stored: _StoredPart, progress: ProgressLine) -> None:
-        """Send the rows not yet stored. Warn if the transform is stateful, but no single process sees all rows."""
+        """Send the rows that are not stored yet to the Go writer.
+
+        Warn if the transform is stateful and the rows are split among several processes or calls.
+        """
         rows = self._rows
         rows.is_partial = rows.is_partial or stored.used > 0
         with closing(rows.blocks(self._span[stored.used :])) as blocks:
@@ -159,7 +169,7 @@ class _Attempt:
 
 
 def _checked(part: object) -> tuple[int, int]:
-    """Check the option part, and return the part's number and the number of parts."""
+    """Validate the `part` argument of write(), and return (part index, number of parts)."""
     if part is None:
         return 0, 1
     if not is_sequence(part) or len(part) != 2:
@@ -169,9 +179,9 @@ def _checked(part: object) -> tuple[int, int]:
 
 
 def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
-    """Return the range of source rows that a part writes.
+    """Return the range of source rows assigned to part `number` out of `parts`.
 
-    The last part is open-ended, since an iterable's len may be an estimate.
+    The last part is open-ended, because an iterable's len() may be an estimate.
     """
     length = rows.length
     if length == 0 and (parts > 1 or not rows.is_sequential):
@@ -182,30 +192,34 @@ def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
         return range(NO_END)
     # Divide at shard boundaries if each part gets at least one shard.
     multiple = rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1
-    if rows.is_batched:  # a batched transform must get the same lists of rows, however many parts there are
+    if rows.is_batched:  # the transform's batches must not depend on the number of parts
         multiple = BLOCK
     first, end = (-(-length // multiple) * k // parts * multiple for k in (number, number + 1))
     return range(first, end if number + 1 < parts else NO_END)
 
 
 class _StoredPart:
-    """Tracks how much of this part Go has stored, checks those rows at a resume, and sends further blocks."""
+    """Sends the blocks for one part of the dataset to the Go writer, and tracks the part's progress.
+
+    When a write is resumed, it also verifies the rows that are already stored.
+    """
 
     def __init__(self, source: Rows, program: Conversation) -> None:
         self._source, self._program = source, program
         self.rows = 0
-        self.used = 0  # how many source rows gave the stored rows
+        self.used = 0  # number of source rows consumed so far
         self.done = False
-        self.give_up = ""  # a file to create after an exception, so that Go can tell that from a kill
-        self._record: ProbeRecord | None = None  # None if the write keeps no progress
+        self.give_up = ""  # file to create after an exception, to distinguish a failure from a kill
+        self._record: ProbeRecord | None = None  # None if the write doesn't save progress
         self._has_new_probes = False
         self._probes_due = 0.0
         self._warned = False
 
     def check(self, first: int) -> None:
-        """Read the progress of earlier runs, and check that this process gives the rows that they stored.
+        """Load the progress of earlier runs, and verify that this process reproduces their output.
 
-        Go sends the probes of this part, and of another part if there is one. first is this part's first source row.
+        The Go process supplies block checksums for this part and, if there is one, for one other part. `first_row`
+        is the index of this part's first source row.
         """
         status = self._program.expect()
         self.rows = status["rows"]
@@ -226,30 +240,33 @@ class _StoredPart:
         self._program.line({})
 
     def add(self, first: int, block: Block) -> None:
-        """Send a block to Go, and record it as a probe if one is due. first is the block's first source row."""
+        """Send a block to the Go writer, periodically recording a checksum for verification on resume.
+
+        `first_row` is the index of the block's first source row.
+        """
         if self._record is not None and self._record.add(
             first, block, bool(block.rows and not self.rows), self._source
         ):
             self._has_new_probes = True
-            if block.used <= BLOCK or perf_counter() > self._probes_due or not self.rows:  # large blocks come quickly
+            if block.used <= BLOCK or perf_counter() > self._probes_due or not self.rows:  # throttle for large blocks
                 self.send_probes()
         if block.held:
             self._program.send_held(block.held)
         else:
             self._program.input.write(block.data)
-            self._program.input.flush()  # so that a kill doesn't lose it
+            self._program.input.flush()  # so that the block isn't lost if this process is killed
         self.rows += block.rows
         self.used += block.used
 
     def send_probes(self) -> None:
-        """Send the probes, if Go lacks some."""
+        """Send the recorded block checksums (probes) to the Go writer, if there are new ones."""
         if self._has_new_probes and self._record is not None:
             self._has_new_probes = False
             self._probes_due = perf_counter() + _PROBE_SECONDS
             self._program.line({"probe": self._record.stored()})
 
     def check_before_join(self) -> None:
-        """If this part finishes last, check all other parts before Go joins them. Otherwise, Go just exits."""
+        """If this part is the last to finish, verify the other parts before the Go writer joins them."""
         status = None if self._record is None else self._program.answer()
         if status is None:
             return
@@ -272,7 +289,7 @@ class ProgressLine:
         self.terminal = sys.stderr is not None and sys.stderr.isatty()
 
     def is_due(self, now: float) -> bool:
-        """Report whether show would print a line at this time."""
+        """Return whether enough time has passed since the last update to print another."""
         return now - self.shown >= (0.1 if self.terminal else min(max(10, self.shown - self.began), 300))
 
     def show(self, done: int, dropped: int = 0, prefix: str = "") -> None:

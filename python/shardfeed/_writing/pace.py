@@ -1,7 +1,8 @@
-"""Choose how many rows of files a worker gets at once.
+"""Choose how many rows to give a worker at a time when the source is files.
 
-Each block costs the calling process some time, so rows that are quick to transform should be in large blocks. But a
-failure loses the whole block, so a block must stay a small share of the work. The stored rows don't depend on the size.
+Each block has a fixed overhead in the calling process, so rows that are cheap to transform belong in large blocks.
+But a failure loses the whole block, so a block must remain a small fraction of the work. The output does not
+depend on the block size.
 """
 
 from __future__ import annotations
@@ -11,22 +12,25 @@ from time import perf_counter
 
 from .program import BLOCK
 
-MOST_ROWS = 16 * BLOCK  # as in Go's feed/writescan.go
-_SECONDS = 0.06  # the time that a worker should spend on a block
-_LEAST_BLOCKS = 16  # a block has at most 1/16 of the rows that are done
-_RECENT = 16  # the speed is measured over this many blocks
+MOST_ROWS = 16 * BLOCK  # matches the limit in feed/writescan.go
+_SECONDS = 0.06  # target time for a worker to process one block
+_LEAST_BLOCKS = 16  # a block is at most 1/16 the size of the work completed so far
+_RECENT = 16  # number of recent blocks over which throughput is measured
 
 
 class Pace:
-    """Measures how fast blocks arrive, and sets the size of the next one."""
+    """Adapts the number of rows per block to the measured throughput."""
 
     def __init__(self) -> None:
-        self.rows = BLOCK  # the size of the next block, a multiple of BLOCK
+        self.rows = BLOCK  # size of the next block, a multiple of BLOCK_ROWS
         self._done = 0
-        self._recent: deque[tuple[float, int]] = deque(maxlen=_RECENT)  # times, and the rows that were done then
+        self._recent: deque[tuple[float, int]] = deque(maxlen=_RECENT)  # (time, total rows done)
 
     def note(self, rows: int, workers: int) -> None:
-        """Record a finished block. rows must exclude dropped rows, which do not predict the size of later results."""
+        """Record a completed block and update the size of the next one.
+
+        `rows` must exclude dropped rows, because they say nothing about the size of later output.
+        """
         self._done += rows
         now = perf_counter()
         self._recent.append((now, self._done))

@@ -1,10 +1,11 @@
-"""Divide the values that one key has in a block into pieces, each of a single type.
+"""Split a block's column into pieces that each have a single type.
 
-A piece either refers to values in one column of the source, which Go copies, or has values that Python has made. For
-example, [1, "a", None, 2] becomes the pieces [1, 2] and ["a"]. The column's cells then give each row's piece and its
-index there: (0, 0), (1, 0), (-1, -1) and (0, 1).
+A piece either references values in one source column, which the Go process copies, or contains values created in
+Python. For example, [1, "a", None, 2] becomes the pieces [1, 2] and ["a"]. The column's cells then map each row to
+a (piece, index) pair: (0, 0), (1, 0), (-1, -1) and (0, 1).
 
-This module chooses no type for the key. Go merges the types of the pieces: see its package coltype.
+This module does not choose the column's type. The Go package `coltype` does that by merging the types of the
+pieces.
 """
 
 from __future__ import annotations
@@ -29,38 +30,38 @@ from .._transforms.copies import Copy
 from . import tagged
 from .values import BAD_VALUE, RowError, first_item, item_types, numbers, offsets, stack
 
-_NESTED = (Mapping, Decimal, date, time, timedelta)  # the values that go to Go as tagged JSON
-_COPIED = object()  # used as the type of a value that is an unchanged copy from the source
+_NESTED = (Mapping, Decimal, date, time, timedelta)  # types that are encoded as tagged JSON
+_COPIED = object()  # sentinel "type" for values that are unchanged from the source
 _column_of, _row_of = attrgetter("column"), attrgetter("row")
 
 
 class Piece(NamedTuple):
-    """The values of a key that have the same type, or that are copied from the same column of the source."""
+    """A subset of a column's values that all have the same type or are copied from the same source column."""
 
-    description: dict[str, object]  # the fields of Go's writing.sentPiece
-    arrays: Sequence[Array | bytes] = ()  # its data
-    rows: Sequence[int] | None = None  # for copied values, the source row of each
+    description: dict[str, object]  # type and shape metadata, as fields of the Go struct writing.sentPiece
+    arrays: Sequence[Array | bytes] = ()  # buffers that contain the encoded values
+    rows: Sequence[int] | None = None  # source row index of each value, if the values are copied
 
 
 class Column(NamedTuple):
-    """The values of a key in some rows."""
+    """One column of an encoded block, with its values grouped by type into pieces."""
 
     name: str
     pieces: list[Piece]
-    cells: Array | None = None  # see the module's docstring; None if one piece has all rows in order
+    cells: Array | None = None  # (piece index, value index) per row; None if one piece contains all rows in order
 
 
-_Group = tuple[Piece, Sequence[int]]  # a piece, and the index that each of its values has among the given ones
+_Group = tuple[Piece, Sequence[int]]  # a piece, and the positions of its values in the input
 
 
 def column_of(
     name: str, values: Sequence[Any], image_file: Callable[[Any], bytes], is_mixed: bool, copied: Sequence[int | None]
 ) -> Column:
-    """Return the column for the values of a key, or raise RowError.
+    """Encode `values` as a Column. Raise RowError if a value can't be stored.
 
-    image_file returns the file to store for an image. is_mixed says that this key has values of any type in the source,
-    so a list such as [1, 2.5] must keep the type of each item. copied is empty, or is MarkedValues.rows: for each
-    value, the source row that it is an unchanged copy of, or None.
+    `encode_image` converts an image to the bytes to store. Set `is_mixed` if the source column allows values of
+    any type, in which case a list such as [1, 2.5] keeps the type of each item. `copied` is either empty or has
+    one entry per value: the index of the source row if the value is unchanged, and None otherwise.
     """
     groups: list[_Group] = []
     if copied and None not in copied:
@@ -86,7 +87,7 @@ def column_of(
         raise RowError(error.row, f"column {name!r}: {error.problem}") from None
     if len(groups) == 1:
         piece, rows = groups[0]
-        if len(rows) == len(values) and piece.rows is None:  # it has all values in order, so no cells are needed
+        if len(rows) == len(values) and piece.rows is None:  # one piece contains all values in order
             return Column(name, [piece])
     cells = numpy.full((len(values), 2), -1, numpy.int32)
     for number, (piece, rows) in enumerate(groups):
@@ -97,12 +98,15 @@ def column_of(
 
 
 def of_array(array: Array, /, **description: object) -> Piece:
-    """Return a piece with a value for each index of an array's first dimension."""
+    """Wrap an array in a Piece, treating its first axis as the rows. `description` adds metadata fields."""
     return Piece({**_describe_dtype(array.dtype), "shape": array.shape[1:], "rows": len(array), **description}, [array])
 
 
 def _indices(keys: Sequence[Any]) -> Mapping[Any, Sequence[int]]:
-    """Group indices by their key, in order of first appearance: ["a", "b", "a"] gives {"a": [0, 2], "b": [1]}."""
+    """Map each distinct key to its indices, in order of first appearance.
+
+    For example, ["a", "b", "a"] becomes {"a": [0, 2], "b": [1]}.
+    """
     distinct = dict.fromkeys(keys)
     if len(distinct) == 1:
         return {keys[0]: range(len(keys))}
@@ -118,13 +122,16 @@ def _describe_dtype(dtype: numpy.dtype[Any]) -> dict[str, object]:
 
 
 def _of_bytes(kind: str, items: Sequence[bytes]) -> _Group:
-    """Return one piece with all these byte strings. kind tells Go what they are, such as "string" or "image"."""
+    """Pack byte strings into a single Piece, and return it with the indices of all items.
+
+    `kind` is the logical type of the items, such as "string" or "image".
+    """
     description = {"kind": kind, "type": "uint8", "shape": (-1,), "rows": len(items)}
     return Piece(description, [offsets(list(map(len, items))), b"".join(items)]), range(len(items))
 
 
 def _each(convert: Callable[[Any], Any], values: Sequence[Any]) -> list[Any]:
-    """Convert each value, or raise RowError."""
+    """Apply `convert` to each value. On failure, raise RowError with the index of the invalid value."""
     converted: list[Any] = []
     try:
         converted += map(convert, values)  # after an error, the list's length is the index of the bad value
@@ -134,22 +141,25 @@ def _each(convert: Callable[[Any], Any], values: Sequence[Any]) -> list[Any]:
 
 
 class _Numbers(NamedTuple):
-    """The properties that arrays must share to be in one piece."""
+    """A key for grouping arrays. Only arrays with equal keys can be encoded together."""
 
     dtype: numpy.dtype[Any]
-    inner: tuple[int, ...] | None  # the shape after the first dimension; None for a single number
+    inner: tuple[int, ...] | None  # shape without the first axis; None for a scalar
     is_list: bool  # whether the value was a Python list
-    is_typed: bool  # whether the value had a dtype, as Python's own numbers don't
+    is_typed: bool  # whether the value had an explicit dtype, unlike a Python int or float
 
 
 class _Divider(NamedTuple):
-    """Divides values of one Python type into pieces."""
+    """Encodes values of a single Python type as one or more homogeneous Pieces."""
 
     image_file: Callable[[Any], bytes]
     is_mixed: bool
 
     def groups(self, kind: type, values: Sequence[Any]) -> Iterator[_Group]:
-        """Yield the pieces, each with the indices of its values. None is in no piece."""
+        """Encode `values`, which all have type `kind`, and yield (piece, indices of its values) pairs.
+
+        None values are skipped.
+        """
         if kind is Copy:
             for column, indices in _indices(list(map(_column_of, values))).items():
                 copies = values if len(indices) == len(values) else [values[i] for i in indices]
@@ -174,7 +184,7 @@ class _Divider(NamedTuple):
         elif is_sequence(values[0]) and any(
             isinstance(item, (str, Mapping)) for value in values for item in islice(value, 1)
         ):
-            yield from self._lists(list(map(list, values)))  # one of numbers becomes an array below
+            yield from self._lists(list(map(list, values)))  # numeric sequences become arrays below
         elif is_image(values[0]):
             yield _of_bytes("image", _each(self.image_file, values))
         elif (stacked := stack(values)) is not None:
@@ -188,13 +198,16 @@ class _Divider(NamedTuple):
             )
 
     def _codes(self, codes: Sequence[Code]) -> Iterator[_Group]:
-        """Yield pieces for class labels. Each keeps the integer type that it was stored with or converted to."""
+        """Encode class labels, yielding a (piece, indices) pair for each source column and integer dtype.
+
+        Each label keeps the dtype that it was stored with or converted to.
+        """
         for (column, stored), indices in _indices([(code.column, code.stored) for code in codes]).items():
             is_typed = isinstance(codes[0], ConvertedCode) or stored != "int64"
             yield of_array(numpy.array([codes[i] for i in indices], stored), array=is_typed, classes_of=column), indices
 
     def _tagged(self, values: Sequence[Any], indices: Sequence[int]) -> Iterator[_Group]:
-        """Yield one piece with the values at these indices as tagged JSON."""
+        """Encode the values at `indices` as JSON with type tags, and yield a single (piece, indices) pair."""
         selected = [values[i] for i in indices]
         finds_before = stored_times.finds()
         with tagged.images_by(self.image_file):
@@ -210,7 +223,7 @@ class _Divider(NamedTuple):
         yield piece, indices
 
     def _lists(self, values: Sequence[Any]) -> Iterator[_Group]:
-        """Yield pieces for lists and tuples: arrays if they hold only numbers, and otherwise tagged JSON."""
+        """Encode lists and tuples as numeric arrays where possible, and otherwise as JSON with type tags."""
         converted = _each(self._array_of_list, values)
         if others := [i for i, result in enumerate(converted) if result is None]:
             yield from self._tagged(values, others)
@@ -220,7 +233,10 @@ class _Divider(NamedTuple):
             yield from _of_arrays(arrays, keys, indices)
 
     def _array_of_list(self, value: Sequence[Any]) -> tuple[Array, _Numbers] | None:
-        """Convert a list to an array, or return None if it wouldn't read back the same. A list of arrays is stacked."""
+        """Convert a list of numbers or arrays to a single array, and return it with its grouping key.
+
+        Return None if the list would not survive a round trip through an array.
+        """
         first = first_item(value)
         if getattr(first, "ndim", 0):
             if _differ_only_in_lengths(value):
@@ -238,13 +254,16 @@ class _Divider(NamedTuple):
 
 
 def _differ_only_in_lengths(items: Sequence[Any]) -> bool:
-    """Report whether a list has arrays with equally many axes and several shapes, such as the crops of an image."""
+    """Return whether `items` have the same number of dimensions but different shapes, like image crops."""
     shapes = {tuple(getattr(item, "shape", ())) for item in items}
     return len(shapes) > 1 and len(set(map(len, shapes))) == 1
 
 
 def _of_arrays(arrays: Sequence[Array], keys: Sequence[Hashable], indices: Sequence[int]) -> Iterator[_Group]:
-    """Group arrays by their keys, which are _Numbers, and yield a piece for each group."""
+    """Combine the arrays that have equal `keys`, and yield a (piece, indices) pair for each group.
+
+    `keys` and `indices` contain the _ArrayKey and the original position of each array.
+    """
     for key, members in _indices(keys).items():
         alike = [arrays[i] for i in members]
         description = {"list": key.is_list, "array": key.is_typed}

@@ -1,9 +1,9 @@
-"""Compute some stored rows again, to check that the transform and the source still give them.
+"""Recompute a sample of the stored rows, to verify that the source and transform still produce them.
 
-A probe is the hash of one stored block. A different hash is an error, since the output would mix two versions of the
-data. Equal hashes prove nothing about the rows between the probes. So the checks return doubts, which warn_of turns
-into a warning. A doubt is the name of a changed fingerprint ("code", "settings" or "files"), or "state" if the
-transform gives other rows each time.
+A probe is the checksum of one stored block. A mismatch is an error, because the output would mix two versions of
+the data. Matching probes prove nothing about the rows between them, so the checks return a set of unverified
+changes, which warn_unverified turns into a warning. Each is the name of a changed fingerprint ("code", "settings"
+or "files"), or "state" if the transform returns different rows on each call.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from .fingerprint import spread
 from .program import BLOCK
 from .rows import Rows, TransformMemory
 
-_MOST = 128  # the most probes that a part keeps
+_MOST = 128  # maximum number of probes per part
 
 _MEMORY_ADVICE = (
     " State is not shared between workers, tasks, parts or resumed calls, so deduplication can miss duplicates, "
@@ -27,7 +27,7 @@ _MEMORY_ADVICE = (
 
 
 class Probe(NamedTuple):
-    """The hash of the block that some rows of the source gave."""
+    """A checksum of the output for `rows` source rows starting at index `first`, verified on resume."""
 
     first: int
     rows: int
@@ -39,19 +39,23 @@ class Probe(NamedTuple):
 
 
 class ProbeRecord:
-    """A part's probes, and the fingerprints of the program that computed them. Go stores this as the part's probe."""
+    """The sampled block checksums (probes) for one part, and fingerprints of the code that wrote it.
+
+    The Go writer saves this record with the part's progress, in the "probe" field.
+    """
 
     def __init__(self, stored: dict[str, Any] | None) -> None:
         stored = stored or {}
         # Records from earlier releases have no fingerprints.
         self.fingerprints: dict[str, str] = stored.get("fingerprints", {})
-        # main is the first block that has rows. The others are spread over the part, at least gap rows apart.
+        # `main` covers the first non-empty block. `samples` are spread over the part, at least `gap` rows apart.
         self.main = Probe(stored["first"], stored["rows"], stored["hash"]) if stored else None
         self.others = [Probe(*probe) for probe in stored.get("others", ())]
         self.gap: int = stored.get("gap", 0)
-        # The code hashes of the executor's workers that have stored rows: see Rows.hash_code.
+        # Code hashes of the executor workers that stored rows: see Rows.hash_code.
         self.workers: list[str] = stored.get("workers", [])
-        # The first block of each attempt is a probe, so that its rows are never stored under the record of another.
+        # Always probe the first block of an attempt, so that its rows are never stored under another attempt's
+        # record.
         self._next_probe = 0
 
     def stored(self) -> dict[str, Any]:
@@ -66,19 +70,20 @@ class ProbeRecord:
         return {**stored, "workers": self.workers} if self.workers else stored
 
     def truncate(self, end: int) -> None:
-        """Discard the probes at or after source row end.
+        """Discard the checksums of blocks that start at or after source row `end`.
 
-        Go receives a probe before its block, so a killed write can leave probes without rows.
+        A checksum is sent before its block, so a killed write can leave checksums for rows that were never stored.
         """
         self.others = [probe for probe in self.others if probe.first < end]
         if self.main is not None and self.main.first >= end:
             self.main = None
 
     def add(self, first: int, block: Block, is_main: bool, rows: Rows) -> bool:
-        """Record a block as a probe if one is due, and report whether it was recorded.
+        """Record the checksum of `block` if it is due to be sampled, and return whether it was recorded.
 
-        At first every block is a probe. Whenever there are more than _MOST, every second one is dropped and the gap
-        doubles, so the probes stay evenly spread over a part of any length.
+        `first` is the index of the block's first source row. `is_main` marks the first non-empty block, which is
+        always recorded. Initially, every block is sampled. Whenever the number of samples exceeds the limit, every
+        other one is dropped and the sampling interval doubles, which keeps them evenly spaced.
         """
         due = first >= self._next_probe
         if not (due or is_main):
@@ -95,7 +100,7 @@ class ProbeRecord:
         return True
 
     def covers(self, span: range) -> bool:
-        """Report whether each of these rows is in a probe."""
+        """Return whether every source row in `span` is covered by a recorded checksum."""
         end = span.start
         for probe in self.others:
             if probe.first <= end:
@@ -103,10 +108,10 @@ class ProbeRecord:
         return end >= span.stop
 
     def continue_with(self, rows: Rows) -> None:
-        """Record the fingerprints and the worker that will compute the next rows.
+        """Record the fingerprints and worker code hash of `rows`, which will produce the remaining output.
 
-        If the code has changed, this worker has just checked the stored rows, so it replaces the earlier workers in the
-        list.
+        If the fingerprints have changed, the current worker has just verified the stored rows, so it replaces the
+        previously recorded workers.
         """
         if not self.others or self.changes(rows):
             self.workers = []
@@ -115,24 +120,25 @@ class ProbeRecord:
         self.fingerprints = rows.fingerprints
 
     def changes(self, rows: Rows) -> set[str]:
-        """Return the names of the fingerprints that differ now."""
+        """Return the names of the recorded fingerprints that differ from the current ones in `rows`."""
         return {name for name, value in self.fingerprints.items() if rows.fingerprints.get(name) != value}
 
 
 def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, Any]) -> set[str]:
-    """Check the stored rows of this part. Return the names of the changes that the probes can't prove harmless.
+    """Verify the rows already stored for a part by recomputing a sample. Raise ValueError on a mismatch.
 
-    Changed code may give the same rows, so a fix for one bad row is no reason to start over.
+    Return the kinds of change ("code", "settings", "files" or "state") that may have affected the output without
+    being detected. A code change alone is not an error, so that fixing one bad row doesn't force a restart.
 
-    stored is the range of source rows that the part has finished. status has "done", which says whether the part is
-    complete, and "dir", its folder for messages.
+    `stored` is the range of source rows processed so far. status["done"] indicates whether the part is complete,
+    and status["dir"] is the directory to show in messages.
     """
     if record.main is None:
         return set()
     changes = record.changes(rows)
     others = record.others if changes else []
     if rows.is_sequential and not changes and not status["done"]:
-        others = record.others[-1:]  # it shows whether the iterable has gained or lost rows
+        others = record.others[-1:]  # detects whether the iterable has gained or lost rows
     will_transform = rows.has_transform and not status["done"]
     is_proven = _compare(rows, record.main, others, bool(changes), status["dir"], "in the previous run", will_transform)
     if not is_proven and (will_transform or rows.memory.finding.variable):
@@ -144,7 +150,11 @@ def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, 
 
 
 def check_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -> set[str]:
-    """Check that this process gives the rows that other parts have stored. Return the doubts that remain."""
+    """Verify that this process reproduces a sample of the rows stored by other parts of the write.
+
+    Raise ValueError on a mismatch. Return the names of the changed fingerprints whose effect on the output could
+    not be ruled out.
+    """
     changed = [record for record in records if record.changes(rows)]
     most = max(2, _MOST // max(1, len(changed)))
     doubts: set[str] = set()
@@ -160,10 +170,13 @@ def check_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -
 
 
 def is_repeatable(rows: Rows, probe: Probe) -> bool:
-    """Report whether computing a probe twice gives the same rows. A filter for duplicates, for example, doesn't."""
+    """Return whether transforming the rows in `probe` twice produces the same non-empty output.
+
+    This is false for a deduplicating filter, for example.
+    """
     try:
         blocks = _computed(rows, probe, 2)
-    except Exception:  # the transform may refuse a row that it has seen before
+    except Exception:  # the transform may raise on a row that it has already seen
         return False
     return len({block.hash for block in blocks}) == 1 and blocks[0].rows > 0
 
@@ -171,14 +184,15 @@ def is_repeatable(rows: Rows, probe: Probe) -> bool:
 def _compare(
     rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str, twice: bool = False
 ) -> bool:
-    """Compute probes again, and raise ValueError unless they have their stored hashes.
+    """Recompute the blocks for `main` and `samples`, and raise ValueError if a checksum doesn't match.
 
-    Return False if the transform gives other rows at each call, so that the probes prove nothing. With twice, it tests
-    for that even if the first call gives the stored rows.
+    Return False if the check is inconclusive because the transform's output varies between calls, and True
+    otherwise. `run_twice` tests for such variation even if the first result matches.
 
-    changed says that a fingerprint differs. folder and when only go into the error message.
+    `has_changed` indicates that the code, settings or files have changed since the blocks were written. `folder`
+    and `when` are only used in the error message.
     """
-    # An earlier task or check in this process may have filled the transform's memory already.
+    # An earlier task or check in this process may already have modified the transform's state.
     has_memory = bool(rows.memory.finding.variable)
     try:
         blocks = _computed(rows, main, 2 if twice else 1)
@@ -192,7 +206,7 @@ def _compare(
     varies = len({block.hash for block in blocks}) > 1
     if varies and (equal or not changed):
         return False
-    # The transform's memory explains a mismatch only if it affects the rows. A counter for statistics doesn't.
+    # State only explains a mismatch if it affects the output, which a statistics counter, for example, doesn't.
     if not equal and has_memory and (varies or not any(block.rows for block in blocks)):
         return False
     different = main
@@ -223,7 +237,11 @@ def warn_of_memory(memory: TransformMemory) -> None:
 
 
 def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
-    """Warn of the changes that check_own or check_other_parts has returned. kept names the stored rows."""
+    """Warn that previously written rows are being kept, although they could not be fully verified.
+
+    `unverified` contains the kinds of change returned by verify_part or verify_other_parts. `kept_output`
+    describes the rows in the message, as in "the 100 rows in /data/out".
+    """
     memory.has_warned = memory.has_warned or "state" in doubts
     if "files" in doubts:
         what = (
@@ -253,14 +271,17 @@ def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
 
 
 class _Computed(NamedTuple):
-    """A block that was computed again."""
+    """The row count and checksum of a recomputed block."""
 
     rows: int
     hash: str
 
 
 def _computed(rows: Rows, probe: Probe, times: int) -> list[_Computed]:
-    """Compute a probe several times in one process, so that a transform that remembers rows sees them again."""
+    """Recompute the block for `probe` the given number of times, and return each row count and checksum.
+
+    All repetitions run in one process, so that a stateful transform sees the same rows again.
+    """
     return [
         _Computed(block.rows, rows.digest(block, drop=True))
         for block in rows.blocks_again([probe.span] * times, in_one_process=True)

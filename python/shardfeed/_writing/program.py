@@ -1,4 +1,4 @@
-"""Send rows to the Go program that writes shards."""
+"""Communicate with the Go process that writes the shards."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from .._base.forks import after_fork, starting_child
 from .._base.system import is_linux, is_unix
 from .._workers.results import CALL_ROWS
 
-BLOCK = CALL_ROWS  # rows that are converted together
+BLOCK = CALL_ROWS  # default number of rows encoded together
 
 _running: weakref.WeakSet[Program] = weakref.WeakSet()
 
 
 class Overtaken(OSError):
-    """Another attempt at the same part has stored its rows first."""
+    """Raised when a concurrent attempt to write the same part has stored its rows first."""
 
 
 EXCEPTIONS: dict[str, type[Exception]] = {
@@ -31,16 +31,16 @@ EXCEPTIONS: dict[str, type[Exception]] = {
 
 
 class Conversation(ABC):
-    """The exchange with Go's writing.Write: Python sends lines of JSON and blocks, and Go answers with lines of JSON.
+    """A session with the Go shard writer: Python sends JSON lines and data blocks, and Go replies in JSON.
 
-    Use it in a with block. Leaving the block ends the exchange, and raises Go's error if there is one.
+    Use it as a context manager. On exit, the session ends, and any error from the Go process is raised.
     """
 
     input: IO[bytes]
     answers: IO[bytes]
 
     def __init__(self) -> None:
-        self._told = False  # whether the message that Go is waiting was printed
+        self._told = False  # whether the "waiting because ..." message was printed
 
     def line(self, value: object) -> None:
         """Send a line of JSON."""
@@ -48,11 +48,11 @@ class Conversation(ABC):
         self.input.flush()
 
     def send_held(self, number: int) -> None:
-        """Send the number of a block that the Go process has already."""
+        """Tell the Go process to write a block that it has already received, identified by `block_id`."""
         raise NotImplementedError
 
     def answer(self) -> Any:
-        """Wait for the next line of JSON. Return None if Go ends instead."""
+        """Wait for the next JSON reply from the Go process. Return None if the session ends first."""
         while True:
             answer = self._next_answer()
             if answer is None or "waiting" not in answer:
@@ -70,9 +70,9 @@ class Conversation(ABC):
         return json.loads(self.answers.readline() or "null")
 
     def expect(self) -> Any:
-        """Return the next answer.
+        """Wait for the next JSON reply from the Go process, and raise BrokenPipeError if there is none.
 
-        If Go has exited, raise BrokenPipeError, which the with block replaces with Go's own error.
+        __exit__ replaces that exception with the error that the Go process reported.
         """
         answer = self.answer()
         if answer is None:
@@ -87,17 +87,17 @@ class Conversation(ABC):
 
 
 class Program(Conversation):
-    """A Go process that writes the shards. The comment of Go's writing.Write describes its input.
+    """A WriterSession that starts a new Go process. The Go function writing.Write documents the protocol.
 
-    If the input ends early, the process removes its files, unless the write keeps its progress.
+    If its input ends early, the process deletes its output, unless the write saves progress for resuming.
 
-    was_reached says that this machine has reached the object store before. Even the first request then waits for an
-    outage to end. Otherwise it fails soon, since the address may be wrong.
+    Set `has_connected` if this machine has already connected to the object store. Even the first request then
+    waits out an outage. Otherwise it fails quickly, because the address may be wrong.
     """
 
     def __init__(self, path: str, rows_per_shard: int = 0, action: str = "write", was_reached: bool = False) -> None:
         super().__init__()
-        warnings = _copy_of_stderr() if "://" in path else ()  # Go warns of the store's outages there
+        warnings = _copy_of_stderr() if "://" in path else ()  # for warnings about object store outages
         flags = [
             f"--action={action}",
             f"--rows={rows_per_shard}",
@@ -112,7 +112,7 @@ class Program(Conversation):
                     stdout=subprocess.PIPE,
                     stderr=subprocess.PIPE,
                     pass_fds=warnings,
-                    start_new_session=True,  # Ctrl-C interrupts Python alone
+                    start_new_session=True,  # so that Ctrl-C only interrupts Python
                 )
         finally:
             for copy in warnings:
@@ -123,17 +123,17 @@ class Program(Conversation):
         if is_linux():
             import fcntl
 
-            with suppress(OSError):  # with room for several blocks, the processes take turns less often
-                fcntl.fcntl(self.input, 1031, 1 << 20)  # F_SETPIPE_SZ, which Python 3.9 doesn't name
+            with suppress(OSError):  # a pipe that buffers several blocks reduces context switches
+                fcntl.fcntl(self.input, 1031, 1 << 20)  # F_SETPIPE_SZ, which Python 3.9 doesn't define
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
             self.input.close()
         except BrokenPipeError:
-            pass  # the process has ended, and its error is read below
+            pass  # the process has exited; its error is read below
         try:
             message = self.errors.read().decode(errors="replace").strip()
-        except KeyboardInterrupt:  # the program may have all its input, and would finish the folder
+        except KeyboardInterrupt:  # if the process already has all its input, it would complete the write
             self.process.kill()
             self.errors.read()
             self.process.wait()
@@ -142,7 +142,7 @@ class Program(Conversation):
             self.errors.close()
             self.answers.close()
         if self.process.wait() != 0 and (kind is None or issubclass(kind, BrokenPipeError)):
-            if self.process.returncode == 2 and message.startswith("shardfeed: "):  # it refuses the data
+            if self.process.returncode == 2 and message.startswith("shardfeed: "):  # the data is invalid
                 raise ValueError(message.splitlines()[0].removeprefix("shardfeed: ")) from None
             name, _newline, rest = message.partition("\n")
             if name in EXCEPTIONS:
@@ -153,18 +153,18 @@ class Program(Conversation):
 
 
 def _copy_of_stderr() -> tuple[int, ...]:
-    """Return a tuple with a duplicate of the stderr descriptor for a child process, or () if that is impossible."""
+    """Duplicate the stderr file descriptor for a child process. Return (fd,), or () if that fails."""
     if is_unix() and sys.__stderr__ is not None:
         import fcntl
 
         with suppress(OSError):
-            return (fcntl.fcntl(2, fcntl.F_DUPFD_CLOEXEC, 3),)  # the child has pipes at 0 to 2
+            return (fcntl.fcntl(2, fcntl.F_DUPFD_CLOEXEC, 3),)  # descriptors 0 to 2 are pipes in the child
     return ()
 
 
 @after_fork
 def _after_fork() -> None:
-    """Drop the forked child's copy of each program's input pipe, which would keep the program from seeing EOF."""
+    """Close a forked child's copies of the Go writers' stdin pipes, so that the writers still see EOF."""
     for program in _running:
         if not program.input.closed:
             with open(os.devnull, "wb") as null:

@@ -1,4 +1,4 @@
-"""Read any range of the rows of a source, run the transform on a Loader's workers, and encode the results."""
+"""Read row ranges from a source, run the transform in a Loader's workers, and encode the results."""
 
 from __future__ import annotations
 
@@ -45,9 +45,10 @@ _SEED_WARNING = (
 
 
 class Identity(NamedTuple):
-    """The hashes and options that Rows.identify computes.
+    """The options and hashes that identify a write, used to detect a changed source or transform.
 
-    A task has only part of the data, so it receives them from its driver.
+    An executor task may see only part of the data, so it receives these values from the process that called
+    write().
     """
 
     plan: dict[str, str]
@@ -57,21 +58,21 @@ class Identity(NamedTuple):
 
 @dataclass
 class TransformMemory:
-    """Records whether the transform is stateful, and which warnings were shown.
+    """Tracks whether the transform was detected to be stateful, and which warnings have been shown.
 
-    All tasks of a write in one process share an instance.
+    Tasks that belong to the same write and run in the same process share one instance.
     """
 
-    finding: Finding = Finding()  # the variable in which it remembers rows, if one was found
-    has_warned: bool = False  # whether the user was warned of that finding
-    image_warnings: set[str] = field(default_factory=set)  # the warnings about images that were shown
+    finding: Finding = Finding()  # result of the statefulness check, including the modified variable
+    has_warned: bool = False  # whether the warning about a stateful transform has been shown
+    image_warnings: set[str] = field(default_factory=set)  # image warnings already shown
 
 
 class Rows:
-    """The source of a write and the user's code. It gives any range of the source's rows as blocks.
+    """Reads, transforms and encodes any range of source rows for write().
 
-    transform is a result of transforms.joined. keep says that the write has parts, resume or a transform, so that Go
-    keeps its progress.
+    `transform` is the result of transforms.chain_transforms. `save_progress` makes the write resumable, and is set
+    if the write uses `part`, `resume`, an executor or a transform.
     """
 
     task_lock: AbstractContextManager[object] = nullcontext()  # held while the user's code may run in this process
@@ -91,9 +92,9 @@ class Rows:
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
         self._has_identity = identity is not None
-        self.worker = ""  # in an executor's task, the worker's result of hash_code
+        self.worker = ""  # result of hash_code(); only set in an executor task
         self.memory = TransformMemory()
-        self._columns: set[str] = set()  # the column names in the blocks so far
+        self._columns: set[str] = set()  # column names seen so far
         if identity is not None:
             self.plan, self.checks, self.fingerprints = identity
         # With a batched transform, each part must begin at a block boundary.
@@ -106,15 +107,15 @@ class Rows:
         self._collator = self._encoder
         if isinstance(transform, WriteTransforms):
             self._collator = ResultEncoder(self._encoder, self.is_batched, bool(names))
-        self.keeps_progress = keep or source.is_files  # whether the stored rows survive a kill
+        self.keeps_progress = keep or source.is_files  # whether a killed write can be resumed
         if isinstance(source, CountedFiles):
             source.learn(self._stepper)
         self.length, self.skip_bad, self.arrow = source.length, source.skip_bad, source.arrow
         self.is_sequential = source.iterable is not None
-        self.is_table_copy = source.arrow is not None and source.in_memory  # Arrow data in memory, which Go copies
+        self.is_table_copy = source.arrow is not None and source.in_memory  # in-memory Arrow data, copied as is
         self.has_transform = transform is not None
         self._encoder.image_format = image_format
-        self.job_fields: dict[str, object] = {}  # further fields for Go's writing.Job
+        self.job_fields: dict[str, object] = {}  # extra fields for the Go struct writing.Job
         if self.is_released:
             self.job_fields = self._encoder.keep_types(source.stored, source.classes, transform)
         else:
@@ -127,27 +128,27 @@ class Rows:
             _warn_of_paths(source.head())
 
     def program(self, path: str, rows_per_shard: int) -> Conversation:
-        """Start Go's side of the write. If Go reads the source, that runs in the same process."""
+        """Open a session with the Go shard writer, reusing the process that reads the source if possible."""
         if self._source.is_files and not self.is_released:
             return FeedProgram(self._stepper.connect(), path, rows_per_shard)
         return Program(path, rows_per_shard)
 
     def schema(self) -> str | None:
-        """Return the schema of a source of Arrow data for Go, or None."""
+        """Return the source's Arrow schema, serialized and base64-encoded, or None if it isn't Arrow data."""
         copied = self._source.copied
         return None if copied is None else b64encode(copied.schema()).decode()
 
     def digest(self, block: Block, drop: bool = False) -> str:
-        """Return the hash of a block for a probe. drop says that the block won't be written, so Go can free it."""
+        """Return the checksum of `block`. Set `drop` if it won't be written, so that the Go process frees it."""
         if block.held:
             return str(self._stepper.calls().call({"Digest": {"Block": block.held, "Drop": drop}}))
         return blake2b(block.data[block.unhashed :].data, digest_size=8).hexdigest()
 
     def _prefer_this_process(self) -> None:
-        """Default to no workers for data that may hold an open file, which forks would share.
+        """Default to num_workers=0, because forked workers would share any file that the source has open.
 
-        A map-style Dataset in a program that uses torch is probably made for workers, so it still gets them. So does a
-        write that keeps its progress.
+        There are two exceptions: resumable writes, and map-style Datasets in programs that import torch, which are
+        probably designed for multiprocess loading.
         """
         if (
             self._workers is None
@@ -158,11 +159,14 @@ class Rows:
 
     @property
     def workers(self) -> int:
-        """The number of processes that run the user's code."""
+        """The number of worker processes, or 0 if no Loader has been created."""
         return self._loader.num_workers if "_loader" in vars(self) else 0
 
     def identify(self) -> None:
-        """Compute the plan, checks and fingerprints (see the package docstring). Call this before reading rows."""
+        """Collect the options and hashes used to detect a changed source or transform on resume.
+
+        This sets `plan`, `checks` and `fingerprints`. Call it before reading any rows.
+        """
         if self._has_identity:
             return
         source = self._source
@@ -170,7 +174,7 @@ class Rows:
         program = CodeDigest(
             [users_code(self._transform), whole.objects if source.in_memory or source.is_files else source.data]
         )
-        # If the plan or a check differs, the job is refused. If a fingerprint does, more rows are compared.
+        # A mismatch in the plan or checks rejects the job. A fingerprint mismatch only causes more verification.
         self.checks = {"the source's data": whole.hash}
         self.fingerprints = {"code": program.code, "settings": program.hash}
         if (stamp := source.stamp()) is not None:
@@ -189,26 +193,26 @@ class Rows:
         }
 
     def hash_code(self) -> str:
-        """Return a hash of the user's code and settings, as this process has them."""
+        """Return a hash of the user's code and settings, as currently loaded in this process."""
         program = CodeDigest([users_code(self._transform), self._source.data if self._source.has_code else None])
         return program.code + program.hash
 
     def identity(self) -> Identity:
-        """Return the results of identify, to pass them to tasks."""
+        """Return the values set by compute_identity(), for sending to executor tasks."""
         return Identity(self.plan, self.checks, self.fingerprints)
 
     def excerpt(self, span: range) -> Excerpt:
-        """Return the data for the Rows of a task, which reads only these rows."""
+        """Return the source data to send to an executor task that writes the rows in `span`."""
         return self._source.excerpt(span)
 
     def skipped(self) -> tuple[int, int]:
-        """Return how many rows skip_bad dropped while Go decoded uncounted files, and how many later in the Loader."""
+        """Return the number of rows dropped by skip_bad, as (while scanning files, later in the Loader)."""
         return self._source.undecodable(), self._stepper.skipped if "_loader" in vars(self) else 0
 
     @cached_property
     def _loader(self) -> Loader:
         source = self._source
-        # A Dataset has its own skip_bad.
+        # A shardfeed.Dataset already carries its skip_bad setting.
         options: dict[str, Any] = {"skip_bad": source.skip_bad} if isinstance(source, UncountedFiles) else {}
         return Loader(
             source.indexed,
@@ -232,7 +236,7 @@ class Rows:
         return self._loader._stepper()
 
     def blocks(self, span: range) -> Generator[Block, None, None]:
-        """Yield the rows of a range, which may end beyond the last row."""
+        """Yield encoded blocks for the source rows in `span`, which may extend past the end of the data."""
         pace = Pace()
         with closing(self._blocks([span], False, lambda: BLOCK if self.is_released else pace.rows)) as blocks:
             for block in blocks:
@@ -245,7 +249,7 @@ class Rows:
             self._columns.update(self._source.copied.names)
 
     def blocks_again(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
-        """Compute stored blocks again, for probes. Each span is the range of source rows that gave one block."""
+        """Recompute previously written blocks for verification. `spans` contains each block's source rows."""
         return self._blocks(spans, in_one_process, lambda: BLOCK if self.is_released else MOST_ROWS)
 
     def _warn_of_images(self, messages: Iterable[str]) -> None:
@@ -256,7 +260,10 @@ class Rows:
     def _blocks(
         self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]
     ) -> Generator[Block, None, None]:
-        """Yield the rows of some ranges as blocks. If the source is files, size() limits the rows of the next block."""
+        """Yield encoded blocks for the source rows in `spans`. Raise ValueError if a row can't be stored.
+
+        For file sources, `block_size` is called to get the maximum number of rows in the next block.
+        """
         source = self._source
         if source.iterable is None:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
@@ -286,7 +293,7 @@ class Rows:
                 yield block
 
     def _encoded(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> _Encoded:
-        """For each block, yield the numbers of its source rows, and the Block or a RowError."""
+        """Read, transform and encode the rows in `spans`, yielding (row indices, Block or RowError) pairs."""
         source = self._source
         read = source.read(spans) if self._transform is None else None
         if read is not None:
@@ -299,9 +306,10 @@ class Rows:
                 yield from self._collator.finished(steps) if isinstance(self._collator, ResultEncoder) else steps
 
     def _from_loader(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> _Encoded:
-        """Do the work of _encoded with a Loader.
+        """Process the rows in `spans` with a Loader, yielding (row indices, encoded result) pairs.
 
-        With in_one_process, a single process transforms all the rows, as a repeated probe needs.
+        If `in_one_process` is set, a single process transforms all rows, which is needed to detect stateful
+        transforms.
         """
         stepper = self._stepper
         seed_warning = _SEED_WARNING if self._seed is None and not self.keeps_progress else ""
@@ -314,7 +322,7 @@ class Rows:
                     self.memory.finding = max(self.memory.finding, stepper.finding)
                     yield self._source.numbers(step), block
             except RuntimeError as error:
-                if isinstance(error.__cause__, StopIteration):  # Python's own message doesn't name the row
+                if isinstance(error.__cause__, StopIteration):  # Python's default message omits the row
                     raise RuntimeError(
                         "The Dataset or transform raised StopIteration, possibly by calling next() without a "
                         f"default: {error.__cause__}"
@@ -326,7 +334,7 @@ class Rows:
             yield from self._source.steps(span, self._stepper, size)
 
     def close(self) -> None:
-        """End the Loader's process, and let go of an iterable."""
+        """Close the source and the Loader, and warn about image options for columns that were never seen."""
         self._source.close()
         if "_loader" in vars(self):
             self._stepper.close()
@@ -343,7 +351,7 @@ def _encoder_class(is_released: bool) -> Any:
 
 
 def _warn_of_paths(first: Sequence[object]) -> None:
-    """Warn if the first rows are paths of existing files, since the user probably meant to write their contents."""
+    """Warn if the rows are paths to existing files, since the user probably meant to write their contents."""
     if first and all(isinstance(row, str) and os.path.exists(row) for row in first):
         warn(
             f"write() is storing file paths such as {str(first[0])!r}, not the contents of the files. To write the "

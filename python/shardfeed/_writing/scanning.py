@@ -1,6 +1,6 @@
-"""Open files whose rows weren't counted, and check that they all have the same columns.
+"""Open files whose row count is unknown, and check that they all have the same columns.
 
-A write reads such files only once, so their first rows decide the columns. Go's side is
+A write reads these files only once, so the schema is inferred from their first rows. The Go side is
 cmd/shardfeed/internal/feed/scan.go.
 """
 
@@ -17,9 +17,9 @@ from .._feed.tables import Table
 
 
 class _Opened(Protocol):
-    """Files that a Go process has opened."""
+    """A handle to data files that are open in a Go reader process."""
 
-    table: dict[str, Any]  # see Go's feed.Table
+    table: dict[str, Any]  # dataset metadata, such as the columns; mirrors the Go struct feed.Table
 
     def close(self) -> None: ...
 
@@ -36,13 +36,13 @@ _ADVICE = (
 
 
 class Columns(NamedTuple):
-    """The columns that all rows must have."""
+    """The schema that all rows of the source must match."""
 
-    names: list[str]  # the keys of a row
+    names: list[str]  # column names
     stored: list[ColumnInfo]
     classes: dict[str, list[str]]
-    origin: str  # names the rows that have decided the columns, for error messages
-    are_counted: bool  # whether all rows have decided the columns, or only the first ones
+    origin: str  # describes the rows that the schema was inferred from, for error messages
+    are_counted: bool  # whether the schema was inferred from all rows rather than only the first ones
 
     @classmethod
     def of(cls, table: dict[str, Any], origin: str, are_counted: bool) -> Columns:
@@ -50,13 +50,13 @@ class Columns(NamedTuple):
         return cls(table["names"], table["stored"], classes, origin, are_counted)
 
     def types(self) -> dict[str, str]:
-        """Describe the type of each column."""
+        """Map each column name to a human-readable type name."""
         return {column["name"]: _type_of(column, self.classes.get(column["name"])) for column in self.stored}
 
 
 def _type_of(column: ColumnInfo, classes: list[str] | None) -> str:
-    """Return a column's type as the option types spells it, or a description if that option has no name for it."""
-    kind = "json" if column["kind"] == "value" else str(column["kind"])  # each value has its own type
+    """Return a column's type name as accepted by the `types` option, or a description if there is none."""
+    kind = "json" if column["kind"] == "value" else str(column["kind"])  # "value" columns have mixed types
     if classes:
         return f"categorical with classes {classes}"
     if kind in ("number", "bool") and column.get("shape"):
@@ -65,27 +65,27 @@ def _type_of(column: ColumnInfo, classes: list[str] | None) -> str:
 
 
 class FileGroup(NamedTuple):
-    """Some files of one path."""
+    """The files that a task reads from one source path, such as a directory or glob pattern."""
 
     files: Files
-    number: int  # the path's index among the paths of the write
-    known: str | None  # Go's findings from the path's first rows, passed on by the driver; None to read all its files
-    numbers: list[int] | None  # the numbers of the files to read, if known is set
-    declared: str | None  # the column types that the source declares, encoded by Go and passed on by the driver
+    number: int  # index of the source path
+    known: str | None  # opaque result of the initial scan of the path's first rows; None to read all files
+    numbers: list[int] | None  # indices of the files to read, if scan_metadata is set
+    declared: str | None  # column types declared by the source, as serialized by the Go process
 
 
 @dataclass
 class FileShare:
-    """The files that one process reads."""
+    """The subset of the source files that is assigned to one process, and the settings for reading them."""
 
     groups: Sequence[FileGroup]
     columns: Columns
-    request: dict[str, Any]  # the fields that are the same for all paths
-    skip_bad: int  # how often the transform may fail
-    bad: int = 0  # the rows that couldn't be decoded, and were left out
+    request: dict[str, Any]  # fields common to all scan requests sent to the Go process
+    skip_bad: int  # maximum number of rows for which the transform may fail
+    bad: int = 0  # number of rows skipped so far because they couldn't be decoded
 
     def request_of(self, group: FileGroup) -> dict[str, Any]:
-        """Return the fields of the request for a group's rows."""
+        """Build the request that asks the Go process to read the rows of the files in `group`."""
         scan = {"Rows": True, "Known": group.known, "Files": group.numbers}
         return {
             **self.request,
@@ -96,17 +96,18 @@ class FileShare:
 
 
 def open_files(files: Files, request: RequestFields) -> Table:
-    """Open files for a request with the field Scan."""
+    """Open `files` in a Go reader process for sequential reading. `request` must include a "Scan" field."""
     return Table({**files.request(), **request}, files.folder, files.warned, files.timeout)
 
 
 def open_like(
     files: Files, request: RequestFields, wanted: Columns, open_files: Callable[[Files, RequestFields], _Feed]
 ) -> tuple[Files, _Feed]:
-    """Open files, and raise ValueError unless their first rows have the wanted columns.
+    """Open `files`, and raise ValueError if the columns in their first rows don't match `schema`.
 
-    First rows can mislead: a column of floats may begin with integers. So if the wanted types come from all rows, the
-    files are opened again with those types declared. Return the files with their final options, and the open feed.
+    The first rows can be misleading: a float column may start with integers. So on a mismatch with a schema that
+    was inferred from all rows, the files are reopened with explicit types. Return the files with their final
+    options, and the open reader.
     """
     feed = open_files(files, request)
     differing = _differing(feed, wanted)
@@ -130,7 +131,7 @@ def open_like(
 
 
 def _differing(feed: _Opened, wanted: Columns) -> dict[str, tuple[str, str]]:
-    """Return the actual and the expected type of each column in which they differ."""
+    """Return {column name: (actual type, expected type)} for the columns that don't match `schema`."""
     actual, expected = Columns.of(feed.table, "", False).types(), wanted.types()
     pairs = {name: (actual.get(name, "missing"), expected.get(name, "missing")) for name in {**expected, **actual}}
     return {name: pair for name, pair in pairs.items() if pair[0] != pair[1]}
@@ -138,7 +139,10 @@ def _differing(feed: _Opened, wanted: Columns) -> dict[str, tuple[str, str]]:
 
 @contextmanager
 def advising() -> Iterator[None]:
-    """Add advice to errors that recommend the columns or types option, which write accepts only through a Stream."""
+    """Extend errors that suggest the `columns` or `types` option with advice on how to set it.
+
+    write() only accepts these options through a Stream.
+    """
     try:
         yield
     except (ValueError, OSError) as error:

@@ -1,4 +1,4 @@
-"""Read the columns of a dict that are Series of pandas or Polars, or arrays of pyarrow."""
+"""Convert dict columns that are pandas Series, Polars Series or pyarrow arrays."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ def plain(columns: Mapping[Any, Any]) -> dict[Any, Any]:
 
 
 def by_row(columns: Mapping[Any, Any]) -> dict[Any, Any]:
-    """Return the columns in a form that can be indexed by row, for a transform.
+    """Convert the columns to a form that can be indexed by row position, to build a transform's input.
 
-    A Series of pandas keeps its own scalar types, such as Timestamp, and gives None for a missing value.
+    A pandas Series keeps its scalar types, such as Timestamp, and returns None for missing values.
     """
     return {name: _Scalars(values) if _is_typed_series(values) else _plain(values) for name, values in columns.items()}
 
 
 class _Scalars:
-    """Indexes a Series by position instead of by label, and gives None for a missing value."""
+    """Wraps a pandas Series to index it by position instead of label, returning None for missing values."""
 
     def __init__(self, values: Any) -> None:
         self._values = values.array
@@ -34,9 +34,9 @@ class _Scalars:
 
 
 def _is_typed_series(values: Any) -> bool:
-    """Report whether values is a pandas Series or Index with a special dtype.
+    """Return whether `values` is a pandas Series or Index with a dtype other than NumPy int, float or object.
 
-    Examples are times, categories and nullable integers.
+    Examples are datetimes, categoricals and nullable integers.
     """
     is_pandas = type(values).__module__.startswith("pandas") and hasattr(values, "array")
     return is_pandas and not (isinstance(values.dtype, numpy.dtype) and values.dtype.kind in "iufO")
@@ -47,7 +47,10 @@ def is_arrow_array(values: object) -> bool:
 
 
 def lacks_arrow_type(values: Any) -> bool:
-    """Report whether Arrow can't hold a Series of polars. For objects, polars would export their addresses."""
+    """Return whether a Polars Series has a dtype that Arrow can't represent.
+
+    This includes Object, for which Polars would export memory addresses.
+    """
     return str(values.dtype) in ("Object", "Int128", "UInt128")
 
 

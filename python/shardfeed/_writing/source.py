@@ -1,4 +1,4 @@
-"""WriteSource, the base class through which write reads every kind of data.
+"""WriteSource, the base class for every kind of data that write() accepts.
 
 The subclasses are in sources.py and file_sources.py.
 """
@@ -22,16 +22,16 @@ from .target import RELEASED_VERSION
 if TYPE_CHECKING:
     from .arrow import ArrowSource
 
-Blocks = Iterator[tuple[range, list[Any]]]  # some rows at a time, with their numbers
+Blocks = Iterator[tuple[range, list[Any]]]  # yields (row indices, rows)
 
 
 class SourceOptions(NamedTuple):
-    """The arguments of write that decide how its data is read."""
+    """The arguments to write() that affect how the source is read."""
 
     names: Sequence[str] | None
     transform: object
     seed: int | None
-    keeps_progress: bool  # whether it has parts, resume or a transform
+    keeps_progress: bool  # whether the write is resumable, because it uses `part`, `resume` or a transform
     is_batched: bool
     job_version: int
 
@@ -41,7 +41,7 @@ class SourceOptions(NamedTuple):
 
 
 class Excerpt(NamedTuple):
-    """The slice of the data sent to an executor's task. first is the index of its first row in the full data."""
+    """The slice of the source that is sent to an executor task. `first` is its starting row index."""
 
     data: Any
     first: int
@@ -51,38 +51,39 @@ class Excerpt(NamedTuple):
 
 
 class WriteSource:
-    """The data of a write.
+    """Base class that adapts the data passed to write() to a common interface.
 
-    data is the user's object, and indexed is a map-style Dataset through which a Loader reads it. length is None if the
-    number of rows is unknown. Subclasses set the attributes below, from which Rows chooses how to read them.
+    `data` is the user's object, and `indexed` is a map-style Dataset through which a Loader can read it. `length`
+    is None if the row count is unknown. Subclasses set the attributes below, which determine how the rows are
+    read.
     """
 
-    is_files = False  # whether the data is files, which Go reads
+    is_files = False  # whether the data consists of files that the Go process reads
     in_memory = False  # whether all rows are in this process's memory
-    has_code = False  # whether the user's code may compute its rows
-    may_hold_file = False  # whether it may have an open file, which workers would share
-    changes_images = False  # whether rows may have other images than the source stores
-    first = 0  # for an Excerpt, the number of its first row in the whole data
-    skip_bad = 0  # how often the transform may fail
-    iterable: Any = None  # the reader for data that can only be read in order, or None
-    copied: ArrowSource | None = None  # the Arrow data in Python from which Go can copy unchanged values
-    arrow: Any = None  # the data, if Go can copy all of it without Python making rows
-    arrays: dict[Any, Any] | None = None  # the columns, if they can be encoded in slices without making rows
+    has_code = False  # whether reading a row may run user code
+    may_hold_file = False  # whether the data may have an open file, which forked workers would share
+    changes_images = False  # whether reading may alter the stored images
+    first = 0  # index of the first row in the full dataset, if the data is a slice of it
+    skip_bad = 0  # maximum number of rows for which the transform may fail
+    iterable: Any = None  # the row reader, if the data can only be read sequentially
+    copied: ArrowSource | None = None  # Arrow data from which unchanged values can be copied
+    arrow: Any = None  # the Arrow data, if it can be copied in full without creating Python rows
+    arrays: dict[Any, Any] | None = None  # the column arrays, if they can be encoded without creating Python rows
 
     def __init__(self, data: Any, indexed: Any, length: int | None) -> None:
         self.data, self.indexed, self.length = data, indexed, length
-        self.options: dict[str, str] = {}  # the reading options of files, for the plan
-        self.stored: list[ColumnInfo] = []  # the columns of files
-        self.classes: dict[str, list[str]] = {}  # the class names of each column that has some
+        self.options: dict[str, str] = {}  # file read options, which are saved in the job's plan
+        self.stored: list[ColumnInfo] = []  # the source's stored column types
+        self.classes: dict[str, list[str]] = {}  # class names for each class label column
 
     def begin_at(self, first: int) -> None:
-        """Number the rows from first on, so that the rows of an Excerpt keep their numbers and seeds."""
+        """Start row numbering at `first`, so that a slice of a dataset keeps its original indices and seeds."""
         self.first = first
         self.length = first + (self.length or 0)
         self.indexed = Indexed(partial(_row_after, self.indexed, first), self.length)
 
     def tracking(self) -> Tracking:
-        """Return the facts that workers need to recognize the values that a transform leaves unchanged."""
+        """Return the column metadata that workers need to detect which values a transform leaves unchanged."""
         types = {
             column["name"]: column["type"]
             for column in self.stored
@@ -95,7 +96,7 @@ class WriteSource:
         return Tracking(classes, _small({**types, **booleans}), None, self.changes_images)
 
     def sample(self) -> object:
-        """Return a value whose hash identifies the data in the plan."""
+        """Return a value to hash in order to detect whether the source has changed when a write is resumed."""
         return self.data
 
     def stamp(self) -> str | None:
@@ -103,11 +104,17 @@ class WriteSource:
         return None
 
     def head(self) -> Sequence[object]:
-        """Return the first rows, so that Rows can warn if they are file names. Return () if they can't be."""
+        """Return the first few rows, which are checked for file paths passed by mistake.
+
+        Sources whose rows can't be paths return ().
+        """
         return ()
 
     def excerpt(self, span: range) -> Excerpt:
-        """Return the data for a task, which reads only these rows."""
+        """Return the data to send to an executor task that writes the rows in `span`.
+
+        Plain in-memory data is sliced. Any other source is sent whole.
+        """
         if not self.in_memory or self.has_code:
             return Excerpt(self.data, 0)
         span = range(self.length or 0)[span.start : span.stop]
@@ -118,29 +125,29 @@ class WriteSource:
         return Excerpt(_slice(self.data, span), span.start)
 
     def read(self, spans: Sequence[range]) -> Blocks | None:
-        """Return the rows of some ranges, or None if that takes a Loader."""
+        """Return an iterator over blocks of the rows in `spans`, or None if reading them requires a Loader."""
         return None
 
     def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
-        """Yield the steps in which a Loader reads a range: up to size() rows each for files, and 64 otherwise."""
+        """Split `span` into Loader steps of up to block_size() rows for file sources, or 64 rows otherwise."""
         return stepper.steps(span, size if self.is_files else lambda: BLOCK)
 
     def numbers(self, step: Step) -> Sequence[int]:
-        """Return the numbers that error messages use for the rows of a step."""
+        """Return the source row numbers of the rows in `step`, for error messages."""
         return step.positions[: len(step.samples)]
 
     def undecodable(self) -> int:
-        """Return how many rows skip_bad has left out before they got a number."""
+        """Return the number of undecodable rows that skip_bad dropped while the files were scanned."""
         return 0
 
     def close(self) -> None:
-        """Let go of an iterable."""
+        """Release the underlying iterator, if there is one."""
         if self.iterable is not None:
             self.iterable.close()
 
 
 def _small(types: Mapping[str, str]) -> set[str]:
-    """Return the names of the columns of booleans, and of integers that fit int64, for Tracking.small."""
+    """Return the names of the columns whose type is bool, or an integer type that fits in int64."""
     return {name for name, kind in types.items() if re.fullmatch(r"bool|int(8|16|32|64)|uint(8|16|32)", kind)}
 
 
@@ -149,20 +156,21 @@ def is_array(data: object) -> bool:
 
 
 def has_columns(data: object) -> bool:
-    """Report whether the data is given by column: a dict, one array, or a tuple of arrays such as (images, labels)."""
+    """Return whether `data` is columnar: a dict, an array, or a tuple of arrays such as (images, labels)."""
     is_tuple_of_arrays = isinstance(data, tuple) and bool(data) and all(map(is_array, data))
     return isinstance(data, dict) or is_array(data) or is_tuple_of_arrays
 
 
 def _slice(values: Any, span: range) -> Any:
-    """Return some rows of a column, list or table, in a form whose pickle leaves out the other rows."""
+    """Slice a column, list or table so that pickling the result includes only the rows in `span`."""
     if type(values).__module__.startswith("pyarrow"):
         from .arrow import taken
 
         return taken(values, span)
     if isinstance(values, range) or hasattr(values, "dtype"):
         some = getattr(values, "iloc", values)[span.start : span.stop]
-        return some.detach().clone() if hasattr(some, "detach") else some  # the pickle of a tensor's slice has all rows
+        # Clone a tensor slice, because pickling a view would include the entire underlying storage.
+        return some.detach().clone() if hasattr(some, "detach") else some
     return [values[row] for row in span]
 
 
@@ -171,10 +179,10 @@ def _row_after(data: Any, first: int, row: int) -> object:
 
 
 class Indexed:
-    """A map-style Dataset that calls get for each row.
+    """A map-style Dataset that calls `get(index)` for each row.
 
-    It copies the row, so that a transform can't change the user's data. is_fresh says that get makes a new row each
-    time, which needs no copy.
+    Rows are copied so that a transform can't modify the user's data. Set `returns_new_rows` to skip the copy if
+    `get` creates a new object on every call.
     """
 
     def __init__(self, get: Callable[[Any], object], length: int, is_fresh: bool = False) -> None:

@@ -1,6 +1,6 @@
-"""The kinds of data that write accepts, other than files (see file_sources.py).
+"""The sources that write() accepts, other than files (see file_sources.py).
 
-Each kind defines how its rows are read and identified.
+Each class defines how its rows are read and fingerprinted.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _TABLE_FILE = re.compile(
 
 
 def source_of(data: object, options: SourceOptions) -> WriteSource:
-    """Return the WriteSource for the data of write, or for that of a task."""
+    """Create the WriteSource for the data passed to write(), or for an executor task's slice of it."""
     if not isinstance(data, Excerpt):
         return _of_kind(_unwrapped(data, options), options)
     source = _of_kind(data.data, options)
@@ -53,7 +53,10 @@ def source_of(data: object, options: SourceOptions) -> WriteSource:
 
 
 def lists_paths(data: object, transform: object, names: Sequence[str] | None) -> bool:
-    """Report whether the data is a list of files to read. With a transform or names, the paths are the rows."""
+    """Return whether `data` is a list of paths to data files that write() should read.
+
+    If `transform` or `names` is given, the paths are treated as row values instead.
+    """
     return transform is None and not names and _is_stored_sequence(data) and bool(data) and _are_data_paths(data)
 
 
@@ -67,14 +70,14 @@ def urls_of(data: Any, transform: object, names: Sequence[str] | None) -> list[s
 
 
 def _is_stored_sequence(data: object) -> TypeGuard[Sequence[object]]:
-    """Report whether the data is a sequence whose items can be looked at without running a Dataset of the user's."""
+    """Return whether `data` is a list-like container whose items can be read without running a Dataset."""
     return is_instance(data, (list, tuple)) or (
         is_sequence(data) and type(data).__module__ in ("collections", "omegaconf.listconfig")
     )
 
 
 def _are_data_paths(items: Sequence[object]) -> bool:
-    """Report whether the items are paths of data files, such as "a.csv". Other strings, such as "cat.jpg", are rows."""
+    """Return whether `items` are paths to data files, such as "a.csv", rather than values, such as "cat.jpg"."""
     if not all(
         isinstance(item, os.PathLike) or (isinstance(item, str) and _TABLE_FILE.fullmatch(item)) for item in items
     ):
@@ -83,9 +86,10 @@ def _are_data_paths(items: Sequence[object]) -> bool:
 
 
 def _unwrapped(data: Any, options: SourceOptions) -> Any:
-    """Convert the data to one of the forms that _of_kind knows.
+    """Convert `data` to one of the types that _select_source supports.
 
-    Paths become a Dataset, a Stream of uncounted files a Division, a TensorDataset a tuple, and a Mapping a dict.
+    Paths become a Dataset, a TensorDataset becomes a tuple, and a Mapping becomes a dict. A Stream becomes a
+    FilePartitioner if its row count is unknown, and a Dataset otherwise.
     """
     if isinstance(data, (str, bytes, os.PathLike)):
         return Dataset(data)
@@ -105,7 +109,7 @@ def _unwrapped(data: Any, options: SourceOptions) -> Any:
 
 
 def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
-    """Choose the WriteSource for the data. Several tests may match, so the more specific ones come first."""
+    """Wrap `data` in the matching WriteSource subclass, checking the most specific types first."""
     if is_plain(data):
         return CountedFiles(data)
     if isinstance(data, Division):
@@ -140,7 +144,7 @@ def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
 
 
 class Arrays(WriteSource):
-    """An array, or a dict or tuple of columns."""
+    """The WriteSource for a single array, or for a dict or tuple of columns."""
 
     in_memory = True
 
@@ -166,7 +170,7 @@ class Arrays(WriteSource):
         self.indexed = Indexed(
             partial(_row_of_arrays, by_row, type(data) if isinstance(data, (dict, tuple)) else None), length
         )
-        # With a wrong number of names, the data is read row by row, so that the first row reports the mistake.
+        # If the number of names is wrong, read row by row, so that encoding the first row raises the error.
         if options.transform is None and not (options.names and len(options.names) != len(columns)):
             names = options.names or (columns if options.is_released else map(str, columns))
             self.arrays = columns = dict(zip(names, columns.values()))
@@ -186,21 +190,21 @@ class Arrays(WriteSource):
 
 
 class _ArrowRows(WriteSource):
-    """Arrow data whose rows Python reads."""
+    """Base class for sources with an Arrow schema that are read in Python rather than by the Go process."""
 
     def _set_class_columns(self, types: dict[str, str]) -> None:
-        """Record the columns that have class labels. types has the integer type of each."""
+        """Record which columns contain class labels. `types` maps each column name to its integer dtype."""
         self.stored = [{"name": name, "kind": "number", "type": stored} for name, stored in types.items()]
-        self.classes = dict.fromkeys(types, [])  # Go finds their names in the schema
+        self.classes = dict.fromkeys(types, [])  # the Go process reads the class names from the schema
 
     def _read_as_released(self, rows: Any) -> None:
-        """Read the rows as v0.2.0 and v0.3.0 did, to resume one of their writes."""
+        """Use the legacy row reader `rows`, in order to resume a write started by v0.2.0 or v0.3.0."""
         self.indexed = Indexed(rows, self.length or 0)
         self.stored, self.classes = rows.stored, rows.classes
 
 
 class ArrowTable(_ArrowRows):
-    """Data in memory that exports Arrow."""
+    """The WriteSource for in-memory data that can be converted to an Arrow table, such as a DataFrame."""
 
     in_memory = True
     may_hold_file = True
@@ -227,7 +231,7 @@ class ArrowTable(_ArrowRows):
 
 
 class HuggingFace(_ArrowRows):
-    """A datasets.Dataset."""
+    """The WriteSource for a Hugging Face datasets.Dataset."""
 
     has_code = True
     may_hold_file = True
@@ -262,7 +266,7 @@ class HuggingFace(_ArrowRows):
 
 
 class Listed(WriteSource):
-    """A list, tuple or range of rows."""
+    """The WriteSource for a list, tuple or range of rows."""
 
     in_memory = True
 
@@ -281,14 +285,14 @@ class Listed(WriteSource):
 
 
 class MapStyle(WriteSource):
-    """A Dataset of the user's, with __len__, and __getitem__ or __getitems__."""
+    """The WriteSource for a custom Dataset that defines __len__ and either __getitem__ or __getitems__."""
 
     has_code = True
     may_hold_file = True
 
 
 class Iterated(WriteSource):
-    """Any other iterable. Its length may be an estimate."""
+    """The WriteSource for a generic iterable, which is read sequentially. `length` may be an estimate."""
 
     has_code = True
     iterable: SequentialRows
@@ -312,7 +316,7 @@ class Iterated(WriteSource):
 
 
 class HuggingFaceStream(Iterated, _ArrowRows):
-    """A datasets.IterableDataset that has features. Its values are copied with those types."""
+    """The WriteSource for a datasets.IterableDataset with declared features, whose types are preserved."""
 
     def __init__(self, data: datasets.IterableDataset) -> None:
         from . import arrow_rows
@@ -329,10 +333,10 @@ class HuggingFaceStream(Iterated, _ArrowRows):
 
 
 def _has_features(data: Any, options: SourceOptions) -> bool:
-    """Report whether the data is a datasets.IterableDataset whose features give the types of its values.
+    """Return whether `data` is a datasets.IterableDataset whose features should determine the column types.
 
-    They don't if it has a format such as "torch". Jobs of older versions ignored the features, and must resume that
-    way.
+    The features don't apply if the dataset has a format such as "torch". Older versions ignored the features, so
+    they are also ignored when a job started by one of those versions is resumed.
     """
     if options.job_version <= UNTYPED_STREAMS_VERSION or not image_sources.is_stream_of_datasets(data):
         return False
@@ -340,24 +344,27 @@ def _has_features(data: Any, options: SourceOptions) -> bool:
 
 
 def _refuse_names(options: SourceOptions) -> None:
-    """Reject the names option for data that has column names, unless a transform is set, which may return tuples."""
+    """Raise ValueError if `names` is set. Call this for sources that already have column names.
+
+    `names` is still allowed with a transform, which may return tuples.
+    """
     if options.names and options.transform is None:
         raise ValueError("The names argument only applies to tuple rows, but this data already has column names.")
 
 
 def _has_own_iter(data: object) -> bool:
-    """Report whether the data has an __iter__ that may give other rows than its __getitem__."""
+    """Return whether `data` defines a custom __iter__, which may yield different rows than __getitem__."""
     method = getattr(type(data), "__iter__", None)
     return method is not None and method is not Sequence.__iter__
 
 
 def _computes_rows(data: object) -> bool:
-    """Report whether a subclass of list or tuple computes its rows."""
+    """Return whether `data` is an instance of a list or tuple subclass that overrides __getitem__."""
     return isinstance(data, (list, tuple)) and type(data).__getitem__ not in (list.__getitem__, tuple.__getitem__)
 
 
 def _has_getitem(data: object) -> bool:
-    """Report whether the data implements __getitem__, ignoring the one in torch's base class, which only raises."""
+    """Return whether `data` implements __getitem__, not counting the stub in torch.utils.data.Dataset."""
     base = getattr(sys.modules.get("torch.utils.data"), "Dataset", None)
     method = getattr(type(data), "__getitem__", None)
     return method is not None and method is not getattr(base, "__getitem__", None)
@@ -368,7 +375,7 @@ def _is_of_datasets(data: object) -> bool:
 
 
 def _row_of_batch(data: Any, row: int) -> object:
-    """Return one row of a Dataset that has only __getitems__, by asking for a batch of one."""
+    """Fetch one row from a Dataset that only implements __getitems__, by requesting a batch of size 1."""
     for item in data.__getitems__([row]):
         return item
     raise IndexError(
@@ -378,7 +385,10 @@ def _row_of_batch(data: Any, row: int) -> object:
 
 
 def _row_of_arrays(columns: Mapping[Any, Any], kind: type | None, row: int) -> object:
-    """Return a row of the columns of a dict or a tuple, or else the value of the only column."""
+    """Return one row of `columns` as a dict or tuple, according to `row_type`.
+
+    If `row_type` is None, there is a single column, and its value is returned directly.
+    """
 
     def value_in(values: Any) -> object:
         value = getattr(values, "iloc", values)[row]
@@ -390,7 +400,7 @@ def _row_of_arrays(columns: Mapping[Any, Any], kind: type | None, row: int) -> o
 
 
 def _tracked_row(get: Callable[[int], Any], number: int) -> object:
-    """Return a row that knows its number in the source, so that Go can copy its unchanged values."""
+    """Fetch a row and, if it is a dict, tag it with its index so that unchanged values can be copied."""
     row = get(number)
     return source_row(row, number) if type(row) is dict else row
 
@@ -400,10 +410,9 @@ def _tracked_sent_row(track: Callable[[int, Any], object], sent: _SentRow) -> ob
 
 
 class _SentRow:
-    """Carries a row of an iterable to a worker.
+    """Wraps a row from an iterable so that it can be sent to a worker in place of a dataset index.
 
-    Workers can't index an iterable, so the Loader sends them this object as the index. It prints as the row's number,
-    for error messages.
+    This is needed because workers can't index an iterable. Its repr is the row number, for error messages.
     """
 
     def __init__(self, number: int, row: object) -> None:

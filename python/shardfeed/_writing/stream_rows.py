@@ -1,4 +1,4 @@
-"""Let Go copy the values of a datasets.IterableDataset, with the types of its features."""
+"""Convert the rows of a datasets.IterableDataset to Arrow, so that unchanged values keep their types."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _PYTHON_TYPES = {"bool": bool, "halffloat": float, "float": float, "double": flo
 
 
 class StreamRows(ArrowSource):
-    """The rows of the block that this process is encoding.
+    """An ArrowSource that buffers the most recent rows of a datasets.IterableDataset.
 
-    A stream yields Python values, and has no table to copy from. So each row is kept as it was before the transform. If
-    the block refers to some of its values, their columns become Arrow data. Images aren't copied, since they stay
-    linked to their files.
+    The dataset yields Python values, so there is no Arrow table to copy unchanged values from. Instead, each row
+    is saved before it is transformed, and the columns that the output references are converted to Arrow on demand.
+    Images are excluded, because they keep a reference to their original files.
     """
 
     def __init__(self, features: datasets.Features) -> None:
@@ -39,13 +39,14 @@ class StreamRows(ArrowSource):
             name for name in self.names if not has_images(features[name]) and not decodes_sounds(features[name])
         ]
         self._features = features
-        self._rows: dict[int, dict[str, Any]] = {}  # by number
+        self._rows: dict[int, dict[str, Any]] = {}  # keyed by row index
 
     def track(self, number: int, row: dict[str, Any]) -> object:
-        """Remember a row, and return a copy of it for the transform. Only the last BLOCK rows are kept.
+        """Buffer a row, and return a copy for the transform. Only the last BLOCK_ROWS rows are kept.
 
-        After IterableDataset.map, a row may no longer fit the features. Arrow would then truncate 1.5 to 1, or drop a
-        field. So Go copies nothing from such a row, and Python encodes its values.
+        After IterableDataset.map, a row may no longer match the declared features, and converting it to Arrow
+        could truncate 1.5 to 1 or drop a field. In that case its values are not buffered, and are encoded as
+        Python values instead.
         """
         fits = all(_fit([row.get(name)], self._schema.field(name).type) for name in self.names)
         self._rows.pop(number, None)
@@ -66,20 +67,20 @@ class StreamRows(ArrowSource):
                 values = [map_leaves(value, feature, _encoded) for value in values]
             with suppress(pyarrow.ArrowException):
                 return pyarrow.array(values, self._schema.field(name).type)
-            # TypedSequence knows the special types of datasets. It is only the fallback, since it refuses large uint64
-            # values.
+            # TypedSequence supports the special Hugging Face types, but is only a fallback because it rejects large
+            # uint64 values.
             return pyarrow.array(TypedSequence(values, type=feature))
 
 
 def _fit(values: list[Any], kind: Any) -> bool:
-    """Report whether an Arrow type can hold these values without changing them, apart from rounding floats."""
+    """Return whether `arrow_type` can represent all `values` exactly, apart from floating-point rounding."""
     types = set(map(type, values))
     if type(None) in types:
         return _fit([value for value in values if value is not None], kind)
     if not values or getattr(kind, "extension_name", "") == "arrow.json":
         return True
     kind = getattr(kind, "storage_type", kind)
-    if pyarrow.types.is_struct(kind) and dict in types:  # a struct whose values aren't dicts is a decoded file
+    if pyarrow.types.is_struct(kind) and dict in types:  # non-dict struct values are decoded files
         has_keys = types == {dict} and all(value.keys() == {field.name for field in kind} for value in values)
         return has_keys and all(_fit([value[field.name] for value in values], field.type) for field in kind)
     if hasattr(kind, "value_field"):
@@ -93,7 +94,10 @@ def _fit(values: list[Any], kind: Any) -> bool:
 
 
 def _with_whole_lists(field: Any) -> Any:
-    """Mark a field's lists of objects, so that each becomes one column of dicts, as for any other iterable."""
+    """Annotate the lists of structs or JSON values in `field`, so that each is stored as a single column.
+
+    This matches how lists of dicts from any other iterable are stored.
+    """
     if pyarrow.types.is_struct(field.type):
         return field.with_type(pyarrow.struct(map(_with_whole_lists, field.type)))
     item = field.type
@@ -108,9 +112,9 @@ def _is_decoded(feature: object) -> bool:
 
 
 def _encoded(value: Any, feature: Any) -> Any:
-    """Convert a value that datasets has decoded back to the form that Arrow stores."""
+    """Convert a value decoded by a Hugging Face feature back to its Arrow storage representation."""
     if not _is_decoded(feature):
         return value
-    if type(feature).__name__ == "Json":  # its own encoder rounds floats to 10 digits
+    if type(feature).__name__ == "Json":  # Json.encode_example rounds floats to 10 digits
         return json.dumps(value, ensure_ascii=False)
     return feature.encode_example(value)

@@ -1,7 +1,7 @@
-"""Encode any value of a row as tagged JSON, which Go's package value describes and reads.
+"""Encode arbitrary row values as tagged JSON, a format that the Go package `value` defines and reads.
 
-A tag is an object with one key that begins with $$. It stands for a value that JSON lacks: Decimal("1.50") becomes
-{"$$decimal": ["1.50"]}, and the tuple (1, 2) becomes {"$$tuple": [1, 2]}.
+A tag is an object with a single key that starts with $$. It represents a type that JSON lacks: Decimal("1.50")
+becomes {"$$decimal": ["1.50"]}, and the tuple (1, 2) becomes {"$$tuple": [1, 2]}.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _file_of: ContextVar[Callable[[Any], bytes]] = ContextVar("file_of")
 
 @contextmanager
 def images_by(file_of: Callable[[Any], bytes]) -> Iterator[None]:
-    """Within the with block, use file_of to choose the file that is stored for an image."""
+    """Use `encoder` to convert images to bytes for the duration of the `with` block."""
     token = _file_of.set(file_of)
     try:
         yield
@@ -44,22 +44,23 @@ def images_by(file_of: Callable[[Any], bytes]) -> Iterator[None]:
 
 
 def image_file(image: Any) -> bytes:
-    """Return the file to store for an image."""
+    """Convert an image to bytes with the encoder installed by use_image_encoder()."""
     return _file_of.get()(image)
 
 
 def dumps(plain: object) -> bytes:
-    """Return the text for a result of to_plain."""
+    """Serialize a value returned by to_jsonable() as UTF-8 JSON."""
     return _encode(plain).encode()
 
 
 def dumps_each(plains: Sequence[object]) -> list[bytes]:
-    """Return the JSON for each result of to_plain.
+    """Serialize each of `values`, which come from to_jsonable(), as a separate JSON document.
 
-    One call of the encoder is much faster than one per value. So this encodes a single list with a marker between the
-    values, and splits the text at the markers.
+    A single encoder call is much faster than one call per value, so this encodes one list with separators between
+    the values, and then splits the output.
     """
-    border = tag("border")  # this can't occur in a value: to_plain never makes it, and quotes in strings are escaped
+    # The separator can't occur inside a value: to_jsonable never emits this tag, and quotes in strings are escaped.
+    border = tag("border")
     items: list[object] = [border] * (2 * len(plains) - 1)
     items[::2] = plains
     return dumps(items)[1:-1].split(b",%s," % dumps(border)) if plains else []
@@ -70,7 +71,7 @@ def tag(name: str, *body: object) -> dict[str, object]:
 
 
 def is_object(value: Mapping[Any, Any]) -> bool:
-    """Report whether a dict can be a plain JSON object: all its keys are strings, and none begins with $$."""
+    """Return whether a mapping can be a plain JSON object: all keys are strings and none starts with "$$"."""
     try:
         return _PREFIX not in "".join(value) or not any(key.startswith(_PREFIX) for key in value)
     except TypeError:
@@ -78,7 +79,10 @@ def is_object(value: Mapping[Any, Any]) -> bool:
 
 
 def to_plain(value: Any) -> object:
-    """Replace everything in a value that JSON lacks with tags. Raise TypeError for a type that has no tag."""
+    """Make `value` JSON-serializable by replacing non-JSON types with tags such as {"$$tuple": [1, 2]}.
+
+    Raise TypeError for an unsupported type.
+    """
     if type(value) in AS_THEY_ARE:
         return value
     if isinstance(value, (list, tuple)):
@@ -104,14 +108,17 @@ def to_plain(value: Any) -> object:
 
 
 def each_to_plain(values: Sequence[Any]) -> Sequence[Any]:
-    """Return to_plain of each value."""
+    """Apply to_jsonable() to each value, with a fast path for lists of JSON scalars."""
     if set(map(type, values)) == {list} and AS_THEY_ARE.issuperset(map(type, chain.from_iterable(values))):
         return values
     return list(map(to_plain, values))
 
 
 def count_of(value: date | time | timedelta) -> int:
-    """Return the days of a date since 1970, or the microseconds of another time."""
+    """Convert a date to days since the Unix epoch, or a datetime, time or timedelta to microseconds.
+
+    A datetime is measured from the epoch (as UTC if it is naive), and a time from midnight.
+    """
     if isinstance(value, datetime):
         return (
             (value if value.utcoffset() is not None else value.replace(tzinfo=timezone.utc)) - _EPOCH
@@ -129,9 +136,9 @@ def count_of(value: date | time | timedelta) -> int:
 
 
 def _time(value: date | time | timedelta) -> dict[str, object]:
-    """Return the tag for a time, with a count and the nanoseconds per unit.
+    """Encode a date, time or duration as a JSON tag containing a tick count and the nanoseconds per tick.
 
-    For example, timedelta(seconds=2) has 2000000 and 1000.
+    For example, timedelta(seconds=2) becomes {"$$duration": [2000000, 1000]}.
     """
     if value != value:  # noqa: PLR0124
         raise TypeError("Cannot store pandas.NaT. Use None instead.")
@@ -148,16 +155,17 @@ def _time(value: date | time | timedelta) -> dict[str, object]:
 
 
 def _zone(moment: datetime) -> str:
-    """Return the name of a time's zone, or else its offset. A naive time has neither."""
+    """Return a datetime's time zone name, falling back to its UTC offset. Return "" if it is naive."""
     if moment.tzinfo is timezone.utc:
         return "UTC"
     return getattr(moment.tzinfo, "key", None) or getattr(moment.tzinfo, "zone", None) or moment.strftime("%z")
 
 
 def _array(value: Any) -> object:
-    """Return the tag for a numeric array, or plain values for a scalar or an array of objects or text.
+    """Convert an array or tensor to a JSON-serializable value. Raise TypeError for unsupported types.
 
-    Raise TypeError for anything else.
+    A numeric array becomes a "$$tensor" tag, a scalar becomes a Python scalar, and an object or string array
+    becomes a list.
     """
     if hasattr(value, "dtype"):
         value = to_numpy(value)

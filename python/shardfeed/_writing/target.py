@@ -1,4 +1,4 @@
-"""Have the Go program check the folder or URL of a write, and begin, watch, join or discard the job there."""
+"""Validate a write's destination, and start, monitor, join or discard its job, using a Go subprocess."""
 
 from __future__ import annotations
 
@@ -10,48 +10,49 @@ from typing import Any, NamedTuple
 from .._data.stream import Stream
 from .program import Program
 
-# The versions of a job, as in Go. An unfinished job is resumed with the version that began it, since a resume compares
-# the hashes of encoded blocks.
-RELEASED_VERSION = 1  # begun by v0.2.0 or v0.3.0; the subpackage released encodes its rows
+# Job format versions, matching those in Go. An unfinished job is resumed with the version that started it, because
+# resuming compares the checksums of encoded blocks.
+RELEASED_VERSION = 1  # started by v0.2.0 or v0.3.0; encoded by the `released` subpackage
 UNTYPED_STREAMS_VERSION = 2  # ignores the features of a datasets.IterableDataset
-UNTYPED_VIEWS_VERSION = 3  # ignores the types behind a Subset, or behind the format of a stream
+UNTYPED_VIEWS_VERSION = 3  # ignores the column types underlying a Subset or a formatted IterableDataset
 VERSION = 4
 
 
 class PartStatus(NamedTuple):
-    """The progress of a part. In an object store, it advances only when a whole shard is uploaded."""
+    """The progress of one part of a write. In object storage, it advances one uploaded shard at a time."""
 
     rows: int
-    used: int  # how many source rows gave the stored rows
+    used: int  # number of source rows consumed so far
     done: bool
-    probe: dict[str, Any] | None = None  # for probes.ProbeRecord
+    probe: dict[str, Any] | None = None  # block checksums, as a serialized probes.ProbeRecord
 
 
 class Status(NamedTuple):
-    """The status of the job in a folder or at a URL."""
+    """The status of the write job in an output directory or object store prefix."""
 
     finished: bool
-    parts: int  # 0 if there is no job
+    parts: int  # total number of parts, or 0 if no job exists
     plan: dict[str, str]
-    progress: dict[int, PartStatus]  # by part number, for the parts that have begun
+    progress: dict[int, PartStatus]  # status of each started part, keyed by part index
 
 
 def is_url(path: str) -> bool:
-    """Report whether a path that check has returned is in an object store."""
+    """Return whether `path` is an object store URL rather than a local path."""
     return "://" in path
 
 
 class Target(NamedTuple):
-    """Where a write goes."""
+    """The validated destination of a write, and the job format version to use."""
 
-    path: str  # a URL or an absolute folder
+    path: str  # a URL or an absolute directory path
     job_version: int
 
 
 def check(path: str, again: bool, sources: list[str]) -> Target:
-    """Check that a path can be written, has no other data, and isn't inside one of the sources.
+    """Check that `path` is writable, contains no other data, and is not inside one of `sources`.
 
-    With again, the path may have an earlier job, finished or not. The result then has that job's version.
+    If `allow_existing_job` is set, the path may contain an earlier job, finished or not. The result then carries
+    that job's format version.
     """
     with Program(path, action="check-again" if again else "check") as program:
         program.line(sources)
@@ -60,10 +61,10 @@ def check(path: str, again: bool, sources: list[str]) -> Target:
 
 
 def check_source(data: object) -> None:
-    """Raise an error if the source has no files. This is called after the output has turned out to exist.
+    """Raise an error about swapped arguments if `data` is a path that matches no files.
 
-    Together, those suggest that the user has swapped the two arguments. The error is still a FileExistsError, since
-    programs catch that to skip a finished write, whose source they may have deleted.
+    Call this when the output path already exists. The error is still a FileExistsError, because programs catch
+    that to skip a finished write whose source they may have deleted.
     """
     if not isinstance(data, (str, bytes, os.PathLike)):
         return
@@ -75,13 +76,13 @@ def check_source(data: object) -> None:
             "may be swapped. The correct order is write(output, source)."
         ) from None
     except (OSError, ValueError):
-        pass  # the source exists, so the error about the output comes first
+        pass  # the source exists, so let the caller report the original error
 
 
 def begin(path: str, job: Mapping[str, object]) -> None:
-    """Store a job, as job.describe returns it, before an executor's tasks start.
+    """Save the job settings at the destination, before any executor tasks start.
 
-    If its field Resume is set, an earlier job at the path must match it. Otherwise an earlier job is discarded.
+    If job["Resume"] is set, any existing job at `path` must have the same settings. Otherwise it is discarded.
     """
     with Program(path, action="begin", was_reached=True) as program:
         program.line(job)
@@ -89,30 +90,34 @@ def begin(path: str, job: Mapping[str, object]) -> None:
 
 
 def discard(path: str) -> None:
-    """Remove an unfinished job. In a folder, that waits for the parts that still run."""
+    """Delete the unfinished job at `path`. For a directory, first wait for any parts still being written."""
     with Program(path, action="discard") as program:
         program.answer()
 
 
 def join(path: str) -> int:
-    """Join the parts written by an executor's tasks, and return the number of rows.
+    """Join the parts written by executor tasks into the final dataset, and return its row count.
 
-    The caller must have checked the probes.
+    The caller must already have verified that the parts are consistent.
     """
     with Program(path, action="join", was_reached=True) as program:
         return sum(part.rows for part in _status(program.expect()).progress.values())
 
 
 class StatusWatcher:
-    """A Go process that reports the status of a job. It stays running, so that each request reads only the changes."""
+    """Polls a write job's status through a long-lived Go process, so that each poll only reads the changes."""
 
     def __init__(self, path: str, was_reached: bool = True) -> None:
         self._stack = ExitStack()
         self._program = self._stack.enter_context(Program(path, action="watch", was_reached=was_reached))
 
     def status(self, probes: bool = False) -> Status:
-        """Return the status. After an exception the StatusWatcher is closed."""
-        # An exception leaves the Program's context, which raises Go's error. After a success, pop_all keeps it open.
+        """Return the job's current status, including block checksums if `probes` is set.
+
+        If this raises, the StatusWatcher is closed.
+        """
+        # On an exception, exiting the session raises the Go process's error. On success, pop_all keeps the session
+        # open.
         with self._stack as running:
             self._program.line({"probes": probes})
             answer = self._program.expect()

@@ -14,14 +14,17 @@ _USE_CLOUDPICKLE = {"distributed", "joblib", "loky", "submitit"}
 
 
 def pickle_module_of(executor: object) -> str:
-    """Return the name of the module that pickles functions as this executor does, or "" if that is unknown."""
+    """Return the serializer that `executor` uses: "pickle", "cloudpickle", or "" if it is unknown."""
     if any(kind.__module__.partition(".")[0] in _USE_CLOUDPICKLE for kind in type(executor).__mro__):
         return "cloudpickle"
     return "pickle" if isinstance(executor, futures.ProcessPoolExecutor) else ""
 
 
 def dumps_if_needed(value: object, module: str) -> bytes | None:
-    """Return a pickle that names the global generators, or None if the value has none or cannot be pickled."""
+    """Pickle `value` with the named module, storing global random number generators by reference.
+
+    Return None if `module` is empty, or if the value contains no global generator or cannot be pickled.
+    """
     if not module:
         return None
     reductions = reductions_by_id()
@@ -38,6 +41,6 @@ def dumps_if_needed(value: object, module: str) -> bytes | None:
                 return NotImplemented if base is pickle.Pickler else super().reducer_override(part)
 
         Pickler(file, pickle.HIGHEST_PROTOCOL).dump(value)
-    except Exception:  # the executor may know how to pickle it, and otherwise reports the error
+    except Exception:  # leave it to the executor to pickle the value or report the error
         return None
     return file.getvalue() if found else None

@@ -31,16 +31,16 @@ from .program import Overtaken
 from .rows import Identity, Rows, TransformMemory
 from .target import PartStatus, StatusWatcher, is_url
 
-TOKEN = "executor"  # the plan's key for a random token, which tells this write's tasks from those of an earlier write
+TOKEN = "executor"  # plan key for a random token that distinguishes this write from earlier ones
 
-_MOST_WARNINGS = 100  # the most warnings that a task returns to the driver
+_MOST_WARNINGS = 100  # maximum number of warnings that a task returns to the driver
 
-_code_hashes: dict[str, str] = {}  # the hash of the user's code in this process, by the token of a write
-_memories: dict[str, TransformMemory] = {}  # also by token
+_code_hashes: dict[str, str] = {}  # hash of the user's code in this process, keyed by write token
+_memories: dict[str, TransformMemory] = {}  # keyed by write token
 
 
 class Settings(NamedTuple):
-    """What all tasks of a write have in common."""
+    """The settings shared by all executor tasks of one write() call."""
 
     path: str
     parts: int
@@ -50,27 +50,33 @@ class Settings(NamedTuple):
     workers: int
     seed: int | None
     identity: Identity
-    driver: tuple[str, int]  # the result of process() in the driver
+    driver: tuple[str, int]  # process_id() of the process that called write()
     version: str
     image_format: ImageFormat
     job_version: int
 
 
 class Outcome:
-    """The result of a task. It holds the task's own exception, so any exception from a future is the executor's."""
+    """The result of an executor task.
+
+    An exception in the task is stored in `failure`, so any exception raised by the future comes from the executor.
+    """
 
     def __init__(self) -> None:
         self.failure: Failure | None = None
         self.warnings: dict[tuple[str, type[Warning]], None] = {}
-        self.doubts: set[str] = set()  # see probes.check_own
-        self.finding = Finding()  # whether the transform remembers rows; set only if it saw just some of them
-        self.checker = ""  # the hash of the worker's code, if it has compared stored rows
-        self.undecodable = 0  # how many rows skip_bad has left out because they couldn't be decoded
-        self.failed = 0  # how many it has left out because the transform failed
+        self.doubts: set[str] = set()  # changes that may have affected the output: see probes.verify_part
+        self.finding = Finding()  # whether the transform is stateful; only set if the task saw a subset of the rows
+        self.checker = ""  # the worker's code hash, if it verified stored rows
+        self.undecodable = 0  # number of rows skipped because they couldn't be decoded
+        self.failed = 0  # number of rows skipped because the transform failed
 
 
 class WriteTask:
-    """Writes one part. This is a plain class, since Dask would take a tuple or a dataclass apart."""
+    """An executor task that writes one part of the dataset.
+
+    This is a plain class because Dask would unpack a tuple or dataclass.
+    """
 
     def __init__(self, settings: Settings, number: int, data: object, span: range, name: str) -> None:
         self.settings, self.number, self.data, self.span, self.name = settings, number, data, span, name
@@ -103,9 +109,9 @@ class WriteTask:
                 return
 
     def _rows(self) -> Rows:
-        """Return new Rows for this task.
+        """Create the Rows object that reads, transforms and encodes this task's data.
 
-        All tasks of a write in this process share one lock, code hash and TransformMemory.
+        Tasks that belong to the same write and run in the same process share a lock, a code hash and diagnostics.
         """
         settings = self.settings
         rows = Rows(
@@ -130,10 +136,10 @@ class WriteTask:
 
 
 class Check(WriteTask):
-    """Checks that a worker can do the write, and that it gives the rows that a part has stored."""
+    """A read-only task that verifies that a worker can access the output and reproduce the stored rows."""
 
     stored: PartStatus | None = None
-    is_comparison = False  # whether the workers may differ in their code
+    is_comparison = False  # whether the purpose is to compare workers that may run different code
 
     def do(self, outcome: Outcome) -> None:
         path, token = self.settings.path, self.settings.identity.plan.get(TOKEN)
@@ -155,22 +161,26 @@ class Check(WriteTask):
             if self.is_comparison:
                 if not _can_compare(source, record):
                     return
-                # With a changed fingerprint, check_own compares all probes instead of one.
+                # Simulate a changed fingerprint, so that verify_part checks all probes instead of one.
                 record.fingerprints = {**record.fingerprints, "workers": "differ"}
             outcome.doubts = check_own(source, record, rows, {"done": self.stored.done, "dir": path})
             outcome.checker, outcome.finding = source.worker, source.memory.finding
 
 
 def _can_compare(source: Rows, record: ProbeRecord) -> bool:
-    """Report whether a mismatch would prove that this worker differs from one that has stored the rows."""
+    """Return whether recomputing the rows in `record` would reliably compare this worker with their writer.
+
+    It would not if there are no checksums, if the rows were written by identical code, or if the transform's state
+    makes its output unrepeatable.
+    """
     if record.main is None or record.workers == [source.worker]:
         return False
-    has_changed = source.hash_code() != source.worker  # the user's code has filled a cache, or remembers rows
+    has_changed = source.hash_code() != source.worker  # user code has filled a cache, or is stateful
     return not has_changed or is_repeatable(source, record.main)
 
 
 def process() -> tuple[str, int]:
-    """Return a value that identifies this process among the processes of all machines."""
+    """Return an ID for the current process that is unique across machines."""
     return _IMPORT, os.getpid()
 
 
@@ -181,10 +191,10 @@ def run(task: WriteTask) -> Outcome:
     with nullcontext() if process() == task.settings.driver else _warnings.kept_in(outcome):
         try:
             _check_worker(task.settings)
-            with claiming_generators():  # each row has its seed, also in a thread of the executor
+            with claiming_generators():  # seed each row, even when running in an executor thread
                 task.do(outcome)
-        except SystemExit as error:  # raised again in the driver, it would end the program silently
-            if "submitit" in sys.modules and is_from_signal(error):  # the job is requeued, and must leave no result
+        except SystemExit as error:  # re-raising this in the driver would exit the program silently
+            if "submitit" in sys.modules and is_from_signal(error):  # a requeued job must not leave a result
                 raise
             outcome.failure = Failure(RuntimeError(f"The Dataset or transform called exit({error.code!r})."), where)
         except BaseException as error:
@@ -222,7 +232,7 @@ class _Warnings:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._outcomes: dict[int, Outcome] = {}  # by thread
+        self._outcomes: dict[int, Outcome] = {}  # keyed by thread ID
         self._catching = warnings.catch_warnings()
         self._show = warnings.showwarning
 
@@ -232,7 +242,7 @@ class _Warnings:
             if not self._outcomes:
                 self._catching, self._show = warnings.catch_warnings(), warnings.showwarning
                 self._catching.__enter__()
-                warnings.simplefilter("always", append=True)  # the driver leaves out repeats
+                warnings.simplefilter("always", append=True)  # the driver removes duplicates
                 warnings.showwarning = self._keep
             self._outcomes[threading.get_ident()] = outcome
         try:
@@ -247,13 +257,13 @@ class _Warnings:
         outcome = self._outcomes.get(threading.get_ident())
         if outcome is None or len(outcome.warnings) >= _MOST_WARNINGS:
             self._show(message, category, *location, **more)
-        else:  # send the built-in base class, since the driver may be unable to import the warning's own
+        else:  # send the built-in base class, since the driver may be unable to import a custom category
             outcome.warnings[str(message), next(kind for kind in category.__mro__ if kind.__module__ == "builtins")] = (
                 None
             )
 
 
-_IMPORT = uuid.uuid4().hex  # processes of other machines may have the same pid
+_IMPORT = uuid.uuid4().hex  # distinguishes processes that have the same PID on different machines
 _warnings = _Warnings()
 
 

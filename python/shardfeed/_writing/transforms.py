@@ -18,9 +18,10 @@ from .values import RowError
 
 
 def joined(data: object, transform: object, batched: bool, names: Sequence[str] | None) -> object:
-    """Return one transform that runs a Stream's transform, if the data has one, and then write's.
+    """Combine the transform of `data`, if it is a Stream, with the `transform` passed to write().
 
-    If neither is a function, return transform unchanged. It is then None, or a dict of functions by column.
+    The Stream's transform runs first. If neither is a function, `transform` is returned unchanged: it is then None
+    or a dict of per-column functions.
     """
     if not isinstance(batched, bool):
         raise TypeError(f"batched must be True or False, but got {batched!r}.")
@@ -42,46 +43,52 @@ def joined(data: object, transform: object, batched: bool, names: Sequence[str] 
     elif transforms and isinstance(transform, Mapping):
         transforms.append(WriteTransform(partial(call_by_column, transform), False))
     elif transform is not None:
-        return transform  # the Loader checks it
+        return transform  # validated later by the Loader
     return WriteTransforms(transforms) if transforms else None
 
 
 def users_code(transform: object) -> object:
-    """Return the user's own functions from a result of joined, so that they can be hashed without our wrapper."""
+    """Extract the user's functions from a result of chain_transforms(), to hash them without the wrapper."""
     if not isinstance(transform, WriteTransforms):
         return transform
     return transform.functions[0] if len(transform.functions) == 1 else transform.functions
 
 
 class _Encoded(NamedTuple):
-    """The results of WriteTransforms for some rows of the source."""
+    """A worker's output for one block of source rows.
 
-    block: Block | RowError | None  # None if the results are only None and empty lists, whose meaning isn't known yet
-    lists_are_values: bool | None  # whether an empty list is a value; None if these results don't show it
-    results: list[Any]  # the results to encode later, if block is None
-    are_booleans: bool = False  # whether the transform has returned True or False instead of a row
+    An empty list returned by the transform can mean either "no rows" or "one row whose value is []". If the other
+    results don't resolve this ambiguity, encoding is deferred.
+    """
+
+    block: Block | RowError | None  # None if encoding is deferred
+    lists_are_values: bool | None  # whether [] is a row value rather than "no rows"; None if unknown
+    results: list[Any]  # the raw transform results, if encoding is deferred
+    are_booleans: bool = False  # whether the transform returned True or False instead of a row
 
 
 class ResultEncoder:
-    """The collate function for the results of WriteTransforms. It flattens them into rows for an Encoder.
+    """A collate function that flattens a transform's results into rows and passes them to an Encoder.
 
     An empty list is ambiguous. If the transform otherwise returns tokens, such as [5, 7], then [] is a row without
-    tokens. If it otherwise returns rows, such as [{"x": 1}], then [] means no rows. A worker whose block has only empty
-    lists can't tell, so it leaves that block to the method finished, which sees the other blocks.
+    tokens. If it otherwise returns rows, such as [{"x": 1}], then [] means no rows. A worker whose block contains
+    only empty lists can't tell which applies, so it defers encoding to finalize(), which sees all blocks.
     """
 
-    _lists_are_values: bool | None = None  # as the blocks have shown so far
+    _lists_are_values: bool | None = None  # whether [] is a row value rather than "no rows"; None until known
     _has_warned = False
 
     def __init__(self, encoder: Any, batched: bool, is_named: bool) -> None:
         self._encoder = encoder
         self.batched = (
-            batched  # then a RowError has the first row of a call, and its problem names the item of the result
+            # For a batched transform, a RowError points to the first row of the batch, and its message identifies
+            # the invalid item in the result.
+            batched
         )
-        self.is_named = is_named  # whether the user has set names
+        self.is_named = is_named  # whether `names` was passed to write()
 
     def __getattr__(self, name: str) -> Any:
-        """Forward the attributes that the Loader reads from a collate function to the Encoder."""
+        """Delegate the attributes that the Loader looks up on a collate function to the wrapped Encoder."""
         if name not in ("_keeps", "_known", "tracking"):
             raise AttributeError(name)
         return getattr(self._encoder, name)
@@ -96,9 +103,10 @@ class ResultEncoder:
     def finished(
         self, steps: Iterable[tuple[Sequence[int], _Encoded]]
     ) -> Generator[tuple[Sequence[int], Any], None, None]:
-        """Yield a Block or RowError for each step, in order. This runs in the process that calls write.
+        """Yield (row indices, Block or RowError) for each worker result, in order, in the main process.
 
-        Steps with only empty lists wait here until another step shows what an empty list means.
+        Results that contain only empty lists are buffered until another result reveals whether [] means "no rows"
+        or "one row whose value is []".
         """
         waiting: list[tuple[Sequence[int], _Encoded]] = []
         for numbers, encoded in steps:
@@ -117,23 +125,28 @@ class ResultEncoder:
     def _encode_waiting(
         self, steps: list[tuple[Sequence[int], _Encoded]]
     ) -> Generator[tuple[Sequence[int], Any], None, None]:
-        """Yield the blocks of the given steps, encoding any that are missing.
+        """Yield (row indices, block) for each buffered step, encoding the results that workers left unencoded.
 
-        If names is set, [] is treated as a value unless there is evidence to the contrary.
+        If it is still unknown what an empty list means, it is treated as a row value if `names` was passed to
+        write(), and as "no rows" otherwise.
         """
         are_values = self.is_named if self._lists_are_values is None else self._lists_are_values
         for numbers, encoded in steps:
             yield numbers, self._block(encoded.results, are_values) if encoded.block is None else encoded.block
 
     def _block(self, results: list[Any], lists_are_values: bool, put: Put | None = None) -> Any:
-        """Flatten the results into rows, and return their Block, or a RowError with the index of the bad result."""
+        """Flatten transform results into rows and encode them as a Block.
+
+        On failure, return a RowError with the index of the invalid result. If `lists_are_values` is set, an empty
+        list becomes one row whose value is [], instead of no rows.
+        """
         kinds = set(map(type, results)) - {type(None)}
         if kinds == {MarkedColumns} and (whole := self._encoder.of_calls(results, put)) is not None:
             return whole
         if kinds.isdisjoint({list, MarkedColumns}):
             return self._encoder(results, put)
         results = [result.as_rows() if type(result) is MarkedColumns else result for result in results]
-        rows: list[Any] = []  # with None for a row of the source that has given none
+        rows: list[Any] = []  # None marks a source row that produced no output
         inputs: list[int] = []  # for each row, the index of the result that it comes from
         continued: list[int] = []  # see Encoder.__call__
         count = 0
@@ -159,7 +172,7 @@ def _is_empty(result: object) -> bool:
 
 
 def _is_one_list(result: object) -> bool:
-    """Report whether a result is a row whose only column has a list or an array."""
+    """Return whether a transform result is a single-column row whose value is a list or an array."""
     if type(result) is tuple and len(result) == 1:
         value = result[0].value if type(result[0]) is Copy else result[0]
         return isinstance(value, list) or hasattr(value, "shape")

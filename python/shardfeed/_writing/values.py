@@ -1,4 +1,4 @@
-"""Name the values of a row, and convert numbers and tensors to arrays."""
+"""Assign column names to row values, and convert numbers and tensors to NumPy arrays."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from .._base.hints import Array
 # The exceptions that libraries raise for an invalid value.
 BAD_VALUE = (TypeError, ValueError, OverflowError, OSError, RuntimeError)
 
-_EXACT = 2**53  # float64 holds all integers up to here
+_EXACT = 2**53  # float64 represents every integer up to this value exactly
 
 
 class RowError(ValueError):
@@ -30,9 +30,10 @@ class RowError(ValueError):
 
 
 def named(number: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, Any]:
-    """Return a row as a mapping from column names to values. number is its index, for a RowError.
+    """Return `row` as a mapping from column names to values. `row_index` is only used in errors.
 
-    The items of a tuple are named by names, or by the fields of a named tuple, or else "0", "1" and so on.
+    For a tuple, the column names come from `names` or the fields of a namedtuple, and default to "0", "1" and so
+    on.
     """
     if type(row) is dict or isinstance(row, Mapping):
         if names:
@@ -59,21 +60,21 @@ def named(number: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, An
 
 
 def is_arrow(data: Any) -> bool:
-    """Report whether the data exports Arrow, as that of pyarrow, datasets and polars does."""
+    """Return whether `data` can be exported as an Arrow table, as pyarrow, Hugging Face and Polars data can."""
     if type(data).__module__ == "datasets.arrow_dataset":
-        return not data._format_kwargs  # a transform from with_transform applies to rows, and isn't in the Arrow data
+        return not data._format_kwargs  # the Arrow data doesn't reflect a transform set by with_transform()
     return hasattr(data, "__arrow_c_stream__") and not hasattr(type(data), "dtype")  # a Series is an array
 
 
 def offsets(lengths: Any) -> Array:
-    """Return the start of each row and the end of the last: the lengths [2, 3] give [0, 2, 5]."""
+    """Convert lengths to cumulative offsets. For example, [2, 3] becomes [0, 2, 5]."""
     result = numpy.zeros(len(lengths) + 1, numpy.int32)
     result[1:] = numpy.cumsum(lengths, dtype=numpy.int64)
     return result
 
 
 def first_item(value: Any) -> Any:
-    """Return the first value in nested lists, or an empty list."""
+    """Return the first leaf of nested lists or tuples. An empty list or tuple counts as a leaf."""
     for _ in range(64):  # a list may contain itself
         if not (isinstance(value, (list, tuple)) and value):
             break
@@ -82,7 +83,10 @@ def first_item(value: Any) -> Any:
 
 
 def item_types(values: Sequence[Any]) -> set[type]:
-    """Return the types at the first depth of nested lists that has more than lists: [[1], [2.5]] gives {int, float}."""
+    """Return the item types in nested lists, descending as long as all items are lists.
+
+    For example, the result for [[1], [2.5]] is {int, float}.
+    """
     types = set(map(type, values))
     return item_types([item for value in values for item in value]) if types == {list} else types
 
@@ -126,7 +130,7 @@ def _is_narrow_float(dtype: object) -> bool:
 
 
 def numbers(value: Any) -> Array:
-    """Return a tensor, an array, a number or a list of numbers as an array. Booleans count as numbers."""
+    """Convert a tensor, array, number or list of numbers to a numeric or boolean NumPy array."""
     if hasattr(first_item(value), "dtype"):
         value = to_numpy(value)
     if getattr(value, "_mask", None) is not None and numpy.ma.is_masked(value):
@@ -157,12 +161,12 @@ def numbers(value: Any) -> Array:
 
 
 def may_be_rounded(array: Array) -> bool:
-    """Report whether an array has values so large that float64 may not hold integers of their size."""
+    """Return whether `array` has 64-bit values of magnitude 2**53 or more, which float64 may round."""
     return array.dtype.itemsize == 8 and bool((numpy.abs(array) >= _EXACT).any())
 
 
 def check_exact(value: Any) -> None:
-    """Raise ValueError if a number, an array or nested lists have an integer that float64 would round."""
+    """Raise ValueError if a number, array or nested list contains an integer that float64 would round."""
     if hasattr(value, "tolist"):
         value = value.tolist()
     if isinstance(value, int):

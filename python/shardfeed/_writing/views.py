@@ -1,6 +1,6 @@
-"""Find the stored types behind a Subset, or behind the format of a stream.
+"""Recover the column types underlying a torch Subset or a formatted datasets.IterableDataset.
 
-Both give rows as plain values, which don't tell float32 from float64, or the names of classes.
+Both return rows of plain values, which carry neither class names nor the distinction between float32 and float64.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ _LOST = (
 
 
 def with_types(data: Any, has_transform: bool) -> Any:
-    """Return equivalent data whose types write can copy. If there is none, warn and return the data unchanged."""
+    """Replace a Subset or formatted IterableDataset with an equivalent dataset that exposes column types.
+
+    Other data is returned unchanged. Warn if a wrapper hides the column types and can't be removed.
+    """
     if is_stream_of_datasets(data) and data.features and getattr(data._formatting, "format_type", None) is not None:
         if not has_transform and not _has_images(data):
             return data.with_format(None)
@@ -40,7 +43,10 @@ def with_types(data: Any, has_transform: bool) -> Any:
 
 
 def _selected(data: Any) -> Any:
-    """Replace a Subset by select. A subclass stays, since it may change the rows."""
+    """Convert a torch Subset to dataset.select(indices) if possible, or else return `data` unchanged.
+
+    Subclasses of Subset are not converted, because they may modify the rows.
+    """
     if type(data) is not getattr(sys.modules.get("torch.utils.data"), "Subset", None) or not len(data):
         return data
     whole = _selected(data.dataset)
@@ -48,7 +54,7 @@ def _selected(data: Any) -> Any:
         return data
     indices = vector("indices", data.indices)
     if indices.dtype.kind not in "iu" or indices.min() < -len(whole) or indices.max() >= len(whole):
-        return data  # the row reports it
+        return data  # an invalid index raises an error when its row is read
     return whole.select(indices.astype("int64") % len(whole))
 
 
@@ -57,5 +63,8 @@ def _has_types(data: Any) -> bool:
 
 
 def _has_images(data: Any) -> bool:
-    """Report whether data of datasets has images. A format turns them into arrays, which are then what is written."""
+    """Return whether a Hugging Face dataset contains decoded images.
+
+    If so, its format must be kept, because the format converts the images to the arrays that should be written.
+    """
     return arrow_rows.has_images(data.features)

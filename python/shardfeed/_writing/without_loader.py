@@ -1,4 +1,4 @@
-"""Read a map-style Dataset on Windows, which has no Loader. Each row gets the seed that a Loader would give it."""
+"""Read a map-style Dataset on Windows, where Loader is unavailable. Rows are seeded as in a Loader."""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ Encoder = Callable[[list[Any]], Union[Block, RowError]]
 def blocks(
     data: Any, spans: Sequence[range], encoder: Encoder, workers: int | None, seed: int
 ) -> Iterator[tuple[range, Block | RowError]]:
-    """Return an iterator over each block's range of source rows, and its Block or RowError.
+    """Read and encode the rows in `spans`, returning an iterator of (row range, Block or RowError).
 
-    If the program has imported torch, the workers of its DataLoader do the work. Otherwise this process does.
+    PyTorch DataLoader workers are used if torch has been imported and `workers` is not 0. Otherwise, the rows are
+    read in the current process.
     """
     reader = _Blocks(data, spans, encoder, seed)
     if workers == 0 or "torch" not in sys.modules:
@@ -51,7 +52,7 @@ def _itself(block: object) -> object:
 
 
 class _Blocks:
-    """A map-style Dataset of blocks."""
+    """A map-style Dataset in which each item is an encoded block of consecutive rows from `data`."""
 
     def __init__(self, data: Any, spans: Sequence[range], encoder: Encoder, seed: int) -> None:
         self._seed = seed
@@ -71,7 +72,7 @@ class _Blocks:
                 seed(position)
                 try:
                     rows.append(copy_row(self._data[position]))
-                except StopIteration as error:  # the caller's loop would take it for the end of the data
+                except StopIteration as error:  # the caller's loop would mistake it for the end of the data
                     raise RuntimeError(f"The Dataset raised StopIteration while loading row {position}.") from error
                 except Exception as error:
                     raise Failure(error, f"row {position}").explained() from None

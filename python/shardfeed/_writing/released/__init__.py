@@ -1,9 +1,10 @@
-"""Resume a write that v0.2.0 or v0.3.0 left unfinished (job version 1). New writes never use this package.
+"""Legacy encoder for resuming writes started by v0.2.0 or v0.3.0 (job version 1).
 
-Such a write keeps its old column types. Python encodes each value, also if the transform hasn't changed it: times,
-decimals and dicts become flat columns with an exact one beside them (columns.py), and column_types.py restores the
-source's types as far as it can. Arrow data without a transform goes to Go in a format of its own (arrow.py).
+New writes never use this package. A legacy write keeps its old column types. Python encodes every value, even if
+the transform did not change it. Times, decimals and dicts become flat columns plus a companion column with the
+exact values (columns.py), and column_types.py restores the source's types where possible. Arrow data without a
+transform is sent to the Go process in a separate format (arrow.py).
 
-The write has stored hashes of some blocks, and compares them at a resume. So the bytes that blocks.py makes of the
-same rows must never change. Go's side is in the files released_*.go of package writing.
+A resumed write compares blocks with their stored checksums, so the bytes that blocks.py produces for given rows
+must never change. The Go side is in the released_*.go files of package `writing`.
 """

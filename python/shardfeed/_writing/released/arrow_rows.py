@@ -23,7 +23,10 @@ if TYPE_CHECKING:
 
 
 class ArrowRows:
-    """A callable that returns a row by number. stored and classes describe the columns, as in WriteSource."""
+    """A callable that returns a row of Arrow data by index, for writes started by v0.2.0 or v0.3.0.
+
+    The `stored` attribute lists the column types, and `classes` maps label columns to their class names.
+    """
 
     def __init__(
         self,
@@ -35,8 +38,8 @@ class ArrowRows:
         self.classes = classes
         self.stored: list[ColumnInfo] = []
         self._get = get
-        self._images = images  # the features of the columns in which get leaves images undecoded
-        self._lists: dict[str, str] = {}  # for each column of lists of a NARROW type, that type
+        self._images = images  # features of the image columns, which `get` returns undecoded
+        self._lists: dict[str, str] = {}  # item dtype of each list column whose dtype is in NARROW_DTYPES
         for field in schema:
             item, name = _item_of(field.type)
             if types.is_integer(item) or types.is_floating(item):
@@ -64,28 +67,31 @@ def _image_in(file: bytes, where: str) -> Any:
 
 
 def _item_of(kind: pyarrow.DataType) -> tuple[pyarrow.DataType, str]:
-    """Return the item type inside any nested lists, and its name. A narrow float has numpy's name, such as float32."""
+    """Unwrap nested Arrow list types, and return the innermost item type and its name.
+
+    16-bit and 32-bit floats are named as in NumPy: "float16" and "float32".
+    """
     while types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
         kind = kind.value_type
     return kind, {"halffloat": "float16", "float": "float32"}.get(str(kind), str(kind))
 
 
 def _flat_types(field: pyarrow.Field) -> dict[str, str]:
-    """Return the types of a field's flat columns, by name."""
+    """Flatten a possibly nested struct field, and map the dotted name of each leaf to its item type name."""
     if not types.is_struct(field.type):
         return {field.name: _item_of(field.type)[1]}
     return {name: kind for inner in field.flatten() for name, kind in _flat_types(inner).items()}
 
 
 def _unit_of(kind: pyarrow.DataType) -> int:
-    """Return the nanoseconds in the unit of a type of times, or 0 if it has none."""
+    """Return the unit of an Arrow temporal type in nanoseconds, or 0 if the type has no unit."""
     if types.is_date(kind):
         return 86400 * 10**9 if types.is_date32(kind) else 10**6
     return {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}.get(getattr(kind, "unit", ""), 0)
 
 
 def of_table(table: pyarrow.Table, get: Callable[[int], dict[str, Any]]) -> ArrowRows:
-    """Return the rows that get reads from a pyarrow.Table."""
+    """Create an ArrowRows reader for a pyarrow.Table. `get` returns the row at a given index."""
     features = json.loads((table.schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features") or {}
     labels = {
         name: feature
@@ -101,7 +107,10 @@ def of_table(table: pyarrow.Table, get: Callable[[int], dict[str, Any]]) -> Arro
 
 
 def of_dataset(data: datasets.Dataset) -> ArrowRows:
-    """Return the rows of a datasets.Dataset. If it has a format or a transform, nothing is known about them."""
+    """Create an ArrowRows reader for a datasets.Dataset.
+
+    If the dataset has a format or transform, the reader provides no column types or class names.
+    """
     import datasets  # type: ignore[import-untyped, import-not-found, unused-ignore]
 
     if data._format_type is not None or data._format_kwargs:

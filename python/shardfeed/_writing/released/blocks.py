@@ -1,4 +1,4 @@
-"""Encode rows for the Go program, so that the process that calls write only passes bytes on."""
+"""Encode rows in the legacy block format, so that the process that calls write() only forwards bytes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _name(dtype: numpy.dtype[numpy.generic]) -> str:
 
 
 def _traits(column: Column) -> dict[str, object]:
-    """Return the facts about a column that go into a block's first line. Those that are false or empty are left out."""
+    """Return a column's metadata for the block's first JSON header line, omitting false or empty values."""
     nulls = column.null is not None
     none = column.null is not None and bool(column.null.all())
     traits: dict[str, object] = {
@@ -69,24 +69,24 @@ def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mappi
 
 
 class Encoder:
-    """Turns a list of rows into a Block, exactly as v0.2.0 and v0.3.0 did. It takes the place of encoder.Encoder."""
+    """Legacy counterpart of encoder.Encoder, which encodes rows exactly as v0.2.0 and v0.3.0 did."""
 
-    _keeps = "all"  # see Go's rows.Keep
+    _keeps = "all"  # tells the Go reader what to preserve from the source rows: see rows.Keep
 
     def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
         self._convert, self._drops = FromRows(names), drops
-        self.types: dict[str, str] = {}  # the source's types of the columns that Python would widen, such as int8
-        self.field_types: dict[str, str] = {}  # the same for the fields of objects
-        self.units: dict[str, int] = {}  # the unit of each column of times in the source, in nanoseconds
-        self._known = Known()  # the types and classes that the transform's inputs remember
+        self.types: dict[str, str] = {}  # source dtypes, such as int8, of the columns that Python would widen
+        self.field_types: dict[str, str] = {}  # like `types`, but for struct fields
+        self.units: dict[str, int] = {}  # unit of each temporal source column, in nanoseconds
+        self._known = Known()  # dtypes and class label columns to track through the transform
         self.image_format = LOSSLESS
 
     def keep_types(
         self, stored: list[ColumnInfo], categories: dict[str, list[str]], transform: object
     ) -> dict[str, object]:
-        """Preserve the types and classes of the columns that the transform does not touch.
+        """Configure the encoder to preserve the dtypes and class names of columns that aren't transformed.
 
-        Return the fields of Go's writing.Job for those columns.
+        Return the class names as fields of the Go struct writing.Job.
         """
         classes = {
             name: names for name, names in categories.items() if any(column["name"] == name for column in stored)
@@ -99,9 +99,9 @@ class Encoder:
         return {"Classes": column_types.untouched(classes, transform), "SourceClasses": classes}
 
     def of_arrays(self, data: Mapping[Any, Any], span: range, before: int) -> Iterator[Block]:
-        """Yield a range of rows from a dict of arrays or lists, as blocks.
+        """Encode the rows in `span` from a dict of arrays or lists, and yield them as blocks.
 
-        before is added to the row numbers in error messages.
+        `row_offset` is added to the row numbers in error messages.
         """
         blocks = from_arrays(data, BLOCK, span.start, span.stop, before)
         while True:
@@ -112,7 +112,7 @@ class Encoder:
             yield encode(columns)
 
     def __call__(self, rows: list[Any], put: None = None, continued: Sequence[int] = ()) -> Block | RowError:
-        """Return the rows as a Block."""
+        """Encode `rows` as a Block, or return a RowError if a row can't be stored."""
         block = self._encoded(rows)
         if isinstance(block, RowError) or not continued:
             return block

@@ -1,4 +1,4 @@
-"""Keep the type, unit and class names that a column had in the source, if a transform has only passed its values on."""
+"""Preserve a source column's dtype, time unit and class names if a transform passes its values through."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ _PLAIN: dict[type, Callable[[Any], Any]] = {
     StoredFloat: float,
     StoredList: list,
 }
-# The types that would be lost if their numbers became Python's, which are stored as int64 or float64.
+# The dtypes that are lost on conversion to Python numbers, which are stored as int64 or float64.
 NARROW = ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64", "float16", "float32")
 _MILLISECOND = 10**6  # in nanoseconds, like all units
 _DAY = 86400 * 10**9
 
 
 def known_of(stored: Sequence[ColumnInfo], classes: Collection[str]) -> Known:
-    """Return the narrow types of the source's columns, and the names of the columns that have classes."""
+    """Return the source's numeric dtypes other than int64 and float64, and its class label columns."""
     types = {
         column["name"]: column["type"] for column in stored if column["kind"] == "number" and column["type"] in NARROW
     }
@@ -39,13 +39,13 @@ def known_of(stored: Sequence[ColumnInfo], classes: Collection[str]) -> Known:
 
 
 class Kept(NamedTuple):
-    """The stored types and class names that the values of some rows still have, by column."""
+    """The source dtypes and class label information that survived the transform, keyed by output column."""
 
     types: dict[str, str]
-    classes_of: dict[str, str]  # for each column, the source column that has its class names
+    classes_of: dict[str, str]  # maps each label column to the source column that defines its class names
 
     def typed(self, name: str, numbers: Array) -> Array:
-        """Convert a column's numbers back to their type in the source, unless that would change a value."""
+        """Cast the values of column `name` back to their source dtype, if that is lossless."""
         return _narrowed(numbers, self.types[name]) if name in self.types else numbers
 
 
@@ -58,7 +58,10 @@ def _narrowed(numbers: Array, stored: str) -> Array:
 
 
 def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
-    """Convert a top-level time column to the unit of the source column of the same name, if that is lossless."""
+    """Convert a top-level temporal column back to the time unit it had in the source, if that is lossless.
+
+    `units` maps source column names to their units in nanoseconds.
+    """
     unit = units.get(column.name)
     if not unit or not column.unit or column.key or unit == column.unit:
         return column
@@ -73,10 +76,13 @@ def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
 
 
 def field_types(stored: Sequence[ColumnInfo], transform: Any) -> dict[str, str]:
-    """Return the narrow types of the numbers in the source's objects, by flat name."""
+    """Return the dtypes of the source's numeric struct fields, except int64 and float64, by flattened name.
+
+    uint64 fields are omitted if the transform receives their column.
+    """
     fields = {column["name"]: column.get("fields", {}) for column in stored}
     safe = untouched(fields, transform)
-    # A transform may give negative numbers in a later block, and no type holds both those and uint64.
+    # A transform may return negative numbers in a later block, and no dtype can represent both those and uint64.
     return {
         name: kind
         for key, types in fields.items()
@@ -86,7 +92,7 @@ def field_types(stored: Sequence[ColumnInfo], transform: Any) -> dict[str, str]:
 
 
 def in_source_type(column: Column, types: Mapping[str, str]) -> Column:
-    """Convert a field of objects to the type of the source field with the same name, unless that would change a value.
+    """Cast a flattened struct field back to its source dtype in `types`, if that is lossless.
 
     Floats are never converted to integers, or integers to floats.
     """
@@ -103,17 +109,17 @@ def in_source_type(column: Column, types: Mapping[str, str]) -> Column:
 
 
 def untouched(columns: Mapping[str, _Fact], transform: Any) -> dict[str, _Fact]:
-    """Return the entries of the columns that the transform doesn't get."""
+    """Return the entries of `columns` for the columns that are not passed to `transform`."""
     return (
         {} if callable(transform) else {name: fact for name, fact in columns.items() if name not in (transform or ())}
     )
 
 
 def taken_from(rows: list[Any], names: Sequence[str] | None, types: dict[str, str]) -> tuple[list[Any], Kept]:
-    """Unwrap values that carry their stored type, such as StoredInt. Return the plain rows and those types.
+    """Unwrap values that carry their source dtype, such as StoredInt. Return the plain rows and the dtypes.
 
-    A column keeps a type or class names only if all its values agree. names has the column names for rows that are
-    tuples. types has the types of the columns that no transform gets.
+    A column keeps its dtype or class names only if all of its values agree. `names` provides the column names for
+    tuple rows, and `types` provides the dtypes of the columns that are not transformed.
     """
     kept = Kept(dict(types), {})
     values = chain.from_iterable(

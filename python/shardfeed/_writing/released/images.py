@@ -1,7 +1,8 @@
-"""Handle images exactly as v0.2.0 and v0.3.0 did, so that a resumed write of theirs stores the same bytes.
+"""Handle images exactly as v0.2.0 and v0.3.0 did, so that resuming their writes stores the same bytes.
 
-An image refers to its file through an entry in its info. That file is stored again if the pixels are unchanged and no
-metadata was removed. For a small photo, Go sends the size, and the info has no metadata.
+An image references its original file through an entry in Image.info. That file is reused if the pixels are
+unchanged and no metadata was removed. For a small image, the Go process sends the size, and Image.info contains no
+metadata.
 """
 
 from __future__ import annotations
@@ -24,30 +25,37 @@ _ORIENTING_CHUNKS = (b"eXIf", b"Raw profile type exif", b"tiff:Orientation", b"t
 
 
 def _decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
-    """Return the upright image in a file. where names the file in errors."""
+    """Decode an image file, apply its EXIF orientation, and convert it to RGB if `rgb` is set.
+
+    `location` identifies the file in error messages.
+    """
     image: Image = originals.opened(file, where)
     try:
         image.load()
         if image.getexif().get(ORIENTATION, 1) != 1:
             image = pillow().ImageOps.exif_transpose(image)
-    except Exception as error:  # Pillow's decoders raise many types
+    except Exception as error:  # Pillow's decoders raise many different exception types
         raise OSError(f"{where}: {error}") from error
     return image.convert("RGB") if rgb and image.mode != "RGB" else image
 
 
 class Original:
-    """The file that an image was read from. It supplies the pixels of its lazy images: see lazy_pixels."""
+    """The encoded file that an image was read from. It decodes pixels on demand for lazily loaded images."""
 
-    mode = "RGB"  # of a lazy image
+    mode = "RGB"  # lazily loaded images are always RGB
 
     def __init__(self, file: bytes, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE) -> None:
-        """rgb selects conversion to RGB. If Go sent a size, the image is always RGB and has no metadata."""
+        """Wrap the encoded bytes in `file`. `location` identifies the file in error messages.
+
+        If `rgb` is set, the image is converted to RGB. If `size` is given, the image is always RGB and has no
+        metadata.
+        """
         self.file = file
         self.size = size
         self._where = where
         self._rgb = rgb
         self._has_info = size == _UNKNOWN_SIZE
-        self._decoded: Image | None = None  # never given to the user's code, which might change it
+        self._decoded: Image | None = None  # never exposed to user code, which might modify it
 
     def __getstate__(self) -> dict[str, object]:
         return {**vars(self), "_decoded": None}
@@ -56,7 +64,7 @@ class Original:
         return self
 
     def image(self) -> Image:
-        """Return a new image, which is undecoded if possible."""
+        """Create a new PIL image from the file, deferring decoding if possible."""
         image = self._from_header() if self._has_info else self._lazy({})
         if self._is_converted():
             return image
@@ -67,9 +75,9 @@ class Original:
         return image
 
     def _is_converted(self) -> bool:
-        """Report whether the conversion to RGB would be lost if the file were stored unchanged, as for a gray PNG file.
+        """Return whether storing the file unchanged would lose a conversion to RGB, as for a grayscale PNG.
 
-        That can't happen to a JPEG file, since those are always read as RGB.
+        This never applies to JPEG files, which are always read as RGB.
         """
         return (
             self._rgb
@@ -78,32 +86,35 @@ class Original:
         )
 
     def decoded(self) -> Image:
-        """Return the image as it was read. It must not be changed."""
+        """Return the decoded image. The result is cached, so the caller must not modify it."""
         if self._decoded is None:
             self._decoded = _decoded(self.file, self._where, self._rgb)
         return self._decoded
 
     def get(self) -> object:
-        """Return a new core, which is Pillow's pixel buffer."""
+        """Return a new copy of the decoded pixels, as Pillow's internal buffer object (Image.im)."""
         return self.decoded().copy().im
 
     def _from_header(self) -> Image:
-        """Return the upright image with its metadata. Defer decoding if the header fully describes the result."""
+        """Open the image with its metadata, and with its EXIF orientation applied.
+
+        Decoding is deferred if the file header is enough to determine the result's size and mode.
+        """
         image = originals.opened(self.file, self._where)
         if image.format in ("JPEG", "MPO", "WEBP"):
             orientation = image.getexif().get(ORIENTATION, 1)
         elif image.format == "PNG" and not any(chunk in self.file for chunk in _ORIENTING_CHUNKS):
-            orientation = 1  # getexif would decode it
+            orientation = 1  # getexif() would decode the image
         else:
             return _decoded(self.file, self._where, self._rgb)
         if orientation == 1 and (image.mode == "RGB" or not self._rgb):
-            return image  # Pillow loads it when it must
+            return image  # Pillow decodes it on demand
         if image.format == "PNG" or not (self._rgb or image.mode == "RGB"):
             return _decoded(self.file, self._where, self._rgb)
         self.size = image.size[::-1] if orientation in _TURNS_SIDEWAYS else image.size
         pixel = pillow().Image.new("L", (1, 1))
         pixel.info = image.info
-        # Turning a one-pixel stand-in removes the orientation from the info, without decoding the photo.
+        # Transposing a one-pixel placeholder removes the orientation from the metadata without decoding the image.
         return self._lazy(pillow().ImageOps.exif_transpose(pixel).info)
 
     def _lazy(self, info: dict[Any, Any]) -> Image:
@@ -118,25 +129,28 @@ class Original:
 
 
 class _Entry(originals.ReleasedEntry):
-    """The entry in an image's info that refers to its Original."""
+    """The entry in Image.info that links an image to the file that it was read from."""
 
     original: Original
-    metadata: list[object]  # the result of _metadata when the image was read
-    tags: int  # the number of its EXIF tags, if they were parsed
+    metadata: list[object]  # the EXIF, XMP, ICC profile and comment at the time the image was read
+    tags: int  # number of EXIF tags at that time, or 0 if they weren't parsed
 
     def untouched(self, image: Image) -> Original | None:
         return _undecoded_original(image)
 
 
 def _metadata(info: dict[Any, Any]) -> list[object]:
-    """Return the entries of an info that a program would remove to strip a file."""
+    """Return the EXIF, XMP, ICC profile and comment entries of an Image.info dict (None where missing)."""
     return [info.get(key) for key in ("exif", "xmp", "icc_profile", "comment")]
 
 
 def image_of(
     file: bytes | memoryview, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE, is_checked: bool = False
 ) -> Any:
-    """Return an image that remembers its file. With is_checked, a damaged file raises OSError now."""
+    """Create a PIL image that keeps a reference to its encoded file.
+
+    If `is_checked` is set, the file is decoded immediately, so that a corrupt file raises OSError here.
+    """
     original = Original(bytes(file), where, rgb, size)
     if is_checked:
         original.decoded()
@@ -144,7 +158,7 @@ def image_of(
 
 
 def _original_of(image: object) -> Original | None:
-    """Return the file that an image remembers, or None if it has none or the program has stripped some metadata."""
+    """Return the file that `image` was read from, or None if it is unknown or metadata has been stripped."""
     info = getattr(image, "info", None)
     if not isinstance(info, dict):
         return None
@@ -152,18 +166,18 @@ def _original_of(image: object) -> Original | None:
     if not isinstance(entry, _Entry):
         return None
     is_stripped = any(then is not None and now != then for now, then in zip(_metadata(info), entry.metadata))
-    exif = getattr(image, "_exif", None)  # which getexif returns, for editing
+    exif = getattr(image, "_exif", None)  # the mutable object that getexif() returns
     is_stripped = is_stripped or (exif is not None and len(exif) < entry.tags)
     return None if is_stripped else entry.original
 
 
 def _undecoded_original(image: Any) -> Original | None:
-    """Return the Original of an image that has never had pixels, or None for any other value."""
+    """Return the file that `image` was read from if the image is still undecoded and unmodified, else None."""
     original = _original_of(image)
     if original is None:
         return None
-    # An image lacks pixels in two cases: it is our lazy image, whose promise supplies them on first use, or Pillow has
-    # only opened its file. In the second case, seek, draft or an edit of the palette may still have changed it.
+    # An image is undecoded in two cases: it is one of our lazy images, which are decoded on first use, or Pillow has
+    # only opened its file. In the second case, seek(), draft() or a palette edit may still have changed it.
     is_promised = lazy_pixels.promise_of(image) is original
     if is_promised:
         return original
@@ -173,7 +187,7 @@ def _undecoded_original(image: Any) -> Original | None:
 
 
 def file_of(wanted: ImageFormat, image: Image) -> bytes:
-    """Return the file that an image was read from if it is unchanged, or else a new file."""
+    """Return the bytes of the image's original file if the image is unchanged, or else encode the image."""
     original = _original_of(image)
     if original is not None and (_undecoded_original(image) or originals.are_equal(image, original.decoded())):
         return original.file

@@ -1,4 +1,4 @@
-"""Read uncounted files through the calling process, which passes their rows on to the workers."""
+"""Legacy reader for files with unknown row counts. The calling process forwards the rows to workers."""
 
 from __future__ import annotations
 
@@ -18,10 +18,13 @@ from ..scanning import FileShare, advising, open_files, open_like
 
 
 class SentRow(FileRow):
-    """A row number and the encoded row. The Loader sends it to a worker as an index, and the worker decodes it."""
+    """A row number that also carries the encoded row.
 
-    names: list[str] | None  # the output's order of the columns, if this input has another
-    rows: Sequence[dict[str, object]]  # the row is rows[index]
+    The Loader sends it to a worker as a dataset index, and the worker decodes the row.
+    """
+
+    names: list[str] | None  # output column order, or None if the input file already uses that order
+    rows: Sequence[dict[str, object]]  # the group of rows that contains this row, at position `index`
     index: int
 
     def unpack(self) -> dict[str, object]:
@@ -30,9 +33,9 @@ class SentRow(FileRow):
 
 
 class SentRows:
-    """The map-style Dataset for a Loader whose indices are SentRows. It only decodes them."""
+    """A map-style Dataset that stores no data: each index is a SentRow, which __getitem__ decodes."""
 
-    _makes_new_rows = True  # no user code makes these rows, so they need no seeding and no copying
+    _makes_new_rows = True  # no user code creates these rows, so they need no seeding or copying
 
     def __len__(self) -> int:
         return 1
@@ -44,7 +47,7 @@ class SentRows:
 def within_files(blocks: Iterable[list[SentRow]]) -> Iterator[list[SentRow]]:
     """Regroup rows so that no block spans two files.
 
-    A batched transform then receives the same lists regardless of how the files are divided.
+    A batched transform then receives the same batches regardless of how the files are divided among tasks.
     """
     for _, rows in groupby(chain.from_iterable(blocks), attrgetter("file_number")):
         while block := list(islice(rows, BLOCK)):
@@ -53,7 +56,7 @@ def within_files(blocks: Iterable[list[SentRow]]) -> Iterator[list[SentRow]]:
 
 @dataclass
 class ShareRows:
-    """The rows of a share, as an iterable."""
+    """An iterable over the rows in the files assigned to this process."""
 
     share: FileShare
 

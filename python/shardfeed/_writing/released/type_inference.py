@@ -1,8 +1,8 @@
-"""Find the rows of Arrow data that decide its stored types.
+"""Find the rows of an Arrow table that determine its stored column types.
 
-Go stores lists in lists as tensors if they have one length, and long decimals as the first of
-float64, int64 and uint64 that holds them all. A range of rows gets the types of the whole table
-if Go also sees the rows with the extreme lengths and values.
+The Go writer stores nested lists as tensors if they all have the same length. It stores long decimals as the first
+of float64, int64 and uint64 that can represent all values. So a row range gets the same types as the whole table,
+provided that the writer also sees the rows with the extreme lengths and values.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pyarrow import types
 
 from ..._base.hints import Array
 
-_FLOAT_DIGITS = 15  # float64 holds all integers of this length
+_FLOAT_DIGITS = 15  # float64 represents every integer with this many digits exactly
 
 
 def is_list(kind: pa.DataType) -> bool:
@@ -24,7 +24,10 @@ def is_list(kind: pa.DataType) -> bool:
 
 
 def values_decide(kind: pa.DataType, within: bool = False) -> bool:
-    """Report whether a column's stored type depends on its values. within means that kind is a list's item type."""
+    """Return whether the type used to store an Arrow column depends on the column's values.
+
+    `in_list` indicates that `arrow_type` is nested inside a list.
+    """
     kind = getattr(kind, "storage_type", kind)
     if types.is_dictionary(kind):
         return values_decide(kind.value_type, within)
@@ -36,7 +39,10 @@ def values_decide(kind: pa.DataType, within: bool = False) -> bool:
 
 
 def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
-    """Return the numbers of the rows with extreme lengths or values. blocks has consecutive slices of one table."""
+    """Return the indices of the rows whose extreme list lengths or values determine the stored types.
+
+    `blocks` yields consecutive slices of a single table.
+    """
     best: dict[tuple[object, ...], tuple[int, int]] = {}
     first = 0
     for block in blocks:
@@ -54,9 +60,11 @@ def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
 def _candidates(
     array: pa.Array, rows: Array, path: tuple[int, ...], within: bool
 ) -> Iterator[tuple[tuple[object, ...], int, int]]:
-    """Yield (key, score, row) for each row that may determine a type. For each key, the highest score wins.
+    """Yield (key, score, row index) for the rows with extreme list lengths or decimal values in `array`.
 
-    A key is a field's path with "least", "most" or "rounded". rows has the row number of each item of the array.
+    The caller keeps the highest-scoring row for each key. A key pairs the field's `path` with "least" (minimum),
+    "most" (maximum) or "rounded" (not exact in float64). `rows` contains the row index of each array element, and
+    `in_list` indicates that the array is nested inside a list.
     """
     if not values_decide(array.type, within):
         return

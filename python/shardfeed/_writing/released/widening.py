@@ -11,7 +11,7 @@ from ..values import check_exact, may_be_rounded
 
 
 def wider(one: numpy.dtype[Any], other: numpy.dtype[Any]) -> numpy.dtype[Any] | None:
-    """Return the common type for two types of numbers. Return None for uint64 with any other integer type."""
+    """Return the dtype to which two numeric dtypes are promoted, or None for uint64 and another integer."""
     if one == other:
         return one
     if "f" in (one.kind, other.kind):
@@ -22,7 +22,7 @@ def wider(one: numpy.dtype[Any], other: numpy.dtype[Any]) -> numpy.dtype[Any] | 
 
 
 def widened(array: Array, dtype: numpy.dtype[Any]) -> Array:
-    """Return an array with a type from wider. Raise ValueError if that would round an integer."""
+    """Cast `array` to the wider `dtype`. Raise ValueError if that would round an integer."""
     if array.dtype.kind != "f" and dtype.kind == "f" and may_be_rounded(array):
         check_exact(array)
     return array.astype(dtype, copy=False)
