@@ -69,7 +69,10 @@ def decode(recording: Recording, original: Callable[..., object], data: Any, *ar
         data = original.__globals__["_source_to_tensor"](data)
     elif not isinstance(data, torch.Tensor) and "read_file" in original.__code__.co_names:
         data = sys.modules["torchvision.io.image"].read_file(str(data))
-    if type(data) is not torch.Tensor or not is_plain(data) or data.dtype is not torch.uint8 or data.stride() != (1,):
+    if type(data) is not torch.Tensor or not is_plain(data):
+        return NotImplemented
+    is_byte_vector = data.dtype is torch.uint8 and data.stride() == (1,)
+    if not is_byte_vector:
         return NotImplemented
     return original(data.as_subclass(_File), *args, **kwargs)
 
@@ -84,12 +87,7 @@ def _spec_of(
     """
     file = data.numpy().tobytes() if data[:2].tolist() == list(jpeg.START) else b""
     frame = jpeg.frame_of(file)
-    if (
-        frame is None
-        or not is_size(frame.size)
-        or min(frame.size) < 2
-        or not jpeg.will_load(file, frame.mode, frame.size)
-    ):
+    if frame is None or not _is_supported_jpeg(file, frame):
         recording.refused = "a file passed to decode_image is not a plain JPEG file, so the original library decoded it"
         return None
     if type(applies_exif) is not bool or (applies_exif and not frame.is_upright):
@@ -102,6 +100,12 @@ def _spec_of(
     recording.cost.add_file(frame.size)
     spec = ImageSpec(SourceImage(file, frame.mode, frame.size, decoder), (), frame.mode, frame.size)
     return spec.then(ImageOperation("rgb"), mode="RGB") if (mode, frame.mode) == (_RGB, "L") else spec
+
+
+def _is_supported_jpeg(file: bytes, frame: jpeg.Frame) -> bool:
+    """Return whether a JPEG file has supported dimensions and is certain to decode without an error."""
+    has_supported_size = is_size(frame.size) and min(frame.size) >= 2
+    return has_supported_size and jpeg.will_load(file, frame.mode, frame.size)
 
 
 def _by_torchcodec(file: bytes) -> Image:

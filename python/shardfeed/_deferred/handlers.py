@@ -115,6 +115,12 @@ def _integers(values: Any, count: int) -> tuple[Any, ...] | None:
     return None if None in numbers or max(map(abs, numbers)) > LARGEST else numbers
 
 
+def _parse_size(value: object) -> tuple[Any, ...] | None:
+    """Convert value to a (width, height) tuple, or return None if it is invalid or too large."""
+    size = _integers(value, 2)
+    return size if size is not None and is_size(size) else None
+
+
 def _reals(values: Any, count: int) -> tuple[float, ...] | None:
     """Convert a list or tuple of count numbers to floats.
 
@@ -158,7 +164,8 @@ def _load_file(recording: Recording, self: Any) -> object:
         and isinstance(self.fp, io.IOBase)
         and not self.decoderconfig
     )
-    if not is_jpeg or mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not is_size(size):
+    is_plain_jpeg = is_jpeg and mode in DEPTHS and self.tile == [("jpeg", (0, 0, *size), 0, (mode, ""))]
+    if not is_plain_jpeg or not is_size(size):
         recording.refused = (
             f"{getattr(self, 'filename', '') or 'a file'} is not a plain JPEG file, so Pillow decoded it"
         )
@@ -240,26 +247,28 @@ def _crop(recording: Recording, self: Image, box: object = None) -> object:
 def _resize(
     recording: Recording, self: Image, size: Any, resample: Any = None, box: object = None, reducing_gap: object = None
 ) -> object:
-    size = _integers(size, 2)
+    size = _parse_size(size)
     resample = _BICUBIC if resample is None else _integer(resample)
-    if (
-        size is None
-        or not is_size(size)
-        or resample not in _RESIZE_FILTERS
-        or reducing_gap is not None
-        or size == self.size
-    ):
+    if resample not in _RESIZE_FILTERS or reducing_gap is not None:
+        return NotImplemented
+    if size is None or size == self.size:
         return NotImplemented
     part = () if box is None else _reals(box, 4) if type(box) is tuple else None
-    if part is None or (
-        part and not (0 <= part[0] <= part[2] - 1 <= self.width - 1 and 0 <= part[1] <= part[3] - 1 <= self.height - 1)
-    ):
+    if part is None:
+        return NotImplemented
+    if part and not _contains_box(self, part):
         return NotImplemented
     read = 0 if resample == _NEAREST else int((part[2] - part[0]) * (part[3] - part[1])) if part else area(self.size)
     spec = _spec_of(recording, self, work=max(read, area(size)))
     if spec is None:
         return NotImplemented
     return _result(recording, spec.then(ImageOperation("resize", (*size, resample, *part)), size), self)
+
+
+def _contains_box(image: Image, box: tuple[float, ...]) -> bool:
+    """Return whether box lies within image, and is at least one pixel wide and high."""
+    left, top, right, bottom = box
+    return 0 <= left <= right - 1 <= image.width - 1 and 0 <= top <= bottom - 1 <= image.height - 1
 
 
 def _transpose(recording: Recording, self: Image, method: Any) -> object:
@@ -282,18 +291,14 @@ def _transform(
     fill: object = 1,
     fillcolor: object = None,
 ) -> object:
-    size = _integers(size, 2) if type(size) is tuple else None
+    size = _parse_size(size) if type(size) is tuple else None
     matrix = _reals(data, 6)
     resample = _integer(resample)
     color = _color(fillcolor, self.mode)
-    if (
-        size is None
-        or not is_size(size)
-        or _integer(method) != 0
-        or matrix is None
-        or resample not in _AFFINE_FILTERS
-        or color is None
-    ):
+    if size is None or matrix is None or color is None:
+        return NotImplemented
+    is_affine = _integer(method) == 0
+    if not is_affine or resample not in _AFFINE_FILTERS:
         return NotImplemented
     mode = self.mode
     # Pillow copies image.info before loading the image, and loading may add entries.
@@ -346,7 +351,9 @@ def _enhancer(op: str) -> Handler:
 
     def initialize(recording: Recording, self: Any, image: Image) -> object:
         spec = _spec_of(recording, image) if images.pixels_of(image) is not None else None
-        if spec is None or "transparency" in image.info or (op == "color" and spec.mode == "L"):
+        if spec is None or "transparency" in image.info:
+            return NotImplemented
+        if op == "color" and spec.mode == "L":
             return NotImplemented
         degenerate = spec.then(ImageOperation(op, (0.0,)))
         if _differs(recording, degenerate):
@@ -388,13 +395,11 @@ def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 
     if type(border) is int:
         border = (border, border)
     sides = _integers(border * 2 if len(border) == 2 else border, 4) if type(border) is tuple else None
-    if (
-        sides is None
-        or min(sides) < 0
-        or fill is None
-        or images.pixels_of(image) is None
-        or "transparency" in image.info
-    ):
+    if sides is None or min(sides) < 0:
+        return NotImplemented
+    if fill is None:
+        return NotImplemented
+    if images.pixels_of(image) is None or "transparency" in image.info:
         return NotImplemented
     size = sides[0] + image.width + sides[2], sides[1] + image.height + sides[3]
     color = _color(fill, image.mode)
@@ -405,8 +410,10 @@ def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 
 
 
 def _new(recording: Recording, mode: object, size: Any, color: object = 0) -> object:
-    size = _integers(size, 2)
-    if type(mode) is not str or mode not in DEPTHS or size is None or not is_size(size) or area(size) < _FEWEST_PIXELS:
+    if type(mode) is not str or mode not in DEPTHS:
+        return NotImplemented
+    size = _parse_size(size)
+    if size is None or area(size) < _FEWEST_PIXELS:
         return NotImplemented
     fill = pillow("ImageColor").getcolor(color, mode) if type(color) is str else color
     plain = None if fill is None else _color(fill, mode)
@@ -422,7 +429,9 @@ def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: ob
     """
     box = (0, 0) if box is None else box
     corners = _integers(box, len(box)) if type(box) is tuple and len(box) in (2, 4) else None
-    if corners is None or mask is not None or images.canvas_of(self) is None or self.palette is not None:
+    if corners is None or mask is not None:
+        return NotImplemented
+    if images.canvas_of(self) is None or self.palette is not None:
         return NotImplemented
     spec = _spec_of(recording, im)
     canvas = images.canvas_of(self)
@@ -448,12 +457,9 @@ def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: ob
 
 
 def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
-    if (
-        type(hue_factor) is not float
-        or not -0.5 <= hue_factor <= 0.5
-        or getattr(img, "mode", None) != "RGB"
-        or not _wraps_hue()
-    ):
+    if type(hue_factor) is not float or not -0.5 <= hue_factor <= 0.5:
+        return NotImplemented
+    if getattr(img, "mode", None) != "RGB" or not _wraps_hue():
         return NotImplemented
     spec = _spec_of(recording, img, work=None)
     if spec is None or spec.mode != "RGB":

@@ -44,11 +44,14 @@ def frame_of(file: bytes) -> Frame | None:
     """Parse the header of a sequential 8-bit grayscale or color JPEG file. Return None for other files."""
     segments = list(_segments(file)) if file.startswith(START + b"\xff") else []
     frames = [file[start:end] for marker, start, end in segments if marker in _SEQUENTIAL_FRAMES]
-    if len(frames) != 1 or len(frames[0]) < 6 or frames[0][0] != 8 or frames[0][5] not in _MODES:
+    if len(frames) != 1 or len(frames[0]) < 6:
         return None
-    size = int.from_bytes(frames[0][3:5], "big"), int.from_bytes(frames[0][1:3], "big")
+    bit_depth, height, width, components = struct.unpack_from(">BHHB", frames[0])
+    if bit_depth != 8 or components not in _MODES:
+        return None
+    size = width, height
     return Frame(
-        _MODES[frames[0][5]],
+        _MODES[components],
         size,
         all(_is_upright(file[start:end]) for marker, start, end in segments if marker == _EXIF),
     )
@@ -96,7 +99,8 @@ def _segments(file: bytes) -> Iterator[tuple[int, int, int]]:
     while position + 4 <= len(file) and file[position] == 0xFF:
         marker = file[position + 1]
         length = file[position + 2] << 8 | file[position + 3]
-        if length < 2 or not (marker in _OTHER_SEGMENTS or marker in _SEQUENTIAL_FRAMES or marker == _START_OF_SCAN):
+        is_supported = marker in _OTHER_SEGMENTS or marker in _SEQUENTIAL_FRAMES or marker == _START_OF_SCAN
+        if length < 2 or not is_supported:
             return
         yield marker, position + 4, position + 2 + length
         if marker == _START_OF_SCAN:

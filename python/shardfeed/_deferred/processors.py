@@ -121,7 +121,9 @@ def _spec_of(recording: Recording, image: Any, converts: object = False) -> Imag
     A grayscale image is accepted only if convert_rgb is true.
     """
     spec = handlers.spec_to_convert(recording, image)
-    if spec is None or min(spec.size) < _SHORTEST_SIDE or (converts and "transparency" in image.info):
+    if spec is None or min(spec.size) < _SHORTEST_SIDE:
+        return None
+    if converts and "transparency" in image.info:
         return None
     return spec if spec.mode == "RGB" else spec.then(ImageOperation("rgb"), mode="RGB") if converts else None
 
@@ -148,15 +150,12 @@ def _process_image(backend: str) -> Handler:
     ) -> object:
         cls = getattr(sys.modules[_BACKENDS], backend)
         gives_array = backend == "PilBackend"
-        if (
-            (gives_array and not _scope.has_stand_ins)
-            or input_data_format is not None
-            or str(device) not in ("None", "cpu")
-        ):
+        if gives_array and not _scope.has_stand_ins:
             return NotImplemented
-        if (do_convert_rgb and type(self).convert_to_rgb is not cls.convert_to_rgb) or _names_used(
-            recording, self, cls.process_image
-        ) is None:
+        if input_data_format is not None or str(device) not in ("None", "cpu"):
+            return NotImplemented
+        has_custom_conversion = do_convert_rgb and type(self).convert_to_rgb is not cls.convert_to_rgb
+        if has_custom_conversion or _names_used(recording, self, cls.process_image) is None:
             return NotImplemented
         spec = _spec_of(recording, image, do_convert_rgb)
         array = NotImplemented if spec is None else _with_channels(arrays.of_image(recording, spec), _FIRST)
@@ -288,10 +287,11 @@ def _convert_to_tensors(
     """
     if not _scope.has_stand_ins or tensor_type is None:
         return NotImplemented
-    torch = sys.modules.get("torch")
+    torch: Any = sys.modules.get("torch")
     skips = skip_tensor_conversion or getattr(self, "skip_tensor_conversion", None)
+    converts_all_to_torch = torch is not None and tensor_type == "pt" and not skips
     # User code may have changed the default device.
-    if torch is not None and tensor_type == "pt" and not skips and default_device_type() == "cpu":
+    if converts_all_to_torch and default_device_type() == "cpu":
         for key, value in list(self.items()):
             is_deferred = type(value) is list and all(_is_deferred(recording, array, _FIRST) for array in value)
             if is_deferred and len({(array.shape, array.dtype) for array in value}) == 1:

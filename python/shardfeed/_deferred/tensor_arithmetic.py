@@ -60,12 +60,10 @@ def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) 
         return None
     dimensions = set()  # the dimensions in which an operand has several values, as negative indexes
     for operand in args:
-        if (
-            type(operand) is torch.Tensor
-            and is_plain(operand)
-            and operand.ndim <= view.ndim
-            and operand.numel() in (1, 3)
-        ):
+        if type(operand) is torch.Tensor and is_plain(operand):
+            is_scalar_or_per_channel = operand.ndim <= view.ndim and operand.numel() in (1, 3)
+            if not is_scalar_or_per_channel:
+                return None
             dimensions.update([index - operand.ndim for index, size in enumerate(operand.shape) if size > 1])
         elif type(operand) not in _NUMBERS:
             return None
@@ -166,9 +164,10 @@ def _in_place(view: View, tables: dict[LookupTable, LookupTable]) -> View | None
     does not cover each of its elements exactly once.
     """
     storage = view.storage
-    if math.prod(view.shape) != storage.size or any(
-        size > 1 and not stride for size, stride in zip(view.shape, view.strides)
-    ):
+    if math.prod(view.shape) != storage.size:
+        return None
+    repeats_elements = any(size > 1 and not stride for size, stride in zip(view.shape, view.strides))
+    if repeats_elements:
         return None
     with interception.lock:  # another thread may be computing the old values
         if storage.value is not None:

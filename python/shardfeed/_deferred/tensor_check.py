@@ -54,9 +54,8 @@ def _agree(runner: NativeRunner, name: str, specs: Callable[[], Iterable[ImageSp
             return Verdict(str(error) or name, is_compared=False)
         with recording_into(recording):
             recording.compute(values)
-        is_same = [
-            value.value for value in values
-        ] == theirs and not runner.known_obstacle()  # if Go failed, the library computed both results
+        actual = [value.value for value in values]
+        is_same = actual == theirs and not runner.known_obstacle()  # if Go failed, the library computed both results
         return Verdict("" if is_same else name, is_compared=False)
 
     return not runner.verdict(f"deferred {name}", compare).difference

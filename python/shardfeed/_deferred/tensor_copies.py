@@ -60,7 +60,9 @@ def flipped(function: Function, view: View, args: Arguments, kwargs: Keywords) -
 def repeated(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record a Tensor.repeat call on view. Return the contiguous result, or None if unsupported."""
     repeats = None if kwargs else _integers(args, {})
-    if repeats is None or len(repeats) < view.ndim or min(repeats) < 1 or view.pieces is None:
+    if repeats is None or view.pieces is None:
+        return None
+    if len(repeats) < view.ndim or min(repeats) < 1:
         return None
     old = (1,) * (len(repeats) - view.ndim) + view.shape
     found = pieces.reshaped(view.pieces, view.shape, old)
@@ -194,20 +196,13 @@ def interpolated(function: Function, view: View, args: Arguments, kwargs: Keywor
         for name, value in kwargs.items()
         if name not in ("size", "mode") and value is not None and value is not False
     }
-    if (
-        args
-        or list(others) != ["antialias"]
-        or others["antialias"] is not True
-        or type(mode) is not str
-        or mode not in TENSOR_FILTERS
-    ):
+    has_only_antialias = list(others) == ["antialias"] and others["antialias"] is True
+    if args or not has_only_antialias:
         return None
-    if (
-        view.ndim != 4
-        or type(size) not in (list, tuple, torch.Size)
-        or len(size) != 2
-        or not set(map(type, size)) <= INTEGERS
-    ):
+    if type(mode) is not str or mode not in TENSOR_FILTERS:
+        return None
+    is_int_pair = type(size) in (list, tuple, torch.Size) and len(size) == 2 and set(map(type, size)) <= INTEGERS
+    if view.ndim != 4 or not is_int_pair:
         return None
     size = list(map(int, size))
     images = _images(view)
@@ -232,18 +227,12 @@ def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) ->
     """
     margins: Any = kwargs.get("pad", args[0] if args else None)
     value = kwargs.get("value")
-    if (
-        len(args) > 1
-        or kwargs.get("mode") != "constant"
-        or type(value) not in (type(None), int, float)
-        or view.pieces is None
-    ):
+    if len(args) > 1 or view.pieces is None:
         return None
-    if (
-        type(margins) not in (list, tuple)
-        or not set(map(type, margins)) <= INTEGERS
-        or not 0 < len(margins) <= 2 * view.ndim
-    ):
+    if kwargs.get("mode") != "constant" or type(value) not in (type(None), int, float):
+        return None
+    is_int_sequence = type(margins) in (list, tuple) and set(map(type, margins)) <= INTEGERS
+    if not is_int_sequence or not 0 < len(margins) <= 2 * view.ndim:
         return None
     margins = list(map(int, margins))
     if min(margins) < 0:

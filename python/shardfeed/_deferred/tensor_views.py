@@ -211,7 +211,9 @@ def restrided(function: Function, view: View, args: Arguments, kwargs: Keywords)
     ):
         return None
     shape, strides = map(tuple, args)
-    if shape != view.shape or len(strides) != view.ndim or min(strides) < 0 or max(strides) > _MOST_PROBED:
+    if shape != view.shape or len(strides) != view.ndim:
+        return None
+    if min(strides) < 0 or max(strides) > _MOST_PROBED:
         return None
     is_same = all(size == 1 or new == old for size, new, old in zip(shape, strides, view.strides))
     return View(view.storage, shape, strides, view.offset, view.pieces) if is_same else None
@@ -222,11 +224,11 @@ def copy_of(view: View, shape: Shape, strides: Shape | None, found: Sequence[Pie
 
     Return None if strides or regions is None, if the tensor is too large, or if it contains no deferred image.
     """
-    if (
-        strides is None
-        or found is None
-        or math.prod(shape) > _MOST_COPIED
-        or all(isinstance(piece.part, torch.Tensor) for piece in found)
-    ):
+    if strides is None or found is None:
+        return None
+    if math.prod(shape) > _MOST_COPIED:
+        return None
+    has_no_images = all(isinstance(piece.part, torch.Tensor) for piece in found)
+    if has_no_images:
         return None
     return View.of_new_storage(view.storage.recording, shape, strides, view.dtype, list(map(copied, found)))

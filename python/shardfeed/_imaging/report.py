@@ -191,7 +191,8 @@ class Tally:
 def describe(summary: dict[str, Any]) -> str:
     """Format the result of Tally.summary as text. Return "" if there is no image processing to report."""
     native, python = summary["samples"], summary["python_samples"]
-    if not (native or summary["transforms"] or summary["refused"]) and summary["reason"] in ("", NO_CALLS):
+    has_native_activity = native or summary["transforms"] or summary["refused"]
+    if not has_native_activity and summary["reason"] in ("", NO_CALLS):
         return ""
     if summary["transforms"]:
         text = f"{', '.join(summary['transforms'])} ran natively for {native} samples."

@@ -113,12 +113,9 @@ class NativeBatch:
         row = self.stacked[k]
         if type(value) not in (torch.Tensor, getattr(sys.modules.get("torchvision.tv_tensors"), "Image", None)):
             return False
-        if (value.dtype, value.shape, value.layout, value.device) != (
-            row.dtype,
-            row.shape,
-            row.layout,
-            row.device,
-        ) or value.requires_grad:
+        actual = value.dtype, value.shape, value.layout, value.device
+        expected = row.dtype, row.shape, row.layout, row.device
+        if actual != expected or value.requires_grad:
             return False
         row.copy_(value)
         return True

@@ -71,7 +71,9 @@ def _index(row: Index) -> int:
     if type(row) in _INTEGERS:
         return int(row)
     torch = sys.modules.get("torch")
-    if torch is not None and type(row) is torch.Tensor and row.ndim == 0 and row.dtype in (torch.int64, torch.int32):
+    if torch is None or type(row) is not torch.Tensor:
+        raise TypeError(row)
+    if row.ndim == 0 and row.dtype in (torch.int64, torch.int32):
         return int(row)
     raise TypeError(row)
 

@@ -63,7 +63,10 @@ def _open(file: File) -> BinaryIO:
 
 def _added_by_loading(image: Any, opened: BinaryIO) -> Info | None:
     """Return the entries that image.load() would add to image.info, or None if they can't be predicted."""
-    if image.format == "JPEG" or (image.format == "PNG" and not image.is_animated and _ends_with_pixels(opened)):
+    if image.format == "JPEG":
+        return {}
+    is_still_png = image.format == "PNG" and not image.is_animated
+    if is_still_png and _ends_with_pixels(opened):
         return {}
     if image.format == "WEBP" and not _is_animation(opened):
         return _added_to_still_webp()

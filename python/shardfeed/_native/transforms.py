@@ -205,7 +205,8 @@ def _translate_one(transform: Transform, state: ImageState) -> Translated:
     if patch := stock.patched(transform):
         raise Refusal(patch)
     # A Compose that reaches this point is empty.
-    if name == "Identity" or (name == "Compose" and library == _V1 and type(transform.transforms) is list):
+    is_empty_compose = name == "Compose" and library == _V1 and type(transform.transforms) is list
+    if name == "Identity" or is_empty_compose:
         return {"Op": "Identity"}, state
     translator = _OF_SEVERAL.get(name) or operations.TRANSLATORS.get(name)
     if translator is None or library == _TORCH:
