@@ -191,7 +191,7 @@ def _sliced(digits: Digits, indexes: range, origin: list[int]) -> Digits | None:
     return (Digit(len(indexes) // inner_size, axis, step), *inner)
 
 
-def reshaped(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | None:
+def reshape(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | None:
     """Return the regions of a tensor after reshaping it from shape old to shape new.
 
     Return None if a region cannot be represented in the new shape.
@@ -273,7 +273,7 @@ def with_strides(dimensions: Sequence[Digits], strides: Sequence[int]) -> list[t
     return result
 
 
-def flipped(piece: Piece, dimension: int, size: int) -> Piece:
+def flip(piece: Piece, dimension: int, size: int) -> Piece:
     """Return the region that piece becomes when its tensor is flipped along dimension.
 
     size is the tensor's size in that dimension.
@@ -292,7 +292,7 @@ def flipped(piece: Piece, dimension: int, size: int) -> Piece:
     )
 
 
-def repeated(pieces: Sequence[Piece], shape: Shape, repeats: Sequence[int]) -> list[Piece] | None:
+def repeat(pieces: Sequence[Piece], shape: Shape, repeats: Sequence[int]) -> list[Piece] | None:
     """Return the regions of a tensor after Tensor.repeat(*repeats), or None if they can't be represented."""
     result = []
     for piece in pieces:

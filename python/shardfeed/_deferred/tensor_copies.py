@@ -53,7 +53,7 @@ def flipped(function: Function, view: View, args: Arguments, kwargs: Keywords) -
         return None
     found = view.pieces
     for dimension in dimensions:
-        found = [pieces.flipped(piece, dimension % view.ndim, view.shape[dimension]) for piece in found]
+        found = [pieces.flip(piece, dimension % view.ndim, view.shape[dimension]) for piece in found]
     return copy_of(view, view.shape, strides, found)
 
 
@@ -65,9 +65,9 @@ def repeated(function: Function, view: View, args: Arguments, kwargs: Keywords) 
     if len(repeats) < view.ndim or min(repeats) < 1:
         return None
     old = (1,) * (len(repeats) - view.ndim) + view.shape
-    found = pieces.reshaped(view.pieces, view.shape, old)
+    found = pieces.reshape(view.pieces, view.shape, old)
     shape = tuple([size * times for size, times in zip(old, repeats)])
-    return copy_of(view, shape, pieces.row_major(shape), found and pieces.repeated(found, old, repeats))
+    return copy_of(view, shape, pieces.row_major(shape), found and pieces.repeat(found, old, repeats))
 
 
 def joined(function: Function, inputs: Sequence[View | torch.Tensor], dimension: int) -> View | None:

@@ -161,7 +161,7 @@ def reshaped(function: Function, view: View, args: Arguments, kwargs: Keywords) 
     shape = tuple(result.shape)
     if not shape:
         return None
-    found = None if view.pieces is None else pieces.reshaped(view.pieces, view.shape, shape)
+    found = None if view.pieces is None else pieces.reshape(view.pieces, view.shape, shape)
     if not is_contiguous:
         if not _can_view(view.shape, view.strides, shape):
             if found is None or function not in _MAY_COPY:
@@ -194,7 +194,7 @@ def unfolded(function: Function, view: View, args: Arguments, kwargs: Keywords) 
     result = function(_META.as_strided(view.shape, view.strides, view.offset), *args)
     split = (*view.shape[:dimension], view.shape[dimension] // size, size, *view.shape[dimension + 1 :])
     order = [*range(dimension + 1), *range(dimension + 2, len(split)), dimension + 1]
-    found = pieces.reshaped(view.pieces, view.shape, split)
+    found = pieces.reshape(view.pieces, view.shape, split)
     found = found and pieces.viewed(found, (0,) * len(split), [Dimension(split[base], base, 1) for base in order])
     return View(view.storage, result.shape, result.stride(), view.offset, found)
 
