@@ -156,9 +156,8 @@ def _kept_file(image: Image, original: Original) -> bytes | None:
 
     Return None if the file can't be reused because reading it back would not reproduce `image`.
     """
-    if not original.has_pixels_of(
-        image, is_its_file=originals.original_of(image) is None
-    ) or not image_files.is_readable(original.file):
+    has_same_pixels = original.has_pixels_of(image, is_its_file=originals.original_of(image) is None)
+    if not has_same_pixels or not image_files.is_readable(original.file):
         return None
     header = original.header()
     changes = original.changes_in(image)

@@ -104,7 +104,9 @@ class _Attempt:
             except BaseException as error:
                 # This text comes from Go's atomicdir.ErrKept.
                 kept = isinstance(error, OSError) and "the written files are kept" in str(error)
-                if self._begun and job is not None and not self._resume and not kept and not is_url(self._path):
+                has_partial_output = self._begun and job is not None
+                should_keep_output = self._resume or kept or is_url(self._path)
+                if has_partial_output and not should_keep_output:
                     with suppress(OSError, ValueError), Program(self._path, self._rows_per_shard) as program:
                         # Remove the failed part's files, by starting its job again and sending no rows.
                         program.line({"job": job})
@@ -244,9 +246,9 @@ class _StoredPart:
 
         `first_row` is the index of the block's first source row.
         """
-        if self._record is not None and self._record.add(
-            first, block, bool(block.rows and not self.rows), self._source
-        ):
+        is_first_output = bool(block.rows and not self.rows)
+        is_probed = self._record is not None and self._record.add(first, block, is_first_output, self._source)
+        if is_probed:
             self._has_new_probes = True
             if block.used <= BLOCK or perf_counter() > self._probes_due or not self.rows:  # throttle for large blocks
                 self.send_probes()

@@ -244,7 +244,8 @@ class _Divider(NamedTuple):
             array = numbers(value)
             return array, _Numbers(array.dtype, array.shape[1:], False, True)
         is_typed = hasattr(first, "dtype")
-        if value and not (isinstance(first, (int, float)) or is_typed) or value and type(value[0]) is tuple:
+        is_numeric = is_typed or isinstance(first, (int, float))
+        if value and (not is_numeric or type(value[0]) is tuple):
             return None
         with suppress(*BAD_VALUE):
             if not (self.is_mixed and len(item_types([value])) > 1):

@@ -201,13 +201,15 @@ def _compare(
             raise
         return True  # nothing suggests a change, and the input of finished rows may have been removed
     equal = bool(blocks) and blocks[0].hash == main.hash
-    if not equal and not twice and (has_memory or not changed):
+    may_be_stateful = has_memory or not changed
+    if not equal and not twice and may_be_stateful:
         blocks = _computed(rows, main, 2)
     varies = len({block.hash for block in blocks}) > 1
     if varies and (equal or not changed):
         return False
     # State only explains a mismatch if it affects the output, which a statistics counter, for example, doesn't.
-    if not equal and has_memory and (varies or not any(block.rows for block in blocks)):
+    state_affects_output = has_memory and (varies or not any(block.rows for block in blocks))
+    if not equal and state_affects_output:
         return False
     different = main
     if equal:

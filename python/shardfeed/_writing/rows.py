@@ -150,11 +150,9 @@ class Rows:
         There are two exceptions: resumable writes, and map-style Datasets in programs that import torch, which are
         probably designed for multiprocess loading.
         """
-        if (
-            self._workers is None
-            and not self.keeps_progress
-            and (isinstance(self._source.data, Iterable) or "torch" not in sys.modules)
-        ):
+        if self._workers is not None or self.keeps_progress:
+            return
+        if isinstance(self._source.data, Iterable) or "torch" not in sys.modules:
             self._workers = 0
 
     @property

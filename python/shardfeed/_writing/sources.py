@@ -124,11 +124,7 @@ def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
     if is_instance(data, (list, tuple, range)):
         return Listed(data)
     length = len(data) if isinstance(data, Sized) and not isinstance(data, Iterator) else None
-    iterables = (
-        Loader,
-        *(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")),
-    )
-    if length is not None and not isinstance(data, iterables) and (options.keeps_progress or not _has_own_iter(data)):
+    if length is not None and _should_read_by_index(data, options):
         if _has_getitem(data):
             return MapStyle(data, data if options.is_released else image_sources.map_style(data), length)
         if hasattr(data, "__getitems__"):
@@ -141,6 +137,17 @@ def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
         f"Cannot write an object of type {type(data).__name__}. Expected a Dataset, an iterable of dicts or tuples, a "
         "dict of arrays, or a table."
     )
+
+
+def _should_read_by_index(data: object, options: SourceOptions) -> bool:
+    """Return whether to prefer indexing over iteration for `data`, which has a length."""
+    iterables = (
+        Loader,
+        *(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")),
+    )
+    if isinstance(data, iterables):
+        return False
+    return options.keeps_progress or not _has_own_iter(data)
 
 
 class Arrays(WriteSource):

@@ -63,7 +63,8 @@ def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
     `units` maps source column names to their units in nanoseconds.
     """
     unit = units.get(column.name)
-    if not unit or not column.unit or column.key or unit == column.unit:
+    is_top_level_time = bool(column.unit) and not column.key
+    if not is_top_level_time or not unit or unit == column.unit:
         return column
     up, down = max(1, column.unit // unit), max(1, unit // column.unit)
     counts = column.data.astype(numpy.int64)
@@ -97,13 +98,10 @@ def in_source_type(column: Column, types: Mapping[str, str]) -> Column:
     Floats are never converted to integers, or integers to floats.
     """
     stored = types.get(column.name)
-    if (
-        not stored
-        or not column.key
-        or column.feature
-        or column.unit
-        or stored.startswith("float") != (column.data.dtype.kind == "f")
-    ):
+    if not stored or not column.key:
+        return column
+    is_plain_number = not column.feature and not column.unit
+    if not is_plain_number or stored.startswith("float") != (column.data.dtype.kind == "f"):
         return column
     return column._replace(data=_narrowed(column.data, stored))
 

@@ -31,7 +31,8 @@ def values_decide(kind: pa.DataType, within: bool = False) -> bool:
     kind = getattr(kind, "storage_type", kind)
     if types.is_dictionary(kind):
         return values_decide(kind.value_type, within)
-    if _is_long_integer(kind) or (within and is_list(kind) and not types.is_fixed_size_list(kind)):
+    is_nested_variable_list = within and is_list(kind) and not types.is_fixed_size_list(kind)
+    if is_nested_variable_list or _is_long_integer(kind):
         return True
     if not is_list(kind) and not types.is_struct(kind):
         return False
