@@ -250,7 +250,8 @@ class _StoredPart:
         is_probed = self._record is not None and self._record.add(first, block, is_first_output, self._source)
         if is_probed:
             self._has_new_probes = True
-            if block.used <= BLOCK or perf_counter() > self._probes_due or not self.rows:  # throttle for large blocks
+            # Large blocks arrive quickly, so their probe updates are throttled.
+            if block.used <= BLOCK or perf_counter() > self._probes_due or not self.rows:
                 self.send_probes()
         if block.held:
             self._program.send_held(block.held)

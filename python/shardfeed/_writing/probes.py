@@ -241,7 +241,7 @@ def warn_of_memory(memory: TransformMemory) -> None:
 def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
     """Warn that previously written rows are being kept, although they could not be fully verified.
 
-    `unverified` contains the kinds of change returned by verify_part or verify_other_parts. `kept_output`
+    `unverified` contains the kinds of change returned by verify_part or verify_other_parts. `kept`
     describes the rows in the message, as in "the 100 rows in /data/out".
     """
     memory.has_warned = memory.has_warned or "state" in doubts
