@@ -16,10 +16,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 )
 
-// mostRuns is the number of runs after which a result fails --against. bench.Worse ignores the best.
+// maxRuns is the number of times a suspected regression is measured before --against reports it. bench.Worse ignores
+// the best of these runs.
 const mostRuns = 6
 
-// compare prints which results are worse than earlier, and returns an error if any is.
+// checkRegressions compares results with the baseline from --against. It prints each confirmed regression, and
+// returns an error if there are any.
 func (o *options) compare(ctx context.Context, results []bench.Result) error {
 	worse, compared, err := confirmWorse(o.earlier, results, func(suspects []bench.Result) ([]bench.Result, error) {
 		return o.measureAgain(ctx, suspects)
@@ -44,8 +46,9 @@ func (o *options) compare(ctx context.Context, results []bench.Result) error {
 	return nil
 }
 
-// confirmWorse is bench.Worse, but calls measure for the results that seem worse, until they no longer
-// do, or have had mostRuns. measure may return other results too.
+// confirmRegressions returns the results that are consistently worse than baseline, and the number of results
+// compared. It calls measure to rerun suspected regressions until they disappear or have been measured maxRuns times.
+// Any extra results from measure are ignored.
 func confirmWorse(earlier, results []bench.Result, measure func(suspects []bench.Result) ([]bench.Result, error)) (worse []bench.Change, compared int, err error) {
 	worse, compared = bench.Worse(earlier, results)
 	for run := 1; run < mostRuns && len(worse) > 0; run++ {
@@ -76,15 +79,15 @@ func confirmWorse(earlier, results []bench.Result, measure func(suspects []bench
 	return worse, compared, nil
 }
 
-// sameAs returns a function that recognizes r in any run.
+// sameBenchmark returns a predicate that reports whether a result comes from the same benchmark as r.
 func sameAs(r bench.Result) func(bench.Result) bool {
 	return func(other bench.Result) bool {
 		return r.Measure == other.Measure && r.Workload == other.Workload && r.Unit == other.Unit && r.Against == other.Against
 	}
 }
 
-// measureAgain repeats this command in a new process for each measure and workload of the suspects.
-// Speed differs between processes, for example with the pages that they get.
+// rerun measures the suspected regressions again, running each benchmark and workload in a new process. Performance
+// varies between processes, for example because they are assigned different memory pages.
 func (o *options) measureAgain(ctx context.Context, suspects []bench.Result) (results []bench.Result, err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -94,7 +97,7 @@ func (o *options) measureAgain(ctx context.Context, suspects []bench.Result) (re
 		selected := o.selection(group[0])
 		cli.Say("possible regression in benchmark %s; measuring it again", selected)
 		cmd := exec.CommandContext(ctx, self, append([]string{"--again=" + selected}, os.Args[1:]...)...)
-		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it then ends its processes
+		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // lets it stop its subprocesses
 		var messages bytes.Buffer
 		cmd.Stderr = &messages
 		out, err := cmd.Output()
@@ -114,8 +117,8 @@ func (o *options) measureAgain(ctx context.Context, suspects []bench.Result) (re
 	return results, nil
 }
 
-// selection returns the value of --again that gives r: its measure, and after a space its workload,
-// if the measure takes one.
+// rerunSelector returns the value to pass to the --again flag to rerun the benchmark that produced r. The value is
+// the benchmark name, followed by a space and the workload name if the benchmark accepts one.
 func (o *options) selection(r bench.Result) string {
 	name, _, _ := strings.Cut(r.Workload, ", ")
 	narrow := bench.Config{Measures: []string{r.Measure}, Workloads: []string{name}, Peers: o.Peers}
@@ -125,7 +128,8 @@ func (o *options) selection(r bench.Result) string {
 	return r.Measure + " " + name
 }
 
-// selectAgain makes this process print only the results that --again names.
+// configureRerun adjusts the options so that this process runs only the benchmark selected by the --again flag and
+// prints its results as JSON.
 func (o *options) selectAgain() {
 	o.json = true
 	o.against, o.plot = "", ""

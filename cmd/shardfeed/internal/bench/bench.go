@@ -1,6 +1,9 @@
-// Package bench has the command bench. It measures one of three things: the stages of loading
-// and training, whole recipes in Python (--recipes), or the user's data (--data). This package
-// has the flags, tables and pictures. The measuring is in the module's top folder bench.
+// Package bench implements the bench command. The command measures one of three things: the individual stages of
+// loading and training, recipes (complete Python programs, with --recipes), or the user's dataset (with --data). A
+// peer is another library that shardfeed is compared with.
+//
+// This package handles the flags, tables and charts. The benchmarks themselves are in the module's top-level bench
+// directory.
 package bench
 
 import (
@@ -17,24 +20,24 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
-// options are the options of bench.
+// options holds the flags of the bench command.
 type options struct {
 	bench.Config
 	json    bool
-	against string // file with results of an earlier run
-	plot    string // directory for pictures
-	draw    string // file with results to draw
+	against string // path of the baseline results file
+	plot    string // output directory for charts
+	draw    string // results file to plot instead of running benchmarks
 	list    bool
 	clean   bool
-	rank    bool   // this process is a rank that bench has started
-	again   string // what this process measures again for --against: see selection
+	rank    bool   // whether a distributed benchmark started this process as one of its ranks
+	again   string // benchmark to rerun to confirm a regression; see rerunSelector
 	recipes recipeOptions
 	data    dataOptions
 
-	earlier []bench.Result // from against
+	earlier []bench.Result // results loaded from the --against file
 }
 
-// Command returns the command bench.
+// Command returns the bench command.
 func Command() *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
@@ -77,7 +80,7 @@ bench/peers/setup in a clone of shardfeed. In this mode, --list, --clean,
   shardfeed bench --against today.jsonl --plot pictures
   shardfeed bench --draw today.jsonl --plot pictures
   shardfeed bench --recipes --plot pictures`,
-		Annotations: map[string]string{ // see cli.WithFlags
+		Annotations: map[string]string{ // see cli.TranslateMessage
 			"Config.Images": "the image flags",
 			"Images.Height": "--image-size",
 			"Images.Crop":   "--image-crop",
@@ -110,7 +113,7 @@ bench/peers/setup in a clone of shardfeed. In this mode, --list, --clean,
 	return cli.Interruptible(cmd)
 }
 
-// run does what the flags ask for.
+// run validates the flags and runs the bench command in the selected mode.
 func (o *options) run(cmd *cobra.Command) error {
 	f := cmd.Flags()
 	if err := cmp.Or(o.data.check(f), o.recipes.check(f), o.remoteOptions(f)); err != nil {
@@ -144,7 +147,7 @@ func (o *options) run(cmd *cobra.Command) error {
 	return o.runStages(cmd.Context())
 }
 
-// prepare checks the options and reads the earlier results.
+// prepare validates the options, loads the baseline for --against, and creates the --plot directory.
 func (o *options) prepare() (err error) {
 	if o.Time <= 0 {
 		return fmt.Errorf("invalid --time %v: must be a positive duration such as 1s", o.Time)
@@ -168,7 +171,7 @@ func (o *options) prepare() (err error) {
 	return nil
 }
 
-// readResults reads a file written with --json.
+// readResults reads benchmark results from a file containing the output of "bench --json".
 func (o *options) readResults(name string) ([]bench.Result, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -182,7 +185,7 @@ func (o *options) readResults(name string) ([]bench.Result, error) {
 	return results, nil
 }
 
-// parseResults reads what this command prints with --json.
+// parseResults parses the output of "bench --json".
 func (o *options) parseResults(from io.Reader) (results []bench.Result, err error) {
 	if o.data.path != "" {
 		return parseDataResults(from)

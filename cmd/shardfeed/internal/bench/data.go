@@ -21,14 +21,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// dataOptions are the options of bench --data.
+// dataOptions holds the flags of "bench --data", which benchmarks the user's dataset.
 type dataOptions struct {
 	path     string
 	input    *input.Flags
 	cfg      pipeline.Config
 	lanes    int
 	stepTime time.Duration
-	flags    *pflag.FlagSet // those that need --data
+	flags    *pflag.FlagSet // the flags that are specific to this mode
 }
 
 func (d *dataOptions) add(cmd *cobra.Command) {
@@ -54,14 +54,15 @@ func (d *dataOptions) add(cmd *cobra.Command) {
 	d.flags = f
 }
 
-// check refuses flags that would have no effect.
+// validate returns an error if a dataset flag has an invalid value, or if a flag would have no effect in the selected
+// mode.
 func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
 	measuring := f.Changed("data")
 	f.Visit(func(flag *pflag.Flag) {
 		own := d.flags.Lookup(flag.Name) != nil
 		shared := slices.Contains([]string{"time", "seed", "json", "plot", "against", "again"}, flag.Name)
 		if flag.Name == "order" && !measuring {
-			return // see remoteOptions
+			return // checked by applyRemoteAndSoakFlags
 		}
 		if own && !measuring {
 			err = fmt.Errorf("--%s requires --data", flag.Name)
@@ -86,7 +87,7 @@ func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
 	case f.Changed("image-crop") && d.cfg.Images.Height == 0:
 		return errors.New("--image-crop requires --image-size")
 	}
-	if d.cfg.Order == "streaming:auto" && d.lanes == 0 { // the pipeline chooses its lanes
+	if d.cfg.Order == "streaming:auto" && d.lanes == 0 { // the pipeline chooses the number of lanes
 		return nil
 	}
 	_, err = sampler.ForBatch(d.cfg.Order, nil, 1, d.lanes)
@@ -96,7 +97,8 @@ func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
 	return nil
 }
 
-// runData measures, prints and draws the user's data. After an error it prints the results so far.
+// runData benchmarks the dataset specified by --data, then prints and optionally plots the results. If the benchmark
+// fails partway through, the partial results are still printed.
 func (o *options) runData(cmd *cobra.Command) error {
 	err := o.prepare()
 	if err != nil {

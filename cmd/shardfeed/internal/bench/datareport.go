@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// dataResult is the result of bench --data.
+// dataResult is the report produced by "bench --data".
 type dataResult struct {
 	Data       string      `json:"data"`
 	BatchSize  int         `json:"batch_size"`
@@ -28,11 +28,12 @@ type dataResult struct {
 	FirstPass  dataSpeed   `json:"first_pass"`
 	Settings   []dataSpeed `json:"settings"`
 	Best       dataSpeed   `json:"best"`
-	Bottleneck string      `json:"bottleneck"` // of Best
+	Bottleneck string      `json:"bottleneck"` // same as Best.Bottleneck
 	Note       string      `json:"note,omitempty"`
 }
 
-// dataSpeed is a bench.Speed in seconds, with advice that names flags.
+// dataSpeed is the JSON representation of a bench.Speed. Durations are in seconds, and Advice refers to command-line
+// flags instead of Go options.
 type dataSpeed struct {
 	Workers          int     `json:"workers"`
 	Prefetch         int     `json:"prefetch"`
@@ -82,8 +83,9 @@ func newDataSpeed(cmd *cobra.Command, s bench.Speed) dataSpeed {
 	}
 }
 
-// speed returns what --against compares: the speed with the given workers and prefetch. The first
-// epoch depends on what the caches hold, and the best setting on chance.
+// steadyThroughput returns the steady-state throughput with the user's worker and prefetch settings, for comparison
+// with a baseline. The other measurements are too noisy to compare: the first epoch depends on the cache contents,
+// and the fastest setting varies from run to run.
 func (r dataResult) speed() (bench.Result, error) {
 	if len(r.Settings) == 0 {
 		return bench.Result{}, errors.New("the benchmark ran out of time before it could measure steady-state throughput; increase --time")
@@ -95,7 +97,7 @@ func (r dataResult) speed() (bench.Result, error) {
 	return bench.Result{Measure: "data", Workload: name, Value: r.Settings[0].SamplesPerSecond, Unit: "samples/s"}, nil
 }
 
-// parseDataResults returns the speed of each run that bench --data --json has printed. Like
+// parseDataResults parses the output of "bench --data --json" and returns the throughput of each run. Like
 // bench.Read, it skips empty lines and lines that begin with #.
 func parseDataResults(from io.Reader) (speeds []bench.Result, err error) {
 	text, err := io.ReadAll(from)
@@ -186,7 +188,7 @@ func (r dataResult) writeAdvice(w io.Writer) {
 	fmt.Fprintf(w, "  Python: num_workers=%d, prefetch_factor=%d\n", best.Workers, (best.Prefetch+best.Workers-1)/best.Workers)
 }
 
-// inTimeUnit formats seconds in three digits, as in 1.25 ms.
+// formatSeconds formats a duration with three significant digits and a suitable unit, such as "1.25 ms".
 func inTimeUnit(seconds float64) string {
 	switch {
 	case seconds < 0.9995e-3:
@@ -197,7 +199,7 @@ func inTimeUnit(seconds float64) string {
 	return chart.Number(seconds) + " s"
 }
 
-// draw draws the settings into DIR/data.svg and DIR/data.png.
+// draw plots the results for each worker and prefetch setting, and saves the charts as data.svg and data.png in dir.
 func (r dataResult) draw(dir string) error {
 	panel := func(title, unit string, value func(dataSpeed) float64) chart.Panel {
 		p := chart.Panel{Title: title, X: chart.Axis{Label: unit}}

@@ -15,12 +15,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
-// drawResults draws the results into DIR/loading.svg and so on, and as PNG.
+// drawResults plots each category of benchmark results and saves the charts in dir, as both SVG and PNG (for example,
+// loading.svg and loading.png).
 func drawResults(dir string, results []bench.Result) (err error) {
 	for _, p := range []struct {
 		name    string
 		columns int
-		width   float64 // of a panel
+		width   float64 // width of one panel
 		panels  func([]bench.Result) []chart.Panel
 		of      func(bench.Result) bool
 	}{
@@ -41,7 +42,7 @@ func drawResults(dir string, results []bench.Result) (err error) {
 	return err
 }
 
-// drawPanels writes NAME.png and NAME.svg.
+// drawPanels renders panels in a grid and saves the image as name+".png" and name+".svg".
 func drawPanels(name string, panels []chart.Panel, columns int, width float64, heading ...string) error {
 	height := 0.0
 	for _, panel := range panels {
@@ -55,8 +56,8 @@ func drawPanels(name string, panels []chart.Panel, columns int, width float64, h
 	return errors.Join(atomicdir.WriteFile(name+".png", png, opts), atomicdir.WriteFile(name+".svg", svg, opts))
 }
 
-// isPeer reports whether r compares shardfeed with another system. In the results
-// that are drawn, only those have a setting, as in "torch 2.15.0, 0 workers".
+// isPeerComparison reports whether r compares shardfeed with another library. Among the plotted results, only these
+// comparisons have a comma in r.Against, as in "torch 2.15.0, 0 workers".
 func isPeer(r bench.Result) bool { return strings.Contains(r.Against, ", ") }
 
 var (
@@ -65,8 +66,8 @@ var (
 	limits = color.NRGBA{0xB0, 0xB0, 0xB0, 0xFF}
 )
 
-// barPanels returns a panel for each workload, with a bar for each measure and
-// for each limit or peer.
+// barPanels returns one bar chart per workload. Each chart has a bar for every benchmark, and for every reference
+// (such as memcpy) or library that shardfeed was compared with.
 func barPanels(results []bench.Result) (panels []chart.Panel) {
 	stages := groupBy(results, func(r bench.Result) string { return r.Measure })
 	for _, group := range groupBy(results, func(r bench.Result) string { return r.Workload }) {
@@ -93,7 +94,7 @@ func barPanels(results []bench.Result) (panels []chart.Panel) {
 	return panels
 }
 
-// addBar adds a bar, unless there is one with its name.
+// addBar appends b to bars, unless a bar with the same name already exists.
 func addBar(bars []chart.Bar, b chart.Bar) []chart.Bar {
 	if slices.ContainsFunc(bars, func(other chart.Bar) bool { return other.Name == b.Name }) {
 		return bars
@@ -101,9 +102,8 @@ func addBar(bars []chart.Bar, b chart.Bar) []chart.Bar {
 	return append(bars, b)
 }
 
-// loaderPanels returns a panel for each workload, with the speed of other
-// loaders relative to shardfeed's. Each pair was measured in turns, so a ratio
-// says more than an absolute figure.
+// loaderPanels returns one bar chart per workload, showing the speed of other loaders relative to shardfeed. Each
+// loader was measured in alternation with shardfeed, so the ratios are more meaningful than the absolute speeds.
 func loaderPanels(results []bench.Result) (panels []chart.Panel) {
 	for _, group := range groupBy(results, func(r bench.Result) string { return r.Workload }) {
 		p := chart.Panel{Title: group[0].Workload, X: chart.Axis{Label: "loaded samples/s, relative to shardfeed"}}
@@ -123,8 +123,8 @@ func loaderPanels(results []bench.Result) (panels []chart.Panel) {
 	return panels
 }
 
-// linePanels returns a panel for each thing that was measured at several sizes,
-// with a line for each kind of it.
+// linePanels returns one line chart for each operation that was benchmarked at several input sizes. Each variant of
+// the operation is drawn as a separate line.
 func linePanels(results []bench.Result) (panels []chart.Panel) {
 	for _, group := range groupBy(results, func(r bench.Result) string { return sizeOf(r).title }) {
 		p := chart.Panel{Title: sizeOf(group[0]).title, X: chart.Axis{Log: true}, Y: chart.Axis{Log: true}}
@@ -159,9 +159,8 @@ func linePanels(results []bench.Result) (panels []chart.Panel) {
 	return panels
 }
 
-// sized is the name of a workload with a size, in its parts. For
-// "new epoch, keyed, 1000 samples" title is "new epoch", kind is "keyed" and
-// unit is "samples".
+// sizedWorkload is a parsed workload name that includes an input size. For "new epoch, keyed, 1000 samples", title is
+// "new epoch", kind is "keyed", unit is "samples", and Tick holds the size, 1000.
 type sized struct {
 	title, kind, unit string
 	chart.Tick
@@ -188,7 +187,7 @@ func sizeOf(r bench.Result) (s sized) {
 	return s
 }
 
-// groupBy groups the results that have the same key, and keeps their order.
+// groupBy groups results by key, preserving their order.
 func groupBy(results []bench.Result, key func(bench.Result) string) (groups [][]bench.Result) {
 	for _, r := range results {
 		if i := slices.IndexFunc(groups, func(group []bench.Result) bool { return key(group[0]) == key(r) }); i >= 0 {

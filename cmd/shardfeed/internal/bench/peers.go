@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
-// addPeers adds --peers, whose value is optional.
+// addPeersFlag defines the --peers flag, which takes an optional list of libraries to compare with.
 func addPeers(f *pflag.FlagSet, c *bench.Config) {
 	f.Var(peersValue{c}, "peers", "compare with other libraries instead of the built-in references; "+
 		"install them with bench/peers/setup, and select some with --peers=torch,grain")

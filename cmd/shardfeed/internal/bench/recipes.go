@@ -22,8 +22,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// recipeOptions are the options of bench --recipes, which runs the Python
-// package in bench/recipes.
+// recipeOptions holds the flags of "bench --recipes", which runs the Python benchmarks in bench/recipes.
 type recipeOptions struct {
 	names   []string
 	rounds  int
@@ -41,7 +40,7 @@ func (r *recipeOptions) add(f *pflag.FlagSet) {
 	f.BoolVar(&r.tiny, "tiny", false, "run the recipes on tiny datasets to test the setup")
 }
 
-// check refuses flags that would have no effect.
+// validate returns an error if --rounds is invalid, or if a flag would have no effect in the selected mode.
 func (r *recipeOptions) check(f *pflag.FlagSet) error {
 	unused, format := []string{"rounds", "results", "tiny"}, "--%s requires --recipes"
 	if f.Changed("recipes") {
@@ -57,7 +56,8 @@ func (r *recipeOptions) check(f *pflag.FlagSet) error {
 	return nil
 }
 
-// runRecipes measures, prints and draws the recipes, unless --list or --clean is given.
+// runRecipes runs the Python benchmarks in bench/recipes, then prints and optionally plots their results. With --list
+// or --clean, it performs only that action.
 func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) {
 	if err := o.prepare(); err != nil {
 		return cli.Usage(err)
@@ -98,10 +98,11 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 	return errors.Join(err, o.showRecipes(ctx, results, args))
 }
 
-// recipesIncomplete is INCOMPLETE of the Python package.
+// recipesIncomplete is the exit status of the Python benchmarks when one of them produced no result for shardfeed. It
+// must match INCOMPLETE in bench/recipes/__main__.py.
 const recipesIncomplete = 3
 
-// showRecipes prints and draws a file of results.
+// showRecipeResults prints the benchmark results stored in resultsFile, and plots them if --plot is set.
 func (o *options) showRecipes(ctx context.Context, results string, args []string) error {
 	text, err := os.ReadFile(results)
 	if err != nil {
@@ -121,8 +122,8 @@ func (o *options) showRecipes(ctx context.Context, results string, args []string
 	return nil
 }
 
-// callRecipes runs the Python package in the environment of bench/peers/setup.
-// Its Loader uses this build of the command.
+// callRecipes runs "python -m recipes" with the given action and arguments, in the virtual environment created by
+// bench/peers/setup. It configures the Python Loader to use the current executable.
 func callRecipes(ctx context.Context, action string, args []string) error {
 	cache, err := disk.UserCacheDir()
 	if err != nil {
@@ -140,14 +141,15 @@ func callRecipes(ctx context.Context, action string, args []string) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(venv, "bin", "python"), append([]string{"-m", "recipes", action}, args...)...)
 	cmd.Env = append(os.Environ(), "SHARDFEED_COMMAND="+self, "PYTHONPATH="+path, "PYTHONSAFEPATH=1", "PYTHONDONTWRITEBYTECODE=")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it then ends its processes
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // lets it stop its subprocesses
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("--recipes: %w", cmp.Or(ctx.Err(), err))
 	}
 	return nil
 }
 
-// drawRecipes draws a panel for each speed into DIR/recipes.svg, and as PNG.
+// drawRecipes draws a bar chart for each throughput measurement in resultsJSON, and saves the charts as recipes.svg
+// and recipes.png in dir.
 func drawRecipes(dir string, text []byte) error {
 	var results struct {
 		Hardware string

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// remoteOptions passes flags on to the measures remote and soak. It refuses flags that would have
-// no effect.
+// applyRemoteAndSoakFlags configures the "remote" and "soak" benchmarks from the command-line flags. It returns an
+// error if --order or --python would have no effect on the selected benchmarks.
 func (o *options) remoteOptions(f *pflag.FlagSet) error {
 	soak := slices.Contains(o.Measures, "soak")
 	remote := slices.ContainsFunc(o.Measures, func(name string) bool { return strings.HasPrefix(name, "remote") })

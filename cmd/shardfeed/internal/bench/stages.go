@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
-// runStages measures, prints and draws the stages of loading and training.
+// runStages benchmarks the individual stages of loading and training, then prints and optionally plots the results.
 func (o *options) runStages(ctx context.Context) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -57,7 +57,7 @@ func (o *options) runStages(ctx context.Context) error {
 	return nil
 }
 
-// noisy is the spread above which a ratio isn't reliable.
+// maxReliableSpread is the relative variation above which a measured ratio is considered unreliable.
 const noisy = 0.2
 
 func warnOfNoise(w io.Writer, results []bench.Result) {
@@ -96,7 +96,7 @@ func removeData(dir string) (err error) {
 	return err
 }
 
-// printResults prints a table for each measure.
+// printResults prints one table of results per benchmark.
 func printResults(w io.Writer, results []bench.Result) error {
 	out := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
 	measure := ""
@@ -105,7 +105,7 @@ func printResults(w io.Writer, results []bench.Result) error {
 			measure = r.Measure
 			fmt.Fprintln(out, measure)
 		}
-		name, _, _ := strings.Cut(r.Workload, "(") // the parameters of an order
+		name, _, _ := strings.Cut(r.Workload, "(") // omit the parameters of a sampling order
 		if unit, ok := strings.CutPrefix(r.Unit, "growth of "); ok {
 			fmt.Fprintf(out, "  %s\t%s^%.2f\n", name, strings.Replace(unit, " with ", " ~ ", 1), r.Value)
 			continue

@@ -1,5 +1,5 @@
-// Package cache has the command cache, which lists and removes entries of the cache, and the
-// hidden command cache-copy, through which Python adds one.
+// Package cache implements the cache command, which lists and removes cache entries, and the hidden cache-copy
+// command, which the Python package uses to add an entry.
 package cache
 
 import (
@@ -22,10 +22,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
-// Commands returns the commands cache and cache-copy.
+// Commands returns the cache and cache-copy commands.
 func Commands() []*cobra.Command { return []*cobra.Command{newCache(), newCacheCopy()} }
 
-// options are the flags of cache.
+// options holds the flags of the cache command.
 type options struct{ remove, stale, all, json bool }
 
 func newCache() *cobra.Command {
@@ -85,7 +85,7 @@ func (o *options) run(names []string) error {
 	return errors.Join(err, printEntries(entries, where))
 }
 
-// removeEntries tries to remove each entry, and returns those that it has removed.
+// removeEntries tries to remove every entry, continuing after errors. It returns the entries that were removed.
 func removeEntries(entries []cachedir.Described) (removed []cachedir.Described, err error) {
 	var errs []error
 	for _, e := range entries {
@@ -101,7 +101,8 @@ func removeEntries(entries []cachedir.Described) (removed []cachedir.Described, 
 	return removed, errors.Join(errs...)
 }
 
-// chooseEntries returns the entries with one of the names or sources, or all if there are no names.
+// selectEntries returns the cache entries whose name, directory or source matches one of names, or all entries if
+// names is empty. If onlyStale is set, only stale entries are returned.
 func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool) ([]cachedir.Described, error) {
 	named := map[string]bool{}
 	for _, name := range names {

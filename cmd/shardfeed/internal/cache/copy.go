@@ -13,19 +13,20 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 )
 
-// newCacheCopy returns the command through which Python stores a datasets.Dataset. It reads a
-// cachedir.Copy as JSON, and prints lines of a word and a percent-encoded text:
+// newCacheCopyCommand returns the hidden command that Python uses to store a Hugging Face Dataset in the cache. The
+// command reads a JSON-encoded cachedir.Copy from standard input. Each line of its output is a keyword followed by a
+// percent-encoded argument:
 //
-//	save DIR     Python saves the dataset there, and answers {}
-//	warn TEXT
-//	ready DIR    the copy is there
+//	save DIR     asks Python to save the dataset in DIR and reply with {}
+//	warn TEXT    reports a warning
+//	ready DIR    reports that the cached copy is available in DIR
 func newCacheCopy() *cobra.Command {
 	return &cobra.Command{
 		Use:    "cache-copy",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			signal.Ignore(os.Interrupt) // Python gets it too, and closes the input
+			signal.Ignore(os.Interrupt) // Python also receives the signal, and closes our standard input
 			var c cachedir.Copy
 			in := json.NewDecoder(os.Stdin)
 			if err := in.Decode(&c); err != nil {

@@ -18,15 +18,15 @@ import (
 	"golang.org/x/image/vector"
 )
 
-// canvas is what both formats can draw. y grows downwards.
+// canvas is a drawing surface, implemented for both SVG and PNG. The y axis points down.
 type canvas interface {
 	line(points []Point, c color.NRGBA, width float64, dashes []float64)
 	dot(center Point, radius float64, c color.NRGBA)
-	// text draws a line of text whose middle is at the height y.
+	// text draws a single line of text, vertically centered on y.
 	text(s string, x, y, size float64, at anchor, c color.NRGBA)
 }
 
-// anchor says which part of a text is at x. The values are those of SVG.
+// anchor is the horizontal alignment of text. Its values match the SVG text-anchor attribute.
 type anchor string
 
 const (
@@ -35,7 +35,7 @@ const (
 	end    anchor = "end"
 )
 
-// baseline is how far the baseline is below the middle of a text of size 1.
+// baselineOffset is the distance from the vertical center of text to its baseline, as a fraction of the font size.
 const baseline = 0.36
 
 type svgCanvas struct{ bytes.Buffer }
@@ -51,7 +51,8 @@ func newSVG(width, height float64) *svgCanvas {
 
 func (c *svgCanvas) encode() []byte { return append(c.Bytes(), "</svg>\n"...) }
 
-// paint returns a color as an attribute.
+// colorAttribute formats c as an SVG attribute such as fill or stroke. It adds an opacity attribute if c is not
+// opaque.
 func paint(attribute string, c color.NRGBA) string {
 	s := fmt.Sprintf(`%s="#%02x%02x%02x"`, attribute, c.R, c.G, c.B)
 	if c.A < 0xFF {
@@ -85,7 +86,7 @@ func (c *svgCanvas) text(s string, x, y, size float64, at anchor, col color.NRGB
 	fmt.Fprintf(c, `<text x="%.1f" y="%.1f" font-size="%g" text-anchor="%s" %s>%s</text>`+"\n", x, y+baseline*size, size, at, paint("fill", col), escaper.Replace(s))
 }
 
-// scale is the number of pixels of a PNG for each unit.
+// pixelsPerUnit is the number of PNG pixels per canvas unit.
 const scale = 2
 
 type pngCanvas struct{ *image.RGBA }
@@ -119,7 +120,7 @@ func (c *pngCanvas) encode() ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// fill fills polygons, all of the same orientation.
+// fill fills the polygons with col. They must all have the same winding direction.
 func (c *pngCanvas) fill(polygons [][]Point, col color.NRGBA) {
 	low, high := Point{math.Inf(1), math.Inf(1)}, Point{}
 	for _, polygon := range polygons {
@@ -143,7 +144,8 @@ func (c *pngCanvas) fill(polygons [][]Point, col color.NRGBA) {
 	r.Draw(c, box, image.NewUniform(col), image.Point{})
 }
 
-// disc returns a circle as a polygon, with the orientation of a segment.
+// circlePolygon approximates a circle with a polygon. It uses the same winding direction as the rectangles that make
+// up a line, so that they can be filled together.
 func disc(center Point, radius float64) (polygon []Point) {
 	for i := range 16 {
 		sin, cos := math.Sincos(2 * math.Pi * float64(i) / 16)
@@ -163,10 +165,10 @@ func (c *pngCanvas) line(points []Point, col color.NRGBA, width float64, dashes 
 		if length == 0 {
 			return
 		}
-		x, y := (a.Y-b.Y)*width/2/length, (b.X-a.X)*width/2/length // at a right angle
+		x, y := (a.Y-b.Y)*width/2/length, (b.X-a.X)*width/2/length // perpendicular to the segment
 		polygons = append(polygons, []Point{{a.X + x, a.Y + y}, {b.X + x, b.Y + y}, {b.X - x, b.Y - y}, {a.X - x, a.Y - y}})
 	}
-	dash, left := 0, math.Inf(1) // the dash or gap that we are in, and what is left of it
+	dash, left := 0, math.Inf(1) // index and remaining length of the current dash or gap
 	if dashes != nil {
 		left = dashes[0]
 	}
@@ -209,8 +211,8 @@ func (c *pngCanvas) text(s string, x, y, size float64, at anchor, col color.NRGB
 	d.DrawString(s)
 }
 
-// textWidth returns the width of a text, for both formats. It allows for viewers of SVG that lack Arial, and
-// take a wider font such as DejaVu Sans.
+// textWidth estimates the rendered width of s at the given font size. It includes a margin for SVG viewers that lack
+// Arial and fall back to a wider font such as DejaVu Sans.
 func textWidth(s string, size float64) float64 {
 	return 1.17 * float64(font.MeasureString(Face(size), s)) / 64
 }

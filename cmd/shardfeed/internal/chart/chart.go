@@ -9,20 +9,20 @@ import (
 	"strconv"
 )
 
-// Panel is one chart. It has lines or bars.
+// Panel is a single line chart or bar chart.
 type Panel struct {
 	Title string
-	X, Y  Axis // Bars use X alone.
+	X, Y  Axis // bar charts use only X
 	Lines []Line
-	Bars  []Bar // horizontal, from top to bottom
+	Bars  []Bar // horizontal bars, from top to bottom
 }
 
 // Axis is an axis of a panel.
 type Axis struct {
 	Label    string
 	Log      bool    // use a logarithmic scale
-	Min, Max float64 // if they are equal, the axis fits the values
-	Ticks    []Tick  // nil means round numbers
+	Min, Max float64 // if equal, the range is computed from the data
+	Ticks    []Tick  // if nil, ticks are placed at round numbers
 }
 
 // Tick is a mark on an axis.
@@ -31,9 +31,9 @@ type Tick struct {
 	Label string
 }
 
-// Line is a line through points, in the order of X.
+// Line is a data series in a line chart. Its points are ordered by X.
 type Line struct {
-	Name   string // in the legend; "" leaves it out
+	Name   string // legend label; if empty, the line is omitted from the legend
 	Points []Point
 	Color  color.NRGBA
 	Width  float64
@@ -49,9 +49,9 @@ type Bar struct {
 	Name  string
 	Value float64
 	Color color.NRGBA
-	Label string // is shown instead of the value, if it is set
-	Group string // is shown to the left of the name
-	Note  string // is shown below Group, beside the next bar, which must be in the same group
+	Label string // optional text to show instead of the value
+	Group string // heading shown to the left of the name
+	Note  string // text shown below Group, level with the next bar, which must be in the same group
 }
 
 func (b Bar) label() string { return cmp.Or(b.Label, Number(b.Value)) }
@@ -70,8 +70,9 @@ var (
 	faint = color.NRGBA{0xE0, 0xE0, 0xE0, 0xFF}
 )
 
-// Draw draws panels of the given size, columns of them in a row.
-// The heading is drawn above them. Its first line is a title, and the others are notes in small type.
+// Draw renders panels in a grid with the given number of columns. Each panel has the given width and height. The
+// optional heading is drawn above the grid: its first line is the title, and any further lines are notes in small
+// type.
 func Draw(panels []Panel, columns int, width, height float64, heading ...string) (png, svg []byte, err error) {
 	columns = min(columns, len(panels))
 	rows := (len(panels) + columns - 1) / columns
@@ -108,7 +109,8 @@ func drawHeading(c canvas, lines []string) {
 	}
 }
 
-// frame is the part of the canvas that is still free for a panel.
+// frame is the rectangular area of a canvas in which a panel is drawn. It shrinks as the title, legend and labels are
+// added.
 type frame struct {
 	canvas
 	left, top, right, bottom float64
@@ -130,7 +132,7 @@ func (f *frame) title(text string) {
 	f.top += titleSize + 9
 }
 
-// lines draws a line chart: title, legend, axes and lines.
+// drawLineChart draws the title, legend, axes and data series of p.
 func (f *frame) lines(p Panel) {
 	p.X.fit(p.Lines, func(at Point) float64 { return at.X })
 	p.Y.fit(p.Lines, func(at Point) float64 { return at.Y })
@@ -171,7 +173,7 @@ func (f *frame) lines(p Panel) {
 	}
 }
 
-// legend names the lines, two in a row.
+// drawLegend draws a two-column legend for the lines that have a name.
 func (f *frame) legend(lines []Line) {
 	named := slices.DeleteFunc(slices.Clone(lines), func(l Line) bool { return l.Name == "" })
 	for i, l := range named {
@@ -190,7 +192,6 @@ func (f *frame) legend(lines []Line) {
 	}
 }
 
-// bars draws a bar chart.
 func (f *frame) bars(p Panel) {
 	f.title(p.Title)
 	f.text(p.X.Label, f.left, f.top+textSize/2, textSize, start, gray)
@@ -198,7 +199,7 @@ func (f *frame) bars(p Panel) {
 	groups := 0.0
 	names := 0.0
 	values := 0.0
-	longest := math.SmallestNonzeroFloat64 // all values may be 0
+	longest := math.SmallestNonzeroFloat64 // avoids dividing by zero if all values are 0
 	for _, b := range p.Bars {
 		groups = max(groups, textWidth(b.Group, titleSize), textWidth(b.Note, textSize))
 		names = max(names, textWidth(b.Name, textSize))
@@ -206,7 +207,7 @@ func (f *frame) bars(p Panel) {
 		longest = max(longest, b.Value)
 	}
 	edge := f.left
-	f.left += 1.15*groups + names + 8 // with some space between the groups and the names
+	f.left += 1.15*groups + names + 8 // leave a gap between group headings and bar names
 	room := f.right - f.left - values - 6
 	height := min(barHeight, (f.bottom-f.top)/float64(len(p.Bars)))
 	for i, b := range p.Bars {
@@ -229,7 +230,7 @@ func (f *frame) bars(p Panel) {
 func (f *frame) x(a Axis, v float64) float64 { return f.left + a.share(v)*(f.right-f.left) }
 func (f *frame) y(a Axis, v float64) float64 { return f.bottom - a.share(v)*(f.bottom-f.top) }
 
-// share returns the position of v on the axis, from 0 to 1.
+// normalize returns the relative position of v on the axis, clamped to [0, 1].
 func (a Axis) share(v float64) float64 {
 	low, high := a.Min, a.Max
 	if a.Log {
@@ -240,7 +241,8 @@ func (a Axis) share(v float64) float64 {
 	return min(1, max(0, (v-low)/(high-low)))
 }
 
-// fit chooses the range and the ticks that the caller left open.
+// autoScale computes the axis range and ticks from lines, unless the caller has already set them. coordinate returns
+// a point's value along this axis.
 func (a *Axis) fit(lines []Line, of func(Point) float64) {
 	if a.Min == a.Max {
 		a.Min, a.Max = math.Inf(1), math.Inf(-1)
@@ -253,7 +255,7 @@ func (a *Axis) fit(lines []Line, of func(Point) float64) {
 		case a.Min > a.Max: // no points
 			a.Min, a.Max = 1, 10
 		case a.Log:
-			// Show at least a factor of 10, so that a constant looks like one.
+			// Span at least a factor of 10, so that a nearly constant series looks flat.
 			margin := math.Sqrt(max(1.5, 10*a.Min/a.Max))
 			a.Min, a.Max = a.Min/margin, a.Max*margin
 		default:
@@ -271,7 +273,8 @@ func (a *Axis) fit(lines []Line, of func(Point) float64) {
 	a.Ticks = slices.DeleteFunc(slices.Clone(a.Ticks), func(t Tick) bool { return t.Value < a.Min || t.Value > a.Max })
 }
 
-// linearTicks returns three to seven multiples of 1, 2 or 5 times a power of 10.
+// linearTicks returns about three to seven evenly spaced ticks between low and high. The spacing is 1, 2 or 5 times a
+// power of 10.
 func linearTicks(low, high float64) (ticks []Tick) {
 	most := (high - low) / 3
 	power := math.Floor(math.Log10(most))
@@ -292,8 +295,8 @@ func linearTicks(low, high float64) (ticks []Tick) {
 	return ticks
 }
 
-// logTicks returns 1, 2 and 5 times each power of 10, or only the powers if the
-// range is long.
+// logTicks returns the ticks for a logarithmic axis from low to high. They are placed at 1, 2 and 5 times each power
+// of 10, or only at the powers of 10 if the range is wide.
 func logTicks(low, high float64) (ticks []Tick) {
 	digits := []float64{1, 2, 5}
 	if high/low > 300 {
@@ -309,7 +312,7 @@ func logTicks(low, high float64) (ticks []Tick) {
 	return ticks
 }
 
-// Number formats v in three or four digits: 0.031, 7.25, 1302, 54.3k, 1.2M.
+// FormatNumber formats v compactly with up to four significant digits: 0.031, 7.25, 1302, 54.3k, 1.2M.
 func Number(v float64) string {
 	unit := ""
 	for _, next := range []string{"k", "M", "G", "T"} {
@@ -318,7 +321,7 @@ func Number(v float64) string {
 		}
 		v, unit = v/1000, next
 	}
-	if v >= 999.5 { // which would be rounded to 1e+03
+	if v >= 999.5 { // the 'g' format would use an exponent, as in 1e+03
 		return strconv.FormatFloat(v, 'f', 0, 64)
 	}
 	return strconv.FormatFloat(v, 'g', 3, 64) + unit

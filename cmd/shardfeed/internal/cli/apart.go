@@ -9,11 +9,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/scheme"
 )
 
-// everythingBelow matches the end of a pattern such as raw/**/*. A single * also matches directories.
+// trailingWildcards matches the wildcard components at the end of a glob pattern such as raw/**/*. It includes a
+// single *, because that also matches directories.
 var everythingBelow = lazy.Regexp(`(/\*\*?)*/?$`)
 
-// CheckApart refuses an output in an object store if it lies below one of the sources. Its shards appear
-// one by one, so other parts, or a run after a kill, would find them among the source's files.
+// CheckOutputOutsideSources returns an error if out is an object store URL inside one of the sources. Uploaded shards
+// become visible one at a time, so other --part processes, or a rerun of a killed job, would read them as input.
 func CheckApart(sources []string, out string) error {
 	if !scheme.IsStore(out) {
 		return nil

@@ -1,8 +1,7 @@
-// Package cli has what all commands share: errors, messages, progress, kinds of
-// flags, and the handling of signals.
+// Package cli provides the helpers shared by all commands: usage errors, messages, progress display, flag types and
+// signal handling.
 //
-// Results go to standard output. Everything else goes to standard error, through
-// Say, Warn or a ProgressBar.
+// Results go to standard output. Everything else goes to standard error, through Logf, Warn or a ProgressBar.
 package cli
 
 import (
@@ -15,8 +14,7 @@ type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
-// Usage marks err as a mistake in the command line, which makes the exit status 2.
-// It returns nil if err is nil.
+// Usage marks err as a usage error, which causes exit status 2. It returns nil if err is nil.
 func Usage(err error) error {
 	if err == nil {
 		return nil
@@ -24,20 +22,20 @@ func Usage(err error) error {
 	return usageError{err}
 }
 
-// Usagef formats an error and marks it as Usage does.
+// Usagef is like fmt.Errorf, but returns a usage error.
 func Usagef(format string, args ...any) error {
 	return usageError{fmt.Errorf(format, args...)}
 }
 
-// IsUsage reports whether err is a mistake in the command line.
+// IsUsage reports whether err is a usage error.
 func IsUsage(err error) bool {
 	_, ok := errors.AsType[usageError](err)
 	return ok
 }
 
-// RenamePaths replaces paths in the text of err, such as those of temporary files, by
-// names that the user knows. The arguments are pairs of old and new text. It returns
-// nil if err is nil.
+// ReplacePaths replaces internal paths in err's message, such as temporary files, with names that the user will
+// recognize. oldnew lists pairs of old and new strings, as in strings.NewReplacer. ReplacePaths returns nil if err is
+// nil.
 func RenamePaths(err error, oldnew ...string) error {
 	if err == nil {
 		return nil
@@ -53,8 +51,7 @@ type renamedError struct {
 func (e renamedError) Error() string { return e.text }
 func (e renamedError) Unwrap() error { return e.cause }
 
-// Closing calls close, and stores its error in *err unless *err is already set. It is for
-// defer statements.
+// CaptureClose calls close and stores its error in *err, unless *err is already set. It is meant to be deferred.
 func Closing(err *error, close func() error) {
 	closeErr := close()
 	if *err == nil {

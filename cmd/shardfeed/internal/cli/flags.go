@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// NewFlagSet returns an empty set that keeps its flags in the order of their definition.
+// NewFlagSet returns an empty flag set that lists its flags in definition order.
 func NewFlagSet() *pflag.FlagSet {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.SortFlags = false
@@ -32,20 +32,20 @@ func OneOfVar(f *pflag.FlagSet, p *string, name, usage string, values []string) 
 	f.Var(checkedValue{p, "name", check}, name, usage+": "+list)
 }
 
-// OutputVar defines a flag that names a file or directory to write. It refuses URLs.
+// OutputVar defines a flag for the path of a local output file or directory. The flag rejects URLs.
 func OutputVar(f *pflag.FlagSet, p *string, name, usage string) {
 	f.Var(checkedValue{p, "string", disk.CheckOutput}, name, usage)
 }
 
-// TargetVar is OutputVar for an output that may also be in an object store.
+// TargetVar is like OutputVar, but the flag also accepts object store URLs.
 func TargetVar(f *pflag.FlagSet, p *string, name, usage string) {
 	f.Var(checkedValue{p, "string", disk.CheckTarget}, name, usage)
 }
 
-// checkedValue is a text that check must accept.
+// checkedValue is a string flag whose value is validated by the check function.
 type checkedValue struct {
 	value *string
-	kind  string // for the help
+	kind  string // type name shown in the help text
 	check func(value string) error
 }
 
@@ -60,8 +60,8 @@ func (v checkedValue) Set(value string) error {
 	return nil
 }
 
-// MakeOutputDir creates a directory, unless it exists, and checks that files can be
-// created in it. Commands call it before long work.
+// MakeOutputDir creates dir if necessary and checks that it is writable. Commands call it to fail early, before
+// starting a long operation.
 func MakeOutputDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return err

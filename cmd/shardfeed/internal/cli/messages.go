@@ -13,23 +13,23 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
-// Say prints a message on standard error. The message may contain file names,
-// column names or text from another host, so Say escapes control characters.
+// Logf prints a message to standard error. It escapes control characters, because the message may contain file names,
+// column names or text from another host.
 func Say(format string, args ...any) {
 	fmt.Fprintln(os.Stderr, "shardfeed:", printable.Text(fmt.Sprintf(format, args...)))
 }
 
-// Warn prints a warning of a library, with the flags of cmd in place of Go's names: see WithFlags.
+// Warn prints a warning from a library package, replacing Go option names with cmd's flags. See TranslateMessage.
 func Warn(cmd *cobra.Command, message string) {
 	Say("warning: %s", WithFlags(cmd, message))
 }
 
-// WithFlags returns the message of a library as a user of cmd should see it: with flags
-// in place of Go's names of options, and without the secrets in URLs.
+// TranslateMessage rewrites a message from a library package for users of cmd. It replaces Go option names with
+// command-line flags, and redacts secrets in URLs.
 //
-// An option becomes the flag of the same name, if cmd has it: Options.SkipBad
-// becomes --skip-bad. For other options, cmd.Annotations maps the Go name to its replacement.
-// Advice to set an option that has neither is removed.
+// An option becomes the flag of the same name if cmd defines one: Options.SkipBad becomes --skip-bad. For other
+// options, cmd.Annotations maps the Go name to its replacement. If an option has neither a flag nor an annotation,
+// advice to set it is removed.
 func WithFlags(cmd *cobra.Command, message string) string {
 	var arguments []string
 	for _, arg := range os.Args[1:] {
@@ -37,7 +37,7 @@ func WithFlags(cmd *cobra.Command, message string) string {
 	}
 	message = redactURLs(message, arguments)
 	message = strings.NewReplacer(rewordings...).Replace(message)
-	// Package convert has its own Options.Split, which is the flag --split.
+	// In messages from package convert, Options.Split corresponds to --split rather than --data-split.
 	ofShards := !strings.HasPrefix(message, "convert: ")
 	return dropGoAdvice(fault.Respell(message, arguments, func(owner, field string) string {
 		option, name := owner+"."+field, fault.Words(field, "-")
@@ -58,10 +58,11 @@ func WithFlags(cmd *cobra.Command, message string) string {
 	}))
 }
 
-// optionOwners are the types whose fields the libraries name in messages.
+// optionTypes lists the configuration types whose fields are mentioned in library messages.
 var optionOwners = []string{"Options", "Config", "Images", "Streaming", "Run"}
 
-// rewordings are pairs of old and new text, for advice that cannot be translated word by word.
+// rewordings lists old and new string pairs for advice that cannot be adapted to the command line by just replacing
+// option names.
 var rewordings = []string{
 	"remove Config.Images, Images.", "remove Images.",
 	`use crop="whole" in Config.Images`, "set Images.Crop to whole",
@@ -74,11 +75,13 @@ var rewordings = []string{
 	"(enable DropLast and set Tail to sampler.Drop)", "with --drop-last",
 }
 
-// noFlag marks an option that has no flag. Unicode reserves this code point for internal use.
+// noFlagMarker is inserted into a message before each Go option that has no command-line flag. Unicode reserves this
+// code point for internal use.
 const noFlag = "\ufdd0"
 
-// dropGoAdvice removes the advice that contains noFlag. Advice follows a semicolon, and its
-// alternatives are separated by ", or". The description of the problem is always kept.
+// dropGoAdvice removes suggestions from message that only apply to the Go API, as indicated by noFlagMarker.
+// Suggestions follow a semicolon, and alternatives are separated by ", or". The description of the problem is always
+// kept.
 func dropGoAdvice(message string) string {
 	lines := strings.Split(message, "\n")
 	for i, line := range lines {
@@ -98,7 +101,8 @@ func dropGoAdvice(message string) string {
 	return strings.ReplaceAll(strings.Join(lines, "\n"), noFlag, "")
 }
 
-// usableAdvice returns the alternatives in advice that do not contain noFlag.
+// usableAdvice filters a list of suggestions separated by ", or". It drops those that mention an option with no
+// command-line flag, as indicated by noFlagMarker.
 func usableAdvice(advice string) string {
 	var usable []string
 	needsGo := false
@@ -112,8 +116,8 @@ func usableAdvice(advice string) string {
 	return strings.Join(usable, ", or ")
 }
 
-// redactURLs removes passwords and signatures from the URLs in a message. The arguments
-// of the command are needed to find the end of a URL with spaces.
+// redactURLs removes passwords and signatures from the URLs in message. It uses the command-line arguments to
+// recognize URLs that contain spaces.
 func redactURLs(message string, arguments []string) string {
 	for _, arg := range arguments {
 		if strings.Contains(arg, " ") {

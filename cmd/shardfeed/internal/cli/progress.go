@@ -15,21 +15,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// If standard error is no terminal, it gets a line when work has taken this long, and then at this interval.
+// When standard error is not a terminal, progress is first logged after firstLogDelay, and then every logInterval.
 const firstLogLine, logInterval = 10 * time.Second, 30 * time.Second
 
-// ProgressBar shows progress on the last line of standard error, if that is a
-// terminal. Otherwise it prints a line now and then. The zero value is ready for Show.
+// ProgressBar shows progress on a single line if standard error is a terminal. Otherwise it logs a line periodically.
+// The zero value is ready to use with Show.
 type ProgressBar struct {
-	Format string // for Set, with verbs for the numbers done and total
+	Format string // format string used by Set; its arguments are done and total
 
 	began time.Time
-	first int       // the value of done at the first call of Set: the work of earlier runs
-	shown time.Time // zero if the line is clear
-	due   time.Time // of the next line in a log
+	first int       // value of done in the first call to Set, which includes work from earlier runs
+	shown time.Time // when the line was last drawn; zero if it has been cleared
+	due   time.Time // when to log next if standard error is not a terminal
 }
 
-// Set shows how much of the work is done, and estimates the time that is left.
+// Set shows that done out of total items are complete, with an estimate of the remaining time.
 func (b *ProgressBar) Set(done, total int) {
 	if b.began.IsZero() {
 		b.began, b.first = time.Now(), done
@@ -41,7 +41,7 @@ func (b *ProgressBar) Set(done, total int) {
 	b.Show(fmt.Sprintf(b.Format+", %.0f s left", done, total, left))
 }
 
-// Show replaces the line, at most ten times a second.
+// Show replaces the progress text with line. It redraws at most ten times per second.
 func (b *ProgressBar) Show(line string) {
 	if time.Since(b.shown) < 100*time.Millisecond {
 		return
@@ -64,8 +64,7 @@ func (b *ProgressBar) log(line string) {
 	}
 }
 
-// Clear clears the line, so that others can be printed. The next Set or Show shows the
-// progress again.
+// Clear erases the progress line so that other output can be printed. The next call to Set or Show redraws it.
 func (b *ProgressBar) Clear() {
 	b.due = time.Time{}
 	if !b.shown.IsZero() {
@@ -74,8 +73,8 @@ func (b *ProgressBar) Clear() {
 	}
 }
 
-// ShowProgress sets the hooks that print progress and skipped rows, and warnings unless
-// opts.Warn is set. Call done when the data set is open.
+// ShowProgress installs callbacks in opts that print progress, skipped rows and warnings. An existing opts.Warn is
+// kept. Call done to erase the progress line once the dataset is open.
 func ShowProgress(cmd *cobra.Command, opts *shards.Options) (done func()) {
 	var mu sync.Mutex
 	var bar ProgressBar
@@ -104,7 +103,8 @@ func ShowProgress(cmd *cobra.Command, opts *shards.Options) (done func()) {
 	return func() { locked(bar.Clear) }
 }
 
-// progressLine formats progress. The source comes last, because a long line is truncated.
+// formatProgress formats p as a status line that starts with activity. The source path comes last, because long lines
+// are truncated.
 func progressLine(doing string, p shards.Progress) string {
 	if p.Waiting != "" && p.Bytes == 0 {
 		return "waiting: " + p.Waiting

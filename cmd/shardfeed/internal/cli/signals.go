@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Interruptible changes cmd so that the first SIGINT, SIGTERM, SIGHUP or other given signal
-// cancels its context. The command can then clean up. A second signal kills it. If SIGHUP
-// is ignored, as under nohup, it stays ignored. Interruptible returns cmd.
+// Interruptible modifies cmd so that SIGINT, SIGTERM, SIGHUP or any of extraSignals cancels its context, which lets
+// the command clean up. A second signal kills the process. If SIGHUP is ignored, as under nohup, it stays ignored.
+// Interruptible returns cmd.
 func Interruptible(cmd *cobra.Command, others ...os.Signal) *cobra.Command {
 	signals := append([]os.Signal{os.Interrupt, syscall.SIGTERM}, others...)
 	if !signal.Ignored(syscall.SIGHUP) {

@@ -8,7 +8,7 @@ import (
 // ScreenWidth is the number of columns that output should fit in.
 const ScreenWidth = 80
 
-// Truncate shortens text to width characters, of which the last is an ellipsis.
+// Truncate limits text to width characters. If text is too long, the result ends with an ellipsis.
 func Truncate(text string, width int) string {
 	if utf8.RuneCountInString(text) <= width {
 		return text
@@ -16,7 +16,7 @@ func Truncate(text string, width int) string {
 	return string([]rune(text)[:max(width-1, 0)]) + "…"
 }
 
-// Count formats a number of things: 1 file, 2 files.
+// Count formats n followed by the singular or plural of noun, as in "1 file" or "2 files".
 func Count(n int, what string) string {
 	if n != 1 {
 		what += "s"

@@ -9,18 +9,18 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// groupTitle is the annotation with which StartGroup marks a flag.
+// groupTitle is the flag annotation key under which StartGroup stores a section title.
 const groupTitle = "group"
 
-// StartGroup makes the flag with this name the first of a group in the help.
+// StartGroup starts a new titled section of the help text at the named flag.
 func StartGroup(f *pflag.FlagSet, name, title string) {
 	if err := f.SetAnnotation(name, groupTitle, []string{title}); err != nil {
 		panic(err)
 	}
 }
 
-// PrintUsage prints the usage of a command, with its flags in the order of their
-// definition. It replaces Cobra's templates, which would add 3 MB to the program.
+// PrintUsage prints cmd's usage, with the flags in definition order. It replaces Cobra's templates, which would add 3
+// MB to the executable.
 func PrintUsage(cmd *cobra.Command) error {
 	w := cmd.OutOrStderr()
 	if cmd.HasSubCommands() {

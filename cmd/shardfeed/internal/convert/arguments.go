@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
-// parsePart parses the flag --part. The caller checks the range.
+// parsePart parses a --part value of the form "INDEX/COUNT". The caller must check that the index is in range.
 func parsePart(text string) (part, parts int, err error) {
 	_, err = fmt.Sscanf(text, "%d/%d", &part, &parts)
 	if err != nil || text != fmt.Sprintf("%d/%d", part, parts) || parts == 0 {
@@ -20,7 +20,8 @@ func wrongPart(text string) error {
 	return fmt.Errorf("invalid --part %s: must be INDEX/COUNT with 0 <= INDEX < COUNT, such as 0/8", text)
 }
 
-// joinPaths returns one path for several, with braces as in a shell.
+// joinPaths combines multiple paths into one shell-style brace pattern, such as "{a,b}". A single path is returned
+// unchanged.
 func joinPaths(paths []string) (string, error) {
 	if len(paths) < 2 {
 		return strings.Join(paths, ""), nil

@@ -1,5 +1,5 @@
-// Package convert has the commands that prepare a data set for training: convert writes it as
-// shards, and index lists its files. Both can be shared by several processes, with --part.
+// Package convert implements the commands that prepare a dataset for training: convert rewrites it as shard files,
+// and index writes an index of its files. With --part, both can divide the work among multiple processes.
 package convert
 
 import (
@@ -21,10 +21,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// Commands returns the commands convert and index.
+// Commands returns the convert and index commands.
 func Commands() []*cobra.Command { return []*cobra.Command{newConvert(), newIndex()} }
 
-// convertOptions are the flags of convert.
+// convertOptions holds the flags of the convert command.
 type convertOptions struct {
 	convert.Options
 	input          *input.Flags
@@ -83,7 +83,7 @@ dataset cannot be opened until all shards have been uploaded.`,
 	return cli.Interruptible(cmd)
 }
 
-// parse sets the options whose flags are text, and checks all.
+// parse parses the --split, --size and --part flags into o.Options, and validates the result.
 func (o *convertOptions) parse() (err error) {
 	o.Split = map[string]float64{}
 	for name, share := range o.split {
@@ -116,14 +116,14 @@ func (o *convertOptions) run(cmd *cobra.Command, sources []string) (err error) {
 	}
 	ctx := upload.WithSession(cmd.Context(), o.Warn)
 	if upload.IsURL(o.out) {
-		upload.AssumeReachable(ctx, o.out) // the store has just answered Check
+		upload.AssumeReachable(ctx, o.out) // convert.Check has just reached the object store
 	}
 	opts := shards.Options{Columns: o.columns, Nulls: true}
 	path, err := joinPaths(sources)
 	if err != nil {
 		return err
 	}
-	names := []string{path, strings.Join(sources[:min(1, len(sources))], "") + " …"} // for errors: the path can be long
+	names := []string{path, strings.Join(sources[:min(1, len(sources))], "") + " …"} // shortens the joined path in errors
 	if o.images != "" {
 		temp, err := linkIDX(o.images, o.labels)
 		if err != nil {
@@ -157,9 +157,10 @@ func (o *convertOptions) run(cmd *cobra.Command, sources []string) (err error) {
 	return nil
 }
 
-// showProgress sets the hooks that print the progress and the warnings of the writing.
+// showProgress installs the callbacks that print progress and warnings during the conversion. It returns a function
+// that erases the progress bar.
 func (o *convertOptions) showProgress(cmd *cobra.Command) (clearBar func()) {
-	var mu sync.Mutex // uploads warn in the background
+	var mu sync.Mutex // background uploads may report warnings concurrently
 	bar := cli.ProgressBar{Format: "%d / %d rows"}
 	o.Progress = func(done, total int) {
 		mu.Lock()
@@ -178,10 +179,11 @@ func (o *convertOptions) showProgress(cmd *cobra.Command) (clearBar func()) {
 	return clearBar
 }
 
-// The names that files need so that the labels are found beside the images.
+// idxImages and idxLabels follow the naming convention by which the IDX reader finds an image file's labels.
 const idxImages, idxLabels = "images-idx3-ubyte", "labels-idx1-ubyte"
 
-// linkIDX returns a new directory with links to a file of images and one of labels.
+// linkIDX creates a temporary directory with symlinks to the IDX image and label files, named so that the reader
+// pairs them. The caller must remove the directory.
 func linkIDX(images, labels string) (dir string, err error) {
 	if dir, err = os.MkdirTemp("", "shardfeed-*"); err != nil {
 		return "", err
@@ -201,7 +203,8 @@ func linkIDX(images, labels string) (dir string, err error) {
 	return dir, nil
 }
 
-// withMissingSource puts a missing source before an error about the output, because the user may have swapped them.
+// addSwappedPathsHint wraps err, an error about the output, if one of the sources does not exist. The new message
+// suggests that the user may have swapped the source and output paths.
 func withMissingSource(sources []string, err error) error {
 	for _, source := range sources {
 		isPlainPath := !strings.ContainsAny(source, ":*?[{")

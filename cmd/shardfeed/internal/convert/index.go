@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// indexOptions are the flags of index.
+// indexOptions holds the flags of the index command.
 type indexOptions struct {
 	shards.IndexOptions
 	input     *input.Flags

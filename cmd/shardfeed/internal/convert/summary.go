@@ -9,15 +9,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// summary is what convert --json prints for a directory of shards.
+// summary is the JSON object that "convert --json" prints for each output directory.
 type summary struct {
 	Rows   int    `json:"rows"`
 	Shards int    `json:"shards"`
-	Bytes  int64  `json:"bytes"` // of all its files
+	Bytes  int64  `json:"bytes"` // total size of the files in Dir
 	Dir    string `json:"dir"`
 }
 
-// printConverted prints the summary of a directory of shards.
+// printSummary prints the row count, shard count and total size of the dataset in dir as JSON.
 func printConverted(ctx context.Context, dir string) error {
 	size, err := sizeOf(ctx, dir)
 	if err != nil {

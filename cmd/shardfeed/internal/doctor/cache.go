@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// cacheChecks describes the cache.
+// cacheChecks returns the report entries for the cache's location, size limit and contents.
 func cacheChecks() []check {
 	root, err := cachedir.Root("")
 	var entries []cachedir.Described
@@ -41,7 +41,8 @@ func cacheChecks() []check {
 	return []check{location, budget, contents}
 }
 
-// defaultBudget describes the budget of a cache whose size the user hasn't limited. used is its current size.
+// defaultBudgetCheck returns the report entry for the cache size limit when the user has not set one. root is the
+// cache directory, and used is its current size in bytes.
 func defaultBudget(root string, used int64) check {
 	budget := check{"cache", "budget", ok, "10% of the disk is kept free", ""}
 	free, size := cachedir.DiskFree(root)

@@ -14,15 +14,15 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// cluster is what a scheduler and a launcher say about this process.
+// cluster describes the distributed environment that this process runs in.
 type cluster struct {
 	world    rendezvous.World
-	err      error  // why there is no world
-	variable string // the environment variable with the rank
+	err      error  // error from reading world from the environment variables
+	variable string // environment variable that specifies the rank
 	host     string
 	dir      string // the working directory
-	shared   bool   // dir is on a network file system
-	mpirun   string // its version, or "" if it is not installed
+	shared   bool   // whether dir is on a network file system
+	mpirun   string // version of mpirun, or "" if it is not installed
 }
 
 func thisCluster() cluster {
@@ -34,7 +34,7 @@ func thisCluster() cluster {
 	return c
 }
 
-// mpirunVersion returns a text such as "mpirun (Open MPI) 4.1.4".
+// mpirunVersion returns a version string such as "mpirun (Open MPI) 4.1.4", or "" if mpirun cannot be run.
 func mpirunVersion() string {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -50,7 +50,8 @@ func mpirunVersion() string {
 	return first
 }
 
-// clusterChecks adds what the scheduler and the launcher say.
+// checkCluster adds report entries for the job scheduler, the launcher, mpirun, the working directory and related
+// environment variables.
 func (m machine) clusterChecks(add adder) {
 	value := func(name string) string {
 		text, _ := m.variable(name)

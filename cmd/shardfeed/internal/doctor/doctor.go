@@ -1,5 +1,5 @@
-// Package doctor has the command doctor, which reports what a machine and its cluster
-// offer for training.
+// Package doctor implements the doctor command, which reports the hardware, libraries and cluster environment
+// available for training. Each entry in the report is called a check.
 package doctor
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
 )
 
-// options are the flags of doctor.
+// options holds the flags of the doctor command.
 type options struct {
 	json  bool
 	need  []string
@@ -25,7 +25,7 @@ type options struct {
 	probe string
 }
 
-// Command returns the command doctor. Its report starts with the program's version.
+// Command returns the doctor command. Its report starts with the given program version.
 func Command(version string) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
@@ -70,9 +70,9 @@ gpu, nccl, cublas, openblas, turbojpeg, deflate or webp.`,
 	f.BoolVar(&o.gpus, "gpus", false, "test copies, kernels, NCCL and training on all GPUs")
 	cmd.MarkFlagsMutuallyExclusive("gpus", "ranks")
 	cmd.MarkFlagsMutuallyExclusive("gpus", "need")
-	f.BoolVar(&o.child, "child", false, "") // for launchTests
+	f.BoolVar(&o.child, "child", false, "") // passed by launchTests
 	f.MarkHidden("child")
-	f.StringVar(&o.probe, "probe", "", "") // for probe.Library
+	f.StringVar(&o.probe, "probe", "", "") // passed by probe.Library
 	f.MarkHidden("probe")
 	return cmd
 }

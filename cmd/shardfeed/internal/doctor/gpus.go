@@ -17,18 +17,18 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// allGPUs is the section of the checks in which all ranks take part.
+// allGPUs is the title of the report section for tests that involve all ranks.
 const allGPUs = "all GPUs together"
 
-// gpuCheck is a result of --gpus.
+// gpuCheck is the result of one test run by "doctor --gpus".
 type gpuCheck struct {
 	check
-	Rank   int                `json:"rank"` // the rank that reports it
+	Rank   int                `json:"rank"` // rank that reported the result
 	Speeds map[string]float64 `json:"speeds,omitempty"`
 }
 
-// testGPUs runs the self-test, prints its results, and returns the first failure. Under a
-// launcher it tests this rank's GPU. Otherwise it starts a rank for each GPU.
+// testGPUs runs the GPU self-test, prints the results, and returns the first failure. If this process is already a
+// rank of a distributed job, it tests that rank's GPU. Otherwise it starts one rank per GPU.
 func (o *options) testGPUs(ctx context.Context, m machine) error {
 	if m.err != nil {
 		return m.err
@@ -42,7 +42,7 @@ func (o *options) testGPUs(ctx context.Context, m machine) error {
 		}
 		if o.json {
 			printErr = cmp.Or(printErr, json.NewEncoder(os.Stdout).Encode(c))
-		} else if c.Rank == 0 { // if a later check hangs, this shows which
+		} else if c.Rank == 0 { // log progress, so that the user can identify a test that hangs
 			cli.Say("%s: %s", c.Name, c.Status)
 		}
 	}
@@ -61,14 +61,14 @@ func (o *options) testGPUs(ctx context.Context, m machine) error {
 		printErr = report(os.Stdout, byRank(results), false)
 	}
 	if o.child {
-		// The parent reports failed checks. After err, the launcher must end the other ranks,
-		// which may be waiting for this one to join.
+		// The parent process reports failed checks. But if err is set, this process must fail so that the launcher
+		// stops the other ranks, which may be waiting for it to join.
 		return cmp.Or(err, printErr)
 	}
 	return cmp.Or(failure, printErr)
 }
 
-// byRank orders results by their rank, with those of all ranks at the end.
+// sortByRank returns the checks in results sorted by rank. Checks that involve all GPUs come last.
 func byRank(results []gpuCheck) []check {
 	slices.SortStableFunc(results, func(a, b gpuCheck) int { return a.Rank - b.Rank })
 	var own, shared []check
@@ -82,7 +82,7 @@ func byRank(results []gpuCheck) []check {
 	return append(own, shared...)
 }
 
-// testOwnGPU runs the self-test as one of the ranks.
+// testLocalGPU runs the self-test on this rank's GPU and passes the results to add.
 func (c cluster) testOwnGPU(ctx context.Context, section string, add func(gpuCheck)) error {
 	rank := c.world.Rank
 	return selftest.Run(ctx, c.world, func(r selftest.Result) {
@@ -97,7 +97,8 @@ func (c cluster) testOwnGPU(ctx context.Context, section string, add func(gpuChe
 	})
 }
 
-// launchTests starts a rank for each GPU, as train does, and collects their results.
+// launchTests runs the self-test in one child process per GPU and passes the results to add. It launches the
+// processes the same way as the train command.
 func (m machine) launchTests(ctx context.Context, add func(gpuCheck)) error {
 	found, err := m.probe("cuda")
 	if err != nil {
@@ -128,7 +129,7 @@ func (m machine) launchTests(ctx context.Context, add func(gpuCheck)) error {
 	for lines.Scan() {
 		var c gpuCheck
 		if json.Unmarshal(lines.Bytes(), &c) != nil {
-			fmt.Fprintln(os.Stderr, lines.Text()) // a library has printed it
+			fmt.Fprintln(os.Stderr, lines.Text()) // forward stray output from a library
 			continue
 		}
 		add(c)

@@ -17,20 +17,20 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// machine is what the report is about. Tests make their own.
+// machine provides the system information that the doctor command examines. Tests substitute fake values.
 type machine struct {
 	cluster
-	root       fs.FS // the root directory
+	root       fs.FS // root file system, for reading /proc, /sys and /dev
 	environ    []string
 	shmBytes   int64 // the size of /dev/shm, or 0 if it is unknown
 	build      string
 	cpus       int
-	fastJPEG   bool   // see images.FastBaseline
-	kernels    string // see images.Kernels
-	system     string // GOOS
-	isPortable bool   // see portable.Chosen
+	fastJPEG   bool   // whether the CPU supports the built-in fast JPEG decoder
+	kernels    string // instruction set for image processing: "AVX2", "NEON" or "scalar"
+	system     string // runtime.GOOS
+	isPortable bool   // whether portable fallbacks replace Linux-specific system calls
 	probe      func(library string) (probe.Finding, error)
-	gpus       func() ([]string, error) // a description of each GPU
+	gpus       func() ([]string, error) // returns a description of each GPU
 }
 
 func thisMachine(version string) machine {
@@ -51,7 +51,7 @@ func thisMachine(version string) machine {
 	}
 }
 
-// buildInfo adds the settings of the build to the version.
+// buildInfo returns version followed by the build tags, cgo setting and VCS revision.
 func buildInfo(version string) string {
 	text := version
 	if info, ok := debug.ReadBuildInfo(); ok {
@@ -64,7 +64,8 @@ func buildInfo(version string) string {
 	return text
 }
 
-// examine runs all checks.
+// runChecks examines the build, CPUs, libraries, memory, GPUs and cluster environment, and returns the report
+// entries.
 func (m machine) examine() (checks []check) {
 	add := func(section, name, status, found, fix string) {
 		checks = append(checks, check{section, name, status, found, fix})
@@ -86,7 +87,8 @@ func (m machine) examine() (checks []check) {
 	return checks
 }
 
-// path adds the check of the system calls with which Python gets its batches.
+// checkBatchTransport adds a report entry that shows whether batches are passed to Python through shared memory or
+// temporary files.
 func (m machine) path(add adder) {
 	const fallbacks = "portable: batches are stored in temporary files, and workers are spawned"
 	switch {
@@ -101,7 +103,7 @@ func (m machine) path(add adder) {
 	}
 }
 
-// imageKernels adds the check of the instructions that resize and change images.
+// checkImageKernels adds a report entry for the CPU instruction set used to resize and transform images.
 func (m machine) imageKernels(add adder) {
 	if m.kernels == "scalar" {
 		add("processors", "kernels", note, "scalar", "image processing is several times as fast on CPUs with AVX2 or NEON")
@@ -110,7 +112,7 @@ func (m machine) imageKernels(add adder) {
 	add("processors", "kernels", ok, m.kernels, "")
 }
 
-// jpeg adds the checks of the decoders for JPEG files.
+// checkJPEG adds report entries for the built-in JPEG decoder and libjpeg-turbo.
 func (m machine) jpeg(add adder) {
 	if !m.fastJPEG {
 		add("processors", "jpeg", missing, "the built-in fast decoder requires x86-64 with AVX2",
@@ -123,7 +125,8 @@ func (m machine) jpeg(add adder) {
 		"it decodes them several times as fast, and some rare variants cannot be decoded without it")
 }
 
-// library adds a check that loads a library.
+// checkLibrary tries to load the named library and adds the result to the report. fix is the advice to show if
+// loading fails.
 func (m machine) library(add adder, section, name, fix string) {
 	found, err := m.probe(name)
 	if err != nil {
@@ -133,7 +136,7 @@ func (m machine) library(add adder, section, name, fix string) {
 	add(section, name, ok, found.Version, "")
 }
 
-// memory adds the checks of the main memory.
+// checkMemory adds report entries for the amount of RAM, the locked memory limit and transparent huge pages.
 func (m machine) memory(add adder) {
 	fields := map[string]string{}
 	for line := range strings.Lines(m.read("proc/meminfo")) {
@@ -166,7 +169,7 @@ func (m machine) memory(add adder) {
 	}
 }
 
-// gpu adds the checks for training on GPUs.
+// checkGPUSupport adds report entries for the NVIDIA driver, the GPUs, NCCL and cuBLAS.
 func (m machine) gpu(add adder) {
 	nodes, _ := fs.Glob(m.root, "dev/nvidia[0-9]*")
 	driver, _, _ := strings.Cut(m.read("proc/driver/nvidia/version"), "\n")
@@ -195,7 +198,7 @@ func (m machine) gpu(add adder) {
 		"run pip install nvidia-nccl-cu12, or install libnccl2 from NVIDIA's repository")
 	const cublasFix = "cuBLAS makes GPU training in Go much faster; " +
 		"run pip install nvidia-cublas-cu12, or set SHARDFEED_CUBLAS to the path of libcublas.so"
-	// A cuBLAS that loads may still fail to start, which only an open GPU shows.
+	// cuBLAS may load but then fail to initialize, which can only be detected by opening a GPU.
 	switch version, started := strings.CutPrefix(kernel.Version, "cuBLAS "); {
 	case started:
 		add("GPU", "cublas", ok, version, "")
@@ -206,7 +209,8 @@ func (m machine) gpu(add adder) {
 	}
 }
 
-// devices adds the checks of a machine that has GPUs, and returns what running a kernel has shown.
+// checkDevices runs a test kernel and adds report entries for the named GPUs. It returns the result of the test,
+// which identifies the matrix multiplication library in use.
 func (m machine) devices(add adder, names []string) probe.Finding {
 	found := strings.Join(names, "; ")
 	kernel, err := m.probe("kernel")

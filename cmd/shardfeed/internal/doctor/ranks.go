@@ -14,15 +14,16 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// peer is what rank 0 learns about a rank.
+// peer holds the information that rank 0 collects about each rank.
 type peer struct {
 	Host string
-	Time time.Time     // its clock when rank 0 asked
-	Sees bool          // it sees a file of rank 0 in its working directory
-	off  time.Duration // a lower bound of the difference to rank 0's clock
+	Time time.Time     // the rank's local time when it received rank 0's query
+	Sees bool          // whether rank 0's test file is visible in the rank's working directory
+	off  time.Duration // lower bound on the difference from rank 0's clock
 }
 
-// connectRanks connects the ranks as a run does. On rank 0 it returns what it finds.
+// connectRanks connects to the other ranks the same way as a training job, and compares their clocks and working
+// directories. Only rank 0 returns report entries.
 func (c cluster) connectRanks(ctx context.Context) (found []check, err error) {
 	if c.err != nil {
 		return nil, c.err
@@ -34,7 +35,7 @@ func (c cluster) connectRanks(ctx context.Context) (found []check, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	w.Job = "doctor " + w.Job // so that it can't join a run
+	w.Job = "doctor " + w.Job // avoid joining a real training job
 	s, err := rendezvous.Join(ctx, w)
 	if err != nil {
 		return nil, err
@@ -57,7 +58,8 @@ func (c cluster) connectRanks(ctx context.Context) (found []check, err error) {
 	return compareRanks(peers, s.World().Addr, c.dir, writeErr), nil
 }
 
-// ask collects what each rank reports about itself, and whether it sees a file of rank 0.
+// queryPeers runs on rank 0. It collects each rank's host name and clock skew, and whether the rank can see the test
+// file that rank 0 created.
 func (c cluster) ask(ctx context.Context, s *rendezvous.Store, file string) ([]peer, error) {
 	asked := time.Now()
 	if err := s.Set(ctx, "file", []byte(file)); err != nil {
@@ -79,7 +81,8 @@ func (c cluster) ask(ctx context.Context, s *rendezvous.Store, file string) ([]p
 	return peers, nil
 }
 
-// answer is the side of ask on the other ranks.
+// answerQuery waits for rank 0's query, and replies with this rank's host name, its current time, and whether it can
+// see rank 0's test file.
 func (c cluster) answer(ctx context.Context, s *rendezvous.Store) error {
 	file, err := s.Get(ctx, "file")
 	if err != nil {
@@ -95,8 +98,9 @@ func (c cluster) answer(ctx context.Context, s *rendezvous.Store) error {
 	return s.Set(ctx, fmt.Sprint("rank ", c.world.Rank), text)
 }
 
-// compareRanks reports how the ranks differ. Rank 0 listens on addr. writeErr is why
-// it can't write to dir, its working directory.
+// compareRanks returns report entries for connectivity, clock skew and file sharing between the ranks. addr and dir
+// are rank 0's listen address and working directory. writeErr is the error from creating the test file in dir, if
+// any.
 func compareRanks(peers []peer, addr, dir string, writeErr error) []check {
 	var hosts []string
 	for _, p := range peers {

@@ -10,13 +10,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 )
 
-// check is one result of the report.
+// check is one entry in the doctor command's report.
 type check struct {
 	Section string `json:"section"`
 	Name    string `json:"check"`
 	Status  string `json:"status"`
 	Found   string `json:"found"`
-	Fix     string `json:"fix,omitempty"` // what the missing thing is for, and how to install it
+	Fix     string `json:"fix,omitempty"` // advice, such as why a missing component is needed and how to install it
 }
 
 // Values of check.Status.
@@ -30,7 +30,7 @@ const (
 // adder adds a check to the report.
 type adder func(section, name, status, found, fix string)
 
-// report prints the checks.
+// printReport writes the checks to w, either as text grouped by section or as one JSON object per line.
 func report(w io.Writer, checks []check, asJSON bool) error {
 	section := ""
 	for _, c := range checks {
@@ -50,7 +50,7 @@ func report(w io.Writer, checks []check, asJSON bool) error {
 			lead = strings.Repeat(" ", len(lead))
 		}
 		for line := range strings.SplitSeq(c.Fix, "\n") {
-			if strings.HasPrefix(line, " ") { // part of a command
+			if strings.HasPrefix(line, " ") { // indented lines are shell commands, so do not wrap them
 				fmt.Fprintln(w, "          "+line)
 				continue
 			}
@@ -62,7 +62,7 @@ func report(w io.Writer, checks []check, asJSON bool) error {
 	return nil
 }
 
-// wrap breaks text at spaces into lines of at most width bytes, if it can.
+// wrap breaks text at whitespace into lines of at most width bytes. Words longer than width are not split.
 func wrap(text string, width int) (lines []string) {
 	for word := range strings.FieldsSeq(text) {
 		if last := len(lines) - 1; last >= 0 && len(lines[last])+1+len(word) <= width {

@@ -1,4 +1,4 @@
-// Package input opens the data that a command reads, as its flags say.
+// Package input defines the flags that control how a command reads its dataset, and opens the dataset accordingly.
 package input
 
 import (
@@ -18,17 +18,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// LanesUsage is the help of the flag --lanes.
+// LanesUsage is the help text for the --lanes flag.
 const LanesUsage = "number of lanes, which is the maximum number of shards read at a time across all ranks (0 means 128 " +
 	"for --order interleaved, 1024 for streaming)"
 
-// Flags has the values of the flags that say how to read data, such as --split and --fill.
+// Flags holds the flags that control how a dataset is read, such as --split and --fill.
 type Flags struct {
 	shards.Options
-	cmd *cobra.Command // whose flags the warnings name
+	cmd *cobra.Command // used to translate option names in warnings into flag names
 }
 
-// New returns the default values for a command. Define lets the user change them.
+// New returns Flags with default values for cmd. Call Define to expose them on the command line.
 func New(cmd *cobra.Command) *Flags {
 	return &Flags{cmd: cmd, Options: shards.Options{
 		Fill:     map[string]float64{},
@@ -38,8 +38,8 @@ func New(cmd *cobra.Command) *Flags {
 	}}
 }
 
-// Define defines the flags in set. If the command has its own flag split or config, list that
-// name in taken. The flag defined here then becomes --data-split or --data-config.
+// Define adds the flags to set. If the command already uses --split or --config for another purpose, list that name
+// in reserved. The flag defined here is then called --data-split or --data-config.
 func (f *Flags) Define(set *pflag.FlagSet, taken ...string) {
 	free := func(name string) string {
 		if slices.Contains(taken, name) {
@@ -89,7 +89,7 @@ func (f *Flags) setType(column, text string) error {
 	return nil
 }
 
-// Fills reports whether --fill has a value for the nulls of a column.
+// HasFillValue reports whether --fill specifies a replacement for nulls in column c.
 func (f *Flags) Fills(c shards.Column) bool {
 	_, number := f.Fill[c.Name]
 	_, text := f.FillText[c.Name]
@@ -98,8 +98,8 @@ func (f *Flags) Fills(c shards.Column) bool {
 	return number || text || all || allText && (c.Kind == "string" || c.Kind == "binary")
 }
 
-// cacheSizeValue is the value of --cache-size. It is stored in the environment, so that
-// the ranks inherit it.
+// cacheSizeValue implements the --cache-size flag. It stores the value in an environment variable so that child
+// processes inherit it.
 type cacheSizeValue struct{}
 
 const cacheSizeVariable = "SHARDFEED_CACHE_SIZE"
@@ -108,12 +108,12 @@ func (cacheSizeValue) String() string        { return os.Getenv(cacheSizeVariabl
 func (cacheSizeValue) Set(size string) error { return os.Setenv(cacheSizeVariable, size) }
 func (cacheSizeValue) Type() string          { return "SIZE" }
 
-// columnsValue is a list of columns with a value for each, as in label=-1,age=0.
+// columnsValue implements a flag that takes COLUMN=VALUE pairs, such as "label=-1,age=0".
 type columnsValue struct {
-	kind     string // of the values, for the help
+	kind     string // placeholder for the value in the help text, such as "NUMBER"
 	set      func(column, value string) error
-	allowAll bool     // a value without a column applies to all columns
-	pairs    []string // those given so far
+	allowAll bool     // whether a value without a column name applies to all columns
+	pairs    []string // the pairs parsed so far
 }
 
 func (v *columnsValue) String() string { return strings.Join(v.pairs, ",") }
@@ -136,10 +136,11 @@ func (v *columnsValue) Set(text string) error {
 	return nil
 }
 
-// csvValue is the value of --csv, as in sep=;,skiprows=2. A setting may contain commas.
+// csvValue implements the --csv flag, which takes NAME=VALUE pairs such as "sep=;,skiprows=2". Values may contain
+// commas.
 type csvValue struct {
 	settings map[string]string
-	pairs    []string // those given so far
+	pairs    []string // the pairs parsed so far
 }
 
 func (v *csvValue) String() string { return strings.Join(v.pairs, ",") }

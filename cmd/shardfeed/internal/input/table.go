@@ -19,9 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Open opens a data set as the flags say, and shows the progress. own has the options that the
-// command sets itself: Columns, Nulls, Cache, Warn, Unread, and Split if
-// that is set.
+// Open opens the dataset at path with the options from the flags, and shows progress while doing so. Columns, Nulls,
+// Cache, Warn and Unread are taken from overrides, as is Split if it is not empty.
 func (f *Flags) Open(ctx context.Context, path string, own shards.Options) (*shards.Table, error) {
 	opts := f.Options
 	opts.Context = ctx
@@ -45,8 +44,8 @@ func ReadRows(ctx context.Context, table *shards.Table, first, n int) (*batch.Ba
 	return table.Read(ctx, batch.Step{Samples: samples})
 }
 
-// RowError adds the path of a table and a row to an error about a value. It also adds the
-// file with that row, unless the path or the error names it.
+// RowError annotates err with the dataset path and the row number. It also adds the name of the file containing the
+// row, unless that equals path or already appears in err.
 func RowError(table *shards.Table, path string, row int, err error) error {
 	path = redact.Path(path)
 	if file := table.File(row); file != path && !strings.Contains(err.Error(), file) {
@@ -55,7 +54,8 @@ func RowError(table *shards.Table, path string, row int, err error) error {
 	return fmt.Errorf("%s: row %d: %w", path, row, err)
 }
 
-// Splits returns the sorted names of the splits at path, if err reports that one must be chosen.
+// Splits returns the sorted split names of the dataset at path if err indicates that a split must be selected.
+// Otherwise it returns nil.
 func (f *Flags) Splits(path string, err error) []string {
 	if found, ok := errors.AsType[*shards.SplitError](err); ok {
 		return slices.Sorted(maps.Keys(found.Splits))

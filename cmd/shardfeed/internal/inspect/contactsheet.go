@@ -22,17 +22,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Sizes of a contact sheet, in pixels.
+// Layout of a contact sheet (a grid of thumbnails). Sizes are in pixels.
 const (
 	sheetColumns = 8
 	sheetImages  = 64
-	cellSize     = 112 // of an image with its margin
+	cellSize     = 112 // width and height of a thumbnail, including its margin
 	cellMargin   = 4
 	labelHeight  = 18
 )
 
-// contactSheet returns a PNG file with images from all over a table, each above its label.
-// If an image can't be decoded, its cell is red.
+// contactSheet returns a PNG with a grid of labeled thumbnails, sampled evenly from table. Images that cannot be
+// decoded appear as red cells.
 func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 	columns := table.Columns()
 	pictures := slices.IndexFunc(columns, hasImages)
@@ -81,11 +81,12 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 // pixelLayout describes how an image's pixel values are arranged in memory.
 type pixelLayout struct {
 	width, height int
-	// Distances to the next pixel, the pixel below, and the next color. The last is 0 for gray.
+	// Strides in bytes between adjacent columns, rows and color channels. colorStride is 0 for grayscale.
 	xStride, yStride, colorStride int
 }
 
-// layoutOf returns the layout of a column of arrays. It reports false if they are no images.
+// inferPixelLayout infers the pixel layout of an array column from its shape. It returns false if the arrays cannot
+// be interpreted as images.
 func layoutOf(f batch.Field) (pixelLayout, bool) {
 	if f.Type != batch.Uint8 || f.Ragged() {
 		return pixelLayout{}, false
@@ -101,13 +102,13 @@ func layoutOf(f batch.Field) (pixelLayout, bool) {
 	return pixelLayout{}, false
 }
 
-// hasImages reports whether a column has image files, or arrays of pixels.
+// hasImages reports whether c contains encoded images or pixel arrays.
 func hasImages(c shards.Column) bool {
 	_, isPixels := layoutOf(c.Field)
 	return c.Kind == "image" || c.Kind == "number" && isPixels
 }
 
-// pictureOf returns the image in a row.
+// imageFromRow converts a single row of column c, which holds an encoded image or a pixel array, to an image.Image.
 func pictureOf(row batch.Column, c shards.Column) (image.Image, error) {
 	pixels := row.Data
 	layout, _ := layoutOf(c.Field)
@@ -129,7 +130,8 @@ func pictureOf(row batch.Column, c shards.Column) (image.Image, error) {
 	return picture, nil
 }
 
-// drawPicture draws an image as large as fits into a cell. Small images get larger pixels.
+// drawThumbnail scales img to fit area, preserving its aspect ratio, and draws it on sheet. Small images are enlarged
+// with nearest-neighbor interpolation.
 func drawPicture(sheet draw.Image, picture image.Image, area image.Rectangle) {
 	size := picture.Bounds().Size()
 	scale := min(float64(area.Dx())/float64(size.X), float64(area.Dy())/float64(size.Y))

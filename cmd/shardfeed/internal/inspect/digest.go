@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// setDigests sets the SHA-256 of each column.
+// computeDigests reads all rows of table and stores each column's SHA-256 digest in columns. path is used in error
+// messages.
 func setDigests(ctx context.Context, table *shards.Table, path string, columns []inspectedColumn) error {
 	var hashes []hash.Hash
 	for range table.Columns() {
@@ -48,7 +49,8 @@ func setDigests(ctx context.Context, table *shards.Table, path string, columns [
 	return nil
 }
 
-// hashColumn adds the rows of a batch to a hash. addRow adds the row to an error.
+// hashColumn writes the values of c to h. Images are hashed as decoded RGB pixels. wrapErr annotates a decoding error
+// with the row in which it occurred.
 func hashColumn(h hash.Hash, c batch.Column, kind string, addRow func(row int, err error) error) error {
 	if kind != "image" {
 		h.Write(c.Data)
@@ -56,7 +58,7 @@ func hashColumn(h hash.Hash, c batch.Column, kind string, addRow func(row int, e
 	}
 	for i := range c.Rows {
 		file := c.Row(i).Data
-		if len(file) == 0 { // a null
+		if len(file) == 0 { // null value
 			continue
 		}
 		pixels, _, err := rgb(file)
@@ -68,7 +70,8 @@ func hashColumn(h hash.Hash, c batch.Column, kind string, addRow func(row int, e
 	return nil
 }
 
-// rgb decodes an image file to RGB pixels, as Python's datasets does.
+// decodeRGB decodes an image file to RGB pixels. Like the Hugging Face datasets library, it applies the EXIF
+// orientation.
 func rgb(file []byte) (pixels []byte, size image.Point, err error) {
 	d := images.Decoder{Upright: true}
 	if size, err = d.Size(file); err != nil {

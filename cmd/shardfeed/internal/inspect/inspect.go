@@ -1,5 +1,5 @@
-// Package inspect has the commands that look at a data set: inspect shows its columns and
-// first rows, and verify checks it for damage.
+// Package inspect implements the commands that examine a dataset: inspect shows its columns and first rows, and
+// verify checks it for corruption.
 package inspect
 
 import (
@@ -17,15 +17,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Commands returns the commands inspect and verify.
+// Commands returns the inspect and verify commands.
 func Commands() []*cobra.Command { return []*cobra.Command{newInspect(), newVerify()} }
 
-// inspectOptions are the flags of inspect.
+// inspectOptions holds the flags of the inspect command.
 type inspectOptions struct {
 	input   *input.Flags
 	columns []string
 	digest  bool
-	sheet   string // file for a contact sheet
+	sheet   string // output path for a PNG grid of sample images
 	json    bool
 }
 
@@ -62,7 +62,7 @@ booleans as one byte each, and images as RGB pixels.`,
 	return cli.Interruptible(cmd)
 }
 
-// inspected describes a data set.
+// datasetInfo is the dataset summary that the inspect command prints.
 type inspected struct {
 	Rows    int               `json:"rows"`
 	Shards  int               `json:"shards"`
@@ -73,9 +73,9 @@ type inspected struct {
 type inspectedColumn struct {
 	Name    string   `json:"name"`
 	Type    string   `json:"type"`
-	Shape   []int    `json:"shape"` // of a row; -1 is a size that varies
+	Shape   []int    `json:"shape"` // shape of one row; -1 marks a variable dimension
 	Classes []string `json:"classes"`
-	Nulls   *int     `json:"nulls,omitempty"` // nil if there are none, or if they aren't counted yet
+	Nulls   *int     `json:"nulls,omitempty"` // number of nulls; nil if there are none or they have not been counted
 	SHA256  string   `json:"sha256,omitempty"`
 }
 
@@ -122,7 +122,8 @@ func (o *inspectOptions) run(ctx context.Context, path string) error {
 	return printUnread(os.Stdout, unread)
 }
 
-// printSplits lists the splits without opening them, which could download and decode the whole dataset.
+// printSplits prints the names of a dataset's splits. It does not open them, because that could download and decode
+// the whole dataset.
 func (o *inspectOptions) printSplits(names []string) error {
 	if o.json {
 		return json.NewEncoder(os.Stdout).Encode(map[string][]string{"splits": names})
@@ -132,8 +133,8 @@ func (o *inspectOptions) printSplits(names []string) error {
 	return err
 }
 
-// describeColumn returns the type and shape of a column as people see them: text
-// is one value, not many bytes.
+// describeColumn returns the logical type and shape of c for display. For example, a string is shown as a scalar
+// rather than as an array of bytes.
 func describeColumn(c shards.Column) inspectedColumn {
 	d := inspectedColumn{Name: c.Name, Type: c.Kind, Shape: c.Shape, Classes: c.Classes}
 	switch c.Kind {

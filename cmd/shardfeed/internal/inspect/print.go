@@ -25,10 +25,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// firstRows is the number of rows that inspect shows.
+// previewRows is the number of rows that the inspect command shows.
 const firstRows = 3
 
-// printInspected prints a line for each column, with its values in the first rows.
+// printPreview prints one line for each column of table, showing its name, type and first few values.
 func (o *inspectOptions) printInspected(ctx context.Context, table *shards.Table, all inspected) error {
 	rows := min(firstRows, all.Rows)
 	b, err := input.ReadRows(ctx, table, 0, rows)
@@ -84,7 +84,7 @@ func (o *inspectOptions) printInspected(ctx context.Context, table *shards.Table
 	return err
 }
 
-// writeTable writes lines of cells, at most 80 columns wide.
+// writeTable writes lines as an aligned table, truncating cells so that it fits in 80 characters.
 func writeTable(out *strings.Builder, lines [][]string) {
 	const gap = 2
 	widths := make([]int, len(lines[0]))
@@ -94,7 +94,7 @@ func writeTable(out *strings.Builder, lines [][]string) {
 			line[i] = printable.Line(line[i])
 			widths[i] = max(widths[i], utf8.RuneCountInString(line[i]))
 		}
-		// Names and types get up to 22 columns each, and the rows share what is left.
+		// Names and types get up to 22 characters each, and the other table columns share the remaining width.
 		limit := 22
 		if i >= 2 {
 			limit = left/(len(widths)-i) - gap
@@ -112,9 +112,9 @@ func writeTable(out *strings.Builder, lines [][]string) {
 	}
 }
 
-// cell returns the values of a row as a short text.
+// formatCell formats the value in a single row of column c as a short string for display.
 func cell(row batch.Column, c inspectedColumn) string {
-	const most = 40 // more don't fit
+	const most = 40 // more values would not fit on the screen
 	switch c.Type {
 	case "string", "json":
 		return string(row.Data[:min(len(row.Data), 4*most)])
@@ -146,7 +146,7 @@ func cell(row batch.Column, c inspectedColumn) string {
 				values = append(values, c.Classes[v])
 			case c.Type == "bool":
 				values = append(values, fmt.Sprint(v == 1))
-			case row.Type == batch.Uint64: // it may be too large for an int
+			case row.Type == batch.Uint64: // the conversion to int may have wrapped around
 				values = append(values, fmt.Sprint(uint64(v)))
 			default:
 				values = append(values, fmt.Sprint(v))
@@ -156,7 +156,7 @@ func cell(row batch.Column, c inspectedColumn) string {
 	return strings.Join(values, " ")
 }
 
-// printUnread lists the files that aren't read: the first 20 with each file extension.
+// printUnreadFiles lists the files that were not read as part of the dataset, showing at most 20 per file extension.
 func printUnread(w io.Writer, files []string) error {
 	var text strings.Builder
 	shown, left := map[string]int{}, len(files)

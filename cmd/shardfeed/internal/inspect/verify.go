@@ -53,7 +53,8 @@ The exit status is 1 if any file is bad.`,
 	return cmd
 }
 
-// verify prints each bad file and returns an error if there is one.
+// verify checks the datasets at paths and prints each corrupt or unreadable file. It returns an error if it finds
+// any.
 func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool) error {
 	show, list := printProblem, os.Stdout
 	if asJSON {

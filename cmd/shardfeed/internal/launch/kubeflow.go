@@ -14,11 +14,10 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
 )
 
-// ReadPod sets the options that are not given from the variables that Kubeflow
-// sets for torchrun in each pod: the pod is a machine. With usesNCCL, the MIG
-// instances of a GPU count as one.
+// ApplyKubeflowEnv fills in unset launch flags from the environment variables that Kubeflow provides for torchrun.
+// Each pod counts as one machine. If usesNCCL is true, all MIG instances of a GPU count as a single GPU.
 func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
-	if os.Getenv("TORCHELASTIC_RUN_ID") != "" { // a launcher has read them
+	if os.Getenv("TORCHELASTIC_RUN_ID") != "" { // a parent launcher has already applied the variables
 		return nil
 	}
 	values := map[string]string{"nnodes": os.Getenv("PET_NNODES"), "node-rank": os.Getenv("PET_NODE_RANK"), "nproc": os.Getenv("PET_NPROC_PER_NODE")}
@@ -43,7 +42,7 @@ func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
 		}
 	}
 	if values["nnodes"] != "" && values["nnodes"] != "1" {
-		// The older PyTorchJob has only MASTER_ADDR and MASTER_PORT.
+		// The older PyTorchJob sets only MASTER_ADDR and MASTER_PORT.
 		host := cmp.Or(os.Getenv("PET_MASTER_ADDR"), os.Getenv("MASTER_ADDR"))
 		port := cmp.Or(os.Getenv("PET_MASTER_PORT"), os.Getenv("MASTER_PORT"))
 		if host != "" && port != "" {

@@ -1,4 +1,5 @@
-// Package launch has the command launch, and the flags for starting ranks, which train shares.
+// Package launch implements the launch command. It also defines the flags for starting ranks, which the train command
+// uses too.
 package launch
 
 import (
@@ -12,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Command returns the command launch.
+// Command returns the launch command.
 func Command() *cobra.Command {
 	var o Options
 	var timeout time.Duration
@@ -64,7 +65,7 @@ forwarded line by line.`,
 		},
 	}
 	f := cmd.Flags()
-	f.SetInterspersed(false) // options after the program belong to it
+	f.SetInterspersed(false) // flags after the program name are passed to the program
 	o.Define(f)
 	f.Lookup("prefix").Usage += " (default if there are several ranks)"
 	f.DurationVar(&timeout, "timeout", 0, "how long the other ranks may run after one has exited with status 0 (0 means forever)")

@@ -14,11 +14,11 @@ import (
 	launcher "github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// Options are the flags of commands that start ranks.
+// Options holds the flags shared by the commands that start ranks.
 type Options struct {
-	Nproc int    // ranks on this machine
-	Nodes uint16 // machines
-	Node  uint16 // the number of this machine
+	Nproc int    // number of ranks on this machine
+	Nodes uint16 // number of machines
+	Node  uint16 // index of this machine
 
 	masterAddr        string
 	masterPort        uint16
@@ -30,7 +30,7 @@ type Options struct {
 	rendezvousTimeout time.Duration
 }
 
-// Define defines the flags in f.
+// Define adds the launch flags to f.
 func (o *Options) Define(f *pflag.FlagSet) {
 	o.Nproc = 2
 	f.Var((*rankCount)(&o.Nproc), "nproc", "number of ranks to start on this machine; auto means one per CPU")
@@ -48,7 +48,7 @@ func (o *Options) Define(f *pflag.FlagSet) {
 	f.DurationVar(&o.grace, "grace", 3*time.Second, "time between SIGTERM and SIGKILL when ranks are stopped")
 }
 
-// Validate checks the options for several machines.
+// Validate checks the options for running on multiple machines.
 func (o *Options) Validate() error {
 	switch {
 	case o.Nodes < 1:
@@ -63,12 +63,12 @@ func (o *Options) Validate() error {
 	return nil
 }
 
-// NeedsLauncher reports whether an option needs a launcher even for a single rank.
+// NeedsLauncher reports whether the options require a separate launcher process even for a single rank.
 func (o *Options) NeedsLauncher() bool {
 	return o.Nodes > 1 || o.maxRestarts > 0 || o.logDir != "" || o.prefix
 }
 
-// Config returns the configuration of the launcher.
+// Config converts the flags to a launcher configuration.
 func (o *Options) Config() launcher.Config {
 	grace := o.grace
 	if grace <= 0 {
@@ -85,7 +85,7 @@ func (o *Options) Config() launcher.Config {
 	}
 }
 
-// flagNames returns the names of the flags that Define defines, sorted.
+// flagNames returns the sorted names of the flags registered by Options.Define.
 func flagNames() (names []string) {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(Options).Define(f)
@@ -93,10 +93,11 @@ func flagNames() (names []string) {
 	return names
 }
 
-// IsFlag reports whether Define defines a flag with this name.
+// IsFlag reports whether name is one of the flags registered by Options.Define.
 func IsFlag(name string) bool { return slices.Contains(flagNames(), name) }
 
-// GivenFlag returns the name of a flag of Options that is set in f, or "".
+// FirstSetFlag returns the name of the first launch flag, in alphabetical order, that was explicitly set in f. It
+// returns "" if there is none.
 func GivenFlag(f *pflag.FlagSet) string {
 	for _, name := range flagNames() {
 		if f.Changed(name) {
@@ -106,7 +107,7 @@ func GivenFlag(f *pflag.FlagSet) string {
 	return ""
 }
 
-// rankCount is the value of --nproc.
+// rankCount implements the --nproc flag, which accepts a positive integer or "auto".
 type rankCount int
 
 func (n *rankCount) String() string { return strconv.Itoa(int(*n)) }

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/cuda/gpu"
 )
 
-// Inventory returns NVML's description of each GPU. Only a build with the tag cuda has NVML.
+// Inventory returns NVML's description of each GPU. It returns nil unless the program was built with the cuda tag.
 func Inventory() (lines []string, err error) {
 	if !backend.DefaultGPU {
 		return nil, nil
@@ -25,7 +25,7 @@ func Inventory() (lines []string, err error) {
 	return lines, err
 }
 
-// inspectDriver lists the GPUs without opening one.
+// inspectDriver queries the CUDA driver for its version and the available GPUs, without opening any of them.
 func inspectDriver() (f Finding, err error) {
 	if _, err := nvidia.Driver(); err != nil {
 		return f, err
@@ -49,8 +49,8 @@ func inspectDriver() (f Finding, err error) {
 	return f, err
 }
 
-// runKernel checks that no GPU is too old, and runs a kernel on the first. It returns what
-// multiplies matrices there.
+// runTestKernel checks that all GPUs are recent enough, and runs a test kernel on the first one. It returns the name
+// of the matrix multiplication implementation used on that GPU.
 func runKernel() (blas string, err error) {
 	n, err := cuda.Count()
 	for rank := 0; rank < n && err == nil; rank++ {
@@ -82,7 +82,7 @@ func runKernel() (blas string, err error) {
 	return engine.BLAS, err
 }
 
-// cublasVersion returns the version of the first cuBLAS that loads. It needs no GPU.
+// cublasVersion returns the version of the first cuBLAS library that can be loaded. It does not require a GPU.
 func cublasVersion() (string, error) {
 	var problem error
 	for _, path := range nvidia.CuBLAS() {

@@ -1,5 +1,5 @@
-// Package probe finds out which libraries and GPUs a machine has. It loads libraries in
-// another process, since a broken library may hang or crash.
+// Package probe detects the libraries and GPUs available on this machine. It loads each library in a subprocess,
+// because a broken library may hang or crash.
 package probe
 
 import (
@@ -19,26 +19,26 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// Finding is what a library reports about itself.
+// Result holds the information obtained by loading a library.
 type Finding struct {
 	Version string   `json:"version"`
 	Devices []string `json:"devices,omitempty"`
-	Ranks   int      `json:"ranks,omitempty"` // how many of the Devices can train together
-	Log     string   `json:"-"`               // the output on standard error
+	Ranks   int      `json:"ranks,omitempty"` // number of Devices that can be used together in one job
+	Log     string   `json:"-"`               // standard error output of the subprocess
 }
 
-// answer is the output of the other process.
+// response is the JSON message that the probe subprocess writes to standard output.
 type answer struct {
 	Finding
 	Error string `json:"error,omitempty"`
 }
 
-// Library loads a library and returns what it reports. The names are cuda, nccl, cublas,
-// openblas, turbojpeg, deflate, webp, and products for the library that multiplies matrices.
-// The name kernel runs one on a GPU, and reports what multiplies matrices there. Only cuda and
-// kernel start the driver.
+// Library loads the named library in a subprocess and returns information about it. Valid names are "cuda", "nccl",
+// "cublas", "openblas", "turbojpeg", "deflate" and "webp". In addition, "products" selects the CPU's matrix
+// multiplication library, and "kernel" runs a test kernel on a GPU and reports the matrix multiplication
+// implementation used there. Only "cuda" and "kernel" initialize the GPU driver.
 //
-// It runs "shardfeed doctor --probe NAME", which calls Answer.
+// The subprocess is "shardfeed doctor --probe NAME", which calls Respond.
 func Library(name string) (Finding, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -47,9 +47,10 @@ func Library(name string) (Finding, error) {
 	return ask(self, "doctor", "--probe", name)
 }
 
-// ask runs a program and decodes its answer.
+// runProbe runs program as a subprocess and decodes its JSON response.
 func ask(program string, args ...string) (Finding, error) {
-	// The driver takes seconds for each GPU without persistence mode, and compiles the kernels once.
+	// Without persistence mode, the driver takes seconds to initialize each GPU. It also compiles the kernels on
+	// first use.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var stderr strings.Builder
@@ -73,7 +74,8 @@ func ask(program string, args ...string) (Finding, error) {
 	return a.Finding, nil
 }
 
-// Answer loads a library in this process, and writes the result for Library.
+// Respond implements the subprocess started by Library. It loads the named library in the current process and writes
+// the result to w as JSON.
 func Answer(w io.Writer, name string) error {
 	var a answer
 	var err error
@@ -93,7 +95,7 @@ func Answer(w io.Writer, name string) error {
 	case "cuda":
 		a.Finding, err = inspectDriver()
 	case "kernel":
-		log.SetFlags(0) // the report quotes the warnings
+		log.SetFlags(0) // omit timestamps, because logged warnings appear in the report
 		a.Version, err = runKernel()
 	case "nccl":
 		if a.Version, err = nccl.Version(); err == nil {

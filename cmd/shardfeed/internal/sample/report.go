@@ -11,15 +11,16 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// quality describes how well an order mixes the shards in an epoch, and how many
-// shards must be read for it at the same time.
+// qualityReport describes how well a sampling order mixes the shards during an epoch, and how many shards must be
+// open at once.
 type quality struct {
 	Order   string `json:"order"`
 	Samples int    `json:"samples"`
-	Shards  int    `json:"shards"` // without empty ones
+	Shards  int    `json:"shards"` // number of non-empty shards
 	Batch   int    `json:"batch"`  // size of the global batch
 
-	// Statistics of complete batches. Expected is the mean for a full shuffle.
+	// ShardsPerBatch summarizes the number of distinct shards in each full global batch. Expected is the mean that a
+	// full shuffle would achieve.
 	Distinct struct {
 		Mean     float64 `json:"mean"`
 		Min      int     `json:"min"`
@@ -29,26 +30,26 @@ type quality struct {
 		Mean float64 `json:"mean"`
 		Max  int     `json:"max"`
 	} `json:"most_rows_of_a_shard_in_a_batch"`
-	// Neighbours tests whether consecutive rows from the same shard have random
-	// distances. It is chi-square divided by the degrees of freedom: about 1 for a
-	// random order. It is null if there are too few rows.
+	// ChiSquare measures how random the distances between successive rows read from the same shard are. It is the
+	// reduced chi-square statistic, which is about 1 for a random order, or nil if there are too few rows.
 	Neighbours *float64 `json:"neighbours_chi_square"`
 
-	// OfRank is the mean number of shards in the rank's batch.
+	// ShardsPerRankBatch is the mean number of distinct shards in the selected rank's batches.
 	OfRank float64 `json:"shards_per_rank_batch"`
-	// Share is the share of all rows that are in the rank's shards.
+	// FractionFetched is the fraction of the dataset's rows stored in shards that the rank reads.
 	Share float64 `json:"share_fetched"`
 
 	Orders []orderSummary `json:"orders"`
 
-	// Shards that one rank reads.
+	// The selected rank and the world size, followed by the rank's peak number of open shards and the number of times
+	// it opens a shard.
 	Rank  int `json:"rank"`
 	World int `json:"world"`
 	Open  int `json:"shards_open"`
 	Loads int `json:"shard_loads"`
 }
 
-// orderSummary has the main figures of a quality, to compare orders.
+// orderSummary holds the key statistics from a qualityReport, for comparing sampling orders.
 type orderSummary struct {
 	Name     string  `json:"name"`
 	Distinct float64 `json:"shards_per_batch"`
@@ -57,7 +58,8 @@ type orderSummary struct {
 	Share    float64 `json:"share_fetched"`
 }
 
-// measure goes through an epoch of d, for shards with these numbers of rows.
+// measureQuality simulates one epoch of the sampler d and reports how well it mixes the shards. rows holds the row
+// count of each shard.
 func measure(d sampler.Distributed, epoch int, rows []int, progress func(done, total int)) quality {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(n int) bool { return n == 0 })
 	n := d.Order.Len()
@@ -99,7 +101,8 @@ func measure(d sampler.Distributed, epoch int, rows []int, progress func(done, t
 	return q
 }
 
-// measureRank goes through the steps of one rank. first has the first sample of each shard.
+// measureRank simulates one epoch for rank d.Rank and fills in the per-rank statistics of q. shardStarts holds the
+// index of each shard's first sample, followed by the total sample count.
 func (q *quality) measureRank(d sampler.Distributed, epoch int, first []int) {
 	reader := openings{idle: q.Samples / 20, last: make([]int, q.Shards)}
 	complete := q.Samples / d.Global
@@ -124,11 +127,11 @@ func (q *quality) measureRank(d sampler.Distributed, epoch int, first []int) {
 	q.OfRank, q.Share = float64(distinct)/float64(complete), float64(fetched)/float64(q.Samples)
 }
 
-// neighbours is a histogram of the distances between consecutive rows from the
-// same shard, modulo the number of its rows.
+// distanceHistogram counts the distances between successive rows read from the same shard, modulo the shard's row
+// count.
 type neighbours struct {
 	rows   []int
-	last   []int // the last row from each shard, plus one
+	last   []int // for each shard, one plus the last row read, or 0 if none
 	spread *rand.Rand
 	cells  [64]int
 	pairs  int
@@ -137,18 +140,18 @@ type neighbours struct {
 func (n *neighbours) add(shard, row int) {
 	rows, last := n.rows[shard], n.last[shard]
 	if last > 0 && rows > 1 {
-		// In a random order all distances except 0 are equally likely. The random
-		// fraction spreads the few distances of a short shard over all cells.
+		// In a random order, all nonzero distances are equally likely. Random jitter spreads the few possible
+		// distances of a short shard over all bins.
 		difference := (row - (last - 1) + rows) % rows
 		share := (float64(difference-1) + n.spread.Float64()) / float64(rows-1)
-		n.cells[min(int(share*float64(len(n.cells))), len(n.cells)-1)]++ // share may be rounded to 1
+		n.cells[min(int(share*float64(len(n.cells))), len(n.cells)-1)]++ // fraction may round up to 1
 		n.pairs++
 	}
 	n.last[shard] = row + 1
 }
 
-// chiSquare returns chi-square divided by the degrees of freedom, or nil if there
-// are too few distances.
+// chiSquare returns the histogram's reduced chi-square statistic against a uniform distribution, or nil if there are
+// too few observations.
 func (n *neighbours) chiSquare() *float64 {
 	want, chi := float64(n.pairs)/float64(len(n.cells)), 0.0
 	if want < 10 {
@@ -161,12 +164,12 @@ func (n *neighbours) chiSquare() *float64 {
 	return &chi
 }
 
-// openings records when a rank opens and closes shards, if it closes those that
-// it won't read for more than idle positions.
+// openShardTracker simulates when a rank opens and closes shards. Time is measured as the position in the sampling
+// order. A shard is closed if its next read is more than maxIdle positions away.
 type openings struct {
 	idle           int
-	last           []int // position of the last read from each shard, plus one
-	opened, closed []int // positions
+	last           []int // for each shard, one plus the position of its last read, or 0 if none
+	opened, closed []int // positions at which a shard was opened or closed
 }
 
 func (o *openings) read(shard, pos int) {

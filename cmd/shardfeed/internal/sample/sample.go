@@ -1,5 +1,5 @@
-// Package sample has the command sample, which prints the order of samples and measures how
-// well it mixes the shards.
+// Package sample implements the sample command, which prints a sampling order and measures how well it mixes the
+// shards.
 package sample
 
 import (
@@ -23,14 +23,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Go can't recover if there isn't enough memory. These limits allow 64 GiB for
-// the permutation of --order torch, and 1 GiB for lists of shards.
+// A Go program cannot recover from running out of memory, so input sizes are limited. These limits allow 64 GiB for
+// the permutation of --order torch, and 1 GiB for per-shard slices.
 const (
 	mostTorch  int64 = 1 << 33
 	mostShards       = 1 << 24
 )
 
-// options are the options of sample.
+// options holds the flags of the sample command.
 type options struct {
 	d           sampler.Distributed
 	epoch       int
@@ -43,12 +43,12 @@ type options struct {
 	where       string
 	when        int
 	json        bool
-	rows        []int // in each shard
-	units       []int // see shards.Table.Units
+	rows        []int // row count of each shard
+	units       []int // row count of each group of shards that is fetched together; see shards.Table.Units
 	cmd         *cobra.Command
 }
 
-// Command returns the command sample.
+// Command returns the sample command.
 func Command() *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
@@ -124,10 +124,10 @@ reads, compared with the other orders.`,
 	return cmd
 }
 
-// changed reports whether the user has given a flag.
+// isSet reports whether the named flag was set on the command line.
 func (o *options) changed(flag string) bool { return o.cmd.Flags().Changed(flag) }
 
-// prepare checks the options and creates the order.
+// prepare validates the options and constructs the sampling order.
 func (o *options) prepare() (err error) {
 	asks := o.report || o.where != "" || o.changed("when")
 	switch {
@@ -174,7 +174,8 @@ func (o *options) prepare() (err error) {
 	return cli.Usage(o.d.Validate())
 }
 
-// chosenOrder returns the order that a pipeline chooses for the data.
+// resolveAutoOrder opens a pipeline on the dataset and returns the sampling order that it selects for
+// "streaming:auto".
 func (o *options) chosenOrder() (sampler.Order, error) {
 	cfg := pipeline.Config{Order: o.order, GlobalBatch: o.d.Global, World: o.d.World}
 	cfg.Nulls = true
@@ -185,7 +186,8 @@ func (o *options) chosenOrder() (sampler.Order, error) {
 	return p.Sampler().Order, p.Close()
 }
 
-// countRows sets rows and units, and sets n to their sum.
+// countRows sets the row counts o.rows and o.units. With --data, it reads them and the total o.n from the dataset.
+// Otherwise it divides o.n evenly among the simulated shards.
 func (o *options) countRows() error {
 	if o.data == "" {
 		if o.shards > mostShards {
@@ -208,7 +210,8 @@ func (o *options) countRows() error {
 	return set.Close()
 }
 
-// rowsFor returns the sizes that a pipeline gives an order.
+// rowCountsFor returns the row counts that a pipeline would use to construct the named sampling order. Streaming
+// orders use one count per group of shards fetched together; other orders use one per shard.
 func (o *options) rowsFor(order string) []int {
 	if strings.HasPrefix(order, "streaming") {
 		return o.units
@@ -225,7 +228,7 @@ func (o *options) printReport() error {
 	q := measure(o.d, o.epoch, o.rows, bar.Set)
 	for _, name := range []string{"shuffled", "interleaved", "streaming", "sequential"} {
 		d, other := o.d, q
-		d.Order, _ = sampler.ForBatch(name, o.rowsFor(name), d.Global, 0) // the name is valid
+		d.Order, _ = sampler.ForBatch(name, o.rowsFor(name), d.Global, 0) // cannot fail for these names
 		if d.Order.String() != q.Order {
 			other = measure(d, o.epoch, o.rows, bar.Set)
 		}
@@ -238,7 +241,7 @@ func (o *options) printReport() error {
 	return q.print(os.Stdout)
 }
 
-// visit is the result of --where and --when.
+// visit records where a sample occurs in an epoch. It is the JSON output of --where and --when.
 type visit struct {
 	Sample int `json:"sample"`
 	Epoch  int `json:"epoch"`
@@ -293,8 +296,8 @@ func (o *options) printWhen() error {
 	return nil
 }
 
-// printSamples prints at most limit samples. It is no error if the reader, such
-// as head, closes the pipe early.
+// printSamples prints up to limit sample indices, one per line, or all of them if limit is negative. A broken pipe is
+// not an error, so the output can be piped to a command such as head.
 func printSamples(samples iter.Seq[int], limit int) error {
 	if limit == 0 {
 		return nil
@@ -305,7 +308,7 @@ func printSamples(samples iter.Seq[int], limit int) error {
 	for s := range samples {
 		line = append(strconv.AppendInt(line[:0], int64(s), 10), '\n')
 		if _, err := out.Write(line); err != nil {
-			break // Flush returns it again
+			break // Flush returns the same error
 		}
 		limit--
 		if limit == 0 {

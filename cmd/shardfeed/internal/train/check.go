@@ -12,15 +12,16 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// verification compares shards with their checksums during the first epoch.
+// verification is a background task that verifies shard checksums during the first epoch.
 type verification struct {
 	cancel context.CancelCauseFunc
 	done   chan struct{}
 	err    error
 }
 
-// verifyBeside starts to verify the data sets, on one rank of each machine. The
-// returned context ends if a shard is damaged. The caller must call stop.
+// startVerification starts verifying the datasets' checksums in the background. Only the first rank on each machine
+// does the work. The returned context is canceled if a shard is corrupt. The caller must stop the verification when
+// done.
 func verifyBeside(ctx context.Context, world rendezvous.World, sets ...*images) (context.Context, *verification) {
 	if world.LocalRank > 0 {
 		sets = nil
@@ -39,7 +40,7 @@ func verifyBeside(ctx context.Context, world rendezvous.World, sets ...*images) 
 	return ctx, v
 }
 
-// wait waits until all shards are verified or one is damaged.
+// wait blocks until all shards have been verified or verification fails, and returns any error.
 func (v *verification) wait() error {
 	<-v.done
 	return v.err
@@ -50,9 +51,8 @@ func (v *verification) stop() {
 	<-v.done
 }
 
-// checkLabels returns an error if a label isn't below --classes, which would
-// otherwise end the run when it reaches that sample. The ranks of a machine share
-// the work.
+// checkLabels returns an error if any label is out of range for --classes. Without this check, training would fail
+// only on reaching that sample. The rows are divided among the ranks on each machine.
 func (o *options) checkLabels(ctx context.Context, world rendezvous.World) error {
 	err := o.checkLabelsOf(ctx, o.sets.train.dataSplit, world.LocalRank, world.LocalSize)
 	if err == nil && !o.sets.holdout() {
@@ -61,7 +61,8 @@ func (o *options) checkLabels(ctx context.Context, world rendezvous.World) error
 	return err
 }
 
-// checkLabelsOf checks the share of a data set that belongs to one of several ranks.
+// checkSplitLabels checks that the labels in data are in range. The rows are divided evenly among numRanks ranks, and
+// only the portion assigned to rank is checked.
 func (o *options) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks int) (err error) {
 	path := data.path
 	set, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"label"}, Warn: quiet})
@@ -69,7 +70,7 @@ func (o *options) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks
 		return err
 	}
 	defer cli.Closing(&err, set.Close)
-	const most = 1 << 16 // rows to read at a time
+	const most = 1 << 16
 	var labels []int
 	end := set.Len() * (rank + 1) / ranks
 	for first := set.Len() * rank / ranks; first < end; first += most {
@@ -89,8 +90,8 @@ func (o *options) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks
 	return nil
 }
 
-// check checks the data, the model and the checkpoint before ranks are started,
-// so that a mistake is reported once and not by each rank.
+// preflight validates the dataset, the model and the checkpoint before the ranks are started, so that an error is
+// reported once rather than by every rank.
 func (o *options) check(ctx context.Context, nproc int) error {
 	if o.globalBatch < nproc {
 		return cli.Usagef("--global-batch (%d) must be at least --nproc (%d) so that every rank gets "+

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
-// findStart returns the starting point of the run: the beginning or a checkpoint.
+// findStart returns the position at which training starts: the latest checkpoint if there is one, or else the
+// beginning. An existing checkpoint is an error unless --resume is set or the rank was restarted.
 func (o *options) findStart(train *images) (loop.Start, error) {
 	p, err := loop.FindStartOf(o.checkpoint, train)
 	if err == nil && p.Resumed && !o.resume && !restarted() {
@@ -22,22 +23,24 @@ func (o *options) findStart(train *images) (loop.Start, error) {
 	return p, err
 }
 
-// dataVersionOption is the option in a checkpoint that says how the run reads its data. A resumed
-// run keeps its version, so that it continues with the same rows and pixels.
+// dataVersionOption is the checkpoint key for the data version, which determines how a run reads its dataset. A
+// resumed run keeps its original version, so that it continues with the same rows and pixels.
 //
-// Checkpoints of version 1 lack the option. That version ignores EXIF orientation, the class
-// names of test data, and the folders val, valid and dev. It treats the rows that a holdout
-// leaves as one shard. Beside a folder train, versions 1 and 2 look only for oldTestFolders.
+// Version 1 checkpoints lack this key. Version 1 ignores EXIF orientation, the class names of the test data, and the
+// val, valid and dev directories. After holding out test rows, it treats the remaining rows as a single shard. Next
+// to a train directory, versions 1 and 2 look for test data only in legacyTestDirs.
 const dataVersionOption = "data-version"
 
-// currentDataVersion is the data version of new runs.
+// currentDataVersion is the version of the dataset loading behavior that new runs use. See dataVersionOption.
 const currentDataVersion = 3
 
-// oldTestFolders are the folders with test data in data version 2. Version 1 has only the first
-// two. Checkpoints depend on this list, so it never changes. New runs use package splitname.
+// legacyTestDirs lists the directories searched for test data when resuming a run with data version 2. Version 1 uses
+// only the first two. Existing checkpoints depend on this list, so it must not change. New runs use package splitname
+// instead.
 var oldTestFolders = []string{"test", "validation", "val", "valid", "dev"}
 
-// dataVersionOf returns the data version of the run with this directory of checkpoints.
+// readDataVersion returns the version of the dataset loading behavior recorded in the latest checkpoint in dir, or
+// currentDataVersion if there is no readable checkpoint.
 func dataVersionOf(dir string) int {
 	if dir == "" {
 		return currentDataVersion
@@ -54,7 +57,8 @@ func dataVersionOf(dir string) int {
 	return currentDataVersion
 }
 
-// savedOptions returns the options for checkpoints, without passwords and signatures.
+// savedOptions returns the options to store in checkpoints. Passwords and signatures are removed from the dataset
+// URL.
 func (o *options) savedOptions() map[string]string {
 	options := maps.Clone(o.values)
 	options["data"] = redact.Path(o.data)
@@ -67,15 +71,15 @@ func (o *options) savedOptions() map[string]string {
 	return options
 }
 
-// restarted reports whether a launcher restarted this rank after a failure. It
-// then resumes without --resume.
+// wasRestarted reports whether a launcher restarted this rank after a failure. A restarted rank resumes from its
+// checkpoint even without --resume.
 func restarted() bool {
 	n, err := strconv.Atoi(os.Getenv("TORCHELASTIC_RESTART_COUNT"))
 	return err == nil && n > 0
 }
 
-// checkCheckpoint checks that the run can resume from its checkpoint and save
-// others. It releases the lock for rank 0.
+// checkCheckpoint verifies that the checkpoint directory can be locked and that any existing checkpoint can be
+// resumed. It releases the lock before returning, so that rank 0 can acquire it.
 func (o *options) checkCheckpoint(train *images) error {
 	if o.checkpoint != "" && o.launch.Node == 0 {
 		if err := checkpoint.Lock(o.checkpoint); err != nil && !errors.Is(err, errors.ErrUnsupported) {

@@ -17,13 +17,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// overlay sets the options that the command line doesn't. It takes them from the
-// environment, with names such as SHARDFEED_GLOBAL_BATCH, or else from a TOML
-// file, with names such as global-batch. If file is "", it uses the file named by
-// SHARDFEED_CONFIG, if any. It ignores empty variables. TOML integers are limited
-// to 2^63-1, so a larger seed must be a string.
+// applyEnvAndConfig fills in the flags that were not set on the command line. Non-empty environment variables, such
+// as SHARDFEED_GLOBAL_BATCH, take precedence over keys in the TOML file, such as global-batch. If file is "", the
+// file named by SHARDFEED_CONFIG is used, if any. TOML integers are limited to 2^63-1, so a larger seed must be
+// written as a string.
 //
-// Errors are usage errors that name the variable, or the file and line.
+// Any error is a usage error that identifies the variable, or the file and line.
 func overlay(flags *pflag.FlagSet, getenv func(string) string, file string) error {
 	var errs []error
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -44,13 +43,14 @@ func variable(option string) string {
 	return "SHARDFEED_" + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
 }
 
-// configurable reports whether an option can be set outside the command line.
+// isConfigurable reports whether f can be set from the environment or a configuration file.
 func configurable(f *pflag.Flag) bool {
 	return f != nil && !slices.Contains([]string{"config", "help", "version"}, f.Name)
 }
 
-// maxConfig is many times the length of a file with all options. TOML can cost
-// much time and memory: an unknown name costs as much as the whole file.
+// maxConfigBytes limits the size of a configuration file, and is far more than is needed to set every option. Large
+// files can take a lot of time and memory to parse, because the cost of each unknown key is proportional to the file
+// size.
 const maxConfig = 64 << 10
 
 func overlayFile(flags *pflag.FlagSet, file string) error {
@@ -92,7 +92,7 @@ func overlayFile(flags *pflag.FlagSet, file string) error {
 	return errors.Join(errs...)
 }
 
-// setUnchanged sets an option to a TOML value, unless it has been set before.
+// setIfUnset sets the named flag to a value from the TOML file, unless the flag has already been set.
 func setUnchanged(flags *pflag.FlagSet, name string, value any) error {
 	f := flags.Lookup(name)
 	if !configurable(f) {

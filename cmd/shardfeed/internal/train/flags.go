@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/device"
 )
 
-// options are the options of train.
+// options holds the flags of the train command and the state derived from them.
 type options struct {
 	input       *input.Flags
 	data, cache string
@@ -56,18 +56,18 @@ type options struct {
 	launch              launch.Options
 	initMethod          string
 	timeout             time.Duration
-	firstBucket, bucket float64 // MiB
+	firstBucket, bucket float64 // gradient bucket sizes in MiB
 	gradDtype           string
 
-	// Set by the command, not by flags:
+	// The remaining fields are not flags.
 	cmd         *cobra.Command
 	failpoint   func(name string)
-	why         string    // reason for the device
-	began       time.Time // start of the user's command
+	why         string    // why the CPU or GPU was selected
+	began       time.Time // when the user started the command
 	sets        trainSets
 	dataVersion int               // see dataVersionOption
-	entries     []compare.Entry   // of compare
-	values      map[string]string // the options by name, for ranks and checkpoints
+	entries     []compare.Entry   // parsed value of --compare
+	values      map[string]string // flag values by name, passed to ranks and saved in checkpoints
 }
 
 func (o *options) dataFlags(f *pflag.FlagSet) {

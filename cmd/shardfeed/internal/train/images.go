@@ -19,23 +19,23 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// images is the pipeline of a data set with the columns image and label.
+// imagePipeline loads batches from a dataset with "image" and "label" columns.
 type images struct {
 	*pipeline.Pipeline
 	imageSet
-	selected []int // the row of each sample, or nil for all rows
-	labels   []int // maps this table's class numbers to those of the training data; nil if they are equal
+	selected []int // maps sample indices to dataset rows; nil if all rows are used
+	labels   []int // maps this dataset's class indices to the training set's; nil if no mapping is needed
 	upright  bool  // whether EXIF orientation is applied
 	skipBad  int   // the value of --skip-bad
 
 	mu  sync.Mutex
-	bad map[int]bool // samples that were replaced
+	bad map[int]bool // unreadable samples that were skipped; guarded by mu
 }
 
-// testBatch is the batch size of the evaluation on each rank.
+// testBatchSize is the per-rank batch size for evaluation.
 const testBatch = 250
 
-// openData opens the pipelines of a rank, for training and for testing.
+// openData opens the training and test pipelines for the given rank and world size.
 func (o *options) openData(ctx context.Context, rank, world int, alloc batch.Allocator) (train, test *images, err error) {
 	cfg := pipeline.Config{Rank: rank, World: world, Options: o.input.Options}
 	cfg.Columns, cfg.Alloc = []string{"image", "label"}, alloc
@@ -54,7 +54,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	}
 	if o.sets.holdout() {
 		cfg.Select, testCfg.Select = holdoutRows(o.sets.train.rows)
-		testCfg.Warn = quiet // both have the same files
+		testCfg.Warn = quiet // the training pipeline already warns about the same files
 		if followsShards(o.order) && o.dataVersion > 1 {
 			slices.Sort(cfg.Select)
 			slices.Sort(testCfg.Select)
@@ -71,7 +71,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	if test, err = o.openImages(ctx, o.sets.test, testCfg); err != nil {
 		return nil, nil, errors.Join(err, train.Close())
 	}
-	// Tables store their own class numbers, and the test data may lack some classes.
+	// Each dataset numbers its classes independently, and the test set may lack some classes.
 	if train.classes != nil && !slices.Equal(train.classes, test.classes) && o.dataVersion > 1 {
 		for _, name := range test.classes {
 			test.labels = append(test.labels, slices.Index(train.classes, name))
@@ -111,8 +111,8 @@ func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Con
 	return i, err
 }
 
-// Read reads a batch with the class numbers of the training data. Its errors name the flags
-// that help.
+// Read reads a batch and maps its labels to the training set's class indices. Errors about unreadable images suggest
+// a flag that may fix the problem.
 func (i *images) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := i.Pipeline.Read(ctx, step)
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
@@ -150,7 +150,8 @@ func renumber[T uint8 | int32 | int64](labels []T, numbers []int) error {
 	return nil
 }
 
-// explain adds the row of the image to an error, and the flag that helps.
+// annotateError returns a user-facing error for an unreadable image. It adds the dataset path and row number, and
+// suggests --skip-bad or --image-size where appropriate.
 func (i *images) explain(ctx context.Context, bad *batch.SampleError) error {
 	err, row := bad.Err, bad.Sample
 	if i.selected != nil {
@@ -169,15 +170,15 @@ func (i *images) explain(ctx context.Context, bad *batch.SampleError) error {
 	return input.RowError(i.Table(), i.path, row, err)
 }
 
-// replaced returns the samples that this rank has replaced.
+// badSamples returns the indices of the unreadable samples that this rank has skipped so far.
 func (i *images) replaced() []int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return slices.Collect(maps.Keys(i.bad))
 }
 
-// checkReplaced fails on all ranks if they have replaced more than --skip-bad samples
-// together. So the result doesn't depend on the number of ranks.
+// checkBadSampleLimit returns an error on every rank if the number of distinct unreadable samples across all ranks
+// exceeds --skip-bad. Counting globally makes the outcome independent of the world size.
 func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, sets ...*images) error {
 	if o.input.SkipBad == 0 {
 		return nil
@@ -198,8 +199,8 @@ func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, 
 	return nil
 }
 
-// suggestSkipBad adds advice to the error of an unreadable image, unless the failure is temporary
-// or the error already names an option.
+// suggestSkipBad adds a hint about --skip-bad to an image read error, unless the error is transient or was caused by
+// an invalid option.
 func suggestSkipBad(err error) error {
 	if fault.IsPassing(err) || fault.KindOf(err) == fault.BadOption {
 		return err
@@ -211,7 +212,7 @@ func tooManyBad(limit int, err error) error {
 	return fmt.Errorf("the number of unreadable samples exceeds --skip-bad %d: %w; run shardfeed verify to list the bad files", limit, err)
 }
 
-// followsShards reports whether an order depends on the shards.
+// isShardAware reports whether the named sampling order depends on shard boundaries.
 func followsShards(order string) bool {
 	name, _, _ := strings.Cut(order, ":")
 	return name == "interleaved" || name == "lanes" || name == "streaming"

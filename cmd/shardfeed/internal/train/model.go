@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	hidden   = 512 // units of the hidden layer of the mlp
+	hidden   = 512 // width of the MLP's hidden layer
 	smallest = 16  // minimum height and width of images for nn.CNN
 )
 
-// Values of --model, --optimizer, --schedule, --non-finite and --grad-dtype. The
-// first is the default.
+// Allowed values for --model, --optimizer, --schedule, --non-finite and --grad-dtype. The first value in each list is
+// the default.
 var (
 	models     = []string{"mlp", "cnn", "resnet"}
 	optimizers = []string{"sgd", "adamw"}
@@ -28,8 +28,8 @@ var (
 	dtypes     = []string{"float32", "bfloat16"}
 )
 
-// net returns the layers of the model for the images in set. Only --syncbn uses
-// the group.
+// buildNetwork returns the layers of the selected model, sized for the images in set. group is only used with
+// --syncbn.
 func (o *options) net(set *images, group trainer.AllGatherer) (net []nn.Layer, err error) {
 	switch o.model {
 	case "mlp":
@@ -57,9 +57,10 @@ func (o *options) net(set *images, group trainer.AllGatherer) (net []nn.Layer, e
 	return net, o.freezeParams(net)
 }
 
-// planes returns the channels, height and width of images with a shape.
+// imageDimensions interprets shape as the channel count, height and width of an image. It returns an error for
+// unsupported layouts, such as channels-last color images.
 func (o *options) planes(shape []int) (channels, height, width int, err error) {
-	const most = 4 // channels of an image with the channels last
+	const most = 4 // a larger dimension is assumed to be a height or width
 	switch {
 	case len(shape) == 2, len(shape) == 3 && shape[2] == 1:
 		return 1, shape[0], shape[1], nil
@@ -73,7 +74,7 @@ func (o *options) planes(shape []int) (channels, height, width int, err error) {
 		"width]; use --model mlp, or convert the images", shape, o.model)
 }
 
-// freezeParams freezes the parameters whose names have a prefix in --freeze.
+// freezeParams freezes the parameters whose names start with one of the prefixes listed in --freeze.
 func (o *options) freezeParams(net []nn.Layer) error {
 	var names []string
 	prefixes, used := strings.FieldsFunc(o.freeze, func(r rune) bool { return r == ',' }), map[string]bool{}
@@ -98,10 +99,10 @@ func (o *options) freezeParams(net []nn.Layer) error {
 	return nil
 }
 
-// newOptimizer returns the optimizer for a run of the given number of updates.
+// newOptimizer returns the selected optimizer, with a learning rate schedule that spans the given number of updates.
 func (o *options) newOptimizer(updates int) trainer.Optimizer {
 	rate := optim.Constant(o.lr)
-	after := max(1, updates-o.warmup) // updates after the warm-up; a short run may have none
+	after := max(1, updates-o.warmup) // a short run may end during warmup
 	switch o.schedule {
 	case "linear":
 		rate = optim.Linear(o.lr, after)
@@ -120,15 +121,15 @@ func (o *options) newOptimizer(updates int) trainer.Optimizer {
 	return &optim.SGD{LR: rate, Momentum: o.momentum, Nesterov: o.nesterov, WeightDecay: o.weightDecay, Decay: optim.IsWeight, Clip: clip}
 }
 
-// ddp returns the configuration of the data-parallel training. MustMatch lists what
-// must be the same on all ranks.
+// ddpConfig returns the configuration for data-parallel training on the chosen device, including the settings that
+// must be identical on all ranks.
 func (o *options) ddp(on device.Choice) trainer.Config {
 	cfg := trainer.Config{
 		FirstBucket: int(o.firstBucket * (1 << 20)), Bucket: int(o.bucket * (1 << 20)),
 		Accumulate: o.accumulate, SkipNonFinite: o.nonFinite == "skip",
 		MustMatch: []string{
 			on.Kind(),
-			fmt.Sprintf("--samples-log: %t", o.samplesLog != ""), // the directory may be each rank's own
+			fmt.Sprintf("--samples-log: %t", o.samplesLog != ""), // the directory itself may differ between ranks
 		},
 	}
 	for _, name := range []string{
@@ -140,7 +141,7 @@ func (o *options) ddp(on device.Choice) trainer.Config {
 	return cfg
 }
 
-// rates are the default learning rates.
+// defaultLearningRates holds the default value of --lr for each combination of optimizer and model.
 var rates = map[string]string{
 	"sgd mlp": "0.2", "sgd cnn": "0.04", "sgd resnet": "0.2",
 	"adamw mlp": "0.002", "adamw cnn": "0.002", "adamw resnet": "0.002",

@@ -19,7 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// runRank runs one rank, from joining the group to the summary.
+// runRank runs this process as one rank of the job: it joins the process group, trains the model, and reports the
+// results.
 func (o *options) runRank(ctx context.Context) (err error) {
 	o.failpoint("rendezvous")
 	world, err := rendezvous.FromURL(o.initMethod)
@@ -36,7 +37,7 @@ func (o *options) runRank(ctx context.Context) (err error) {
 		return err
 	}
 	defer cli.Closing(&err, b.Close)
-	b.Why = cmp.Or(o.why, os.Getenv(whyVariable), b.Why) // the launcher has made the first choice
+	b.Why = cmp.Or(o.why, os.Getenv(whyVariable), b.Why) // prefer the launcher's reason, since it chose first
 	return trainer.Run(b.Group, func() error { return o.train(ctx, world, b) })
 }
 
@@ -49,7 +50,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		return err
 	}
 	var alloc batch.Allocator
-	if b.Device != nil { // it copies batches from page-locked memory
+	if b.Device != nil { // batches are copied to the GPU from pinned memory
 		pool := pinned.NewPool(b.Device, pinned.PoolConfig{})
 		defer cli.Closing(&err, pool.Close)
 		alloc = pool
@@ -135,7 +136,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	if err != nil {
 		return o.advise(ctx, err, b)
 	}
-	if err := o.checkReplaced(ctx, b.Group, train, test); err != nil { // again, if the run has ended within an epoch
+	if err := o.checkReplaced(ctx, b.Group, train, test); err != nil { // in case training stopped mid-epoch
 		return err
 	}
 	s, err := o.summary(ctx, result, b)
@@ -145,7 +146,8 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	return report.summary(s)
 }
 
-// logger returns the log of a rank.
+// newLogger returns a logger that writes to standard error. In a distributed job, each record includes the rank and
+// world size.
 func logger(world rendezvous.World) *slog.Logger {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	if world.Size > 1 {
@@ -154,7 +156,7 @@ func logger(world rendezvous.World) *slog.Logger {
 	return log
 }
 
-// testedModel adds a failpoint to a model.
+// failpointModel wraps a classifier so that tests can inject a fault during evaluation.
 type testedModel struct {
 	backend.Classifier
 	failpoint func(name string)
@@ -165,8 +167,8 @@ func (m testedModel) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Sco
 	return m.Classifier.Evaluate(ctx, b, score)
 }
 
-// advise adds advice to the error of a full GPU, and of a loss or gradient that
-// isn't finite.
+// addAdvice adds a suggested fix to err if the GPU ran out of memory, or if a loss or gradient was NaN or infinite.
+// Other errors are returned unchanged.
 func (o *options) advise(ctx context.Context, err error, b device.Backend) error {
 	if device.OutOfMemory(err) {
 		return fmt.Errorf("training ran out of GPU memory: %w; reduce --global-batch (currently %d), "+

@@ -10,17 +10,18 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// reporter prints the progress and the result of a run: JSON on standard
-// output with --json, else text. Only rank 0 prints.
+// reporter prints training progress and results as text, or as JSON on standard output if --json is set. Only rank 0
+// prints.
 type reporter struct {
 	quiet       bool
-	json        *json.Encoder // nil for text
+	json        *json.Encoder // nil for text output
 	bar         cli.ProgressBar
 	done, steps int
 	epochs      int
 }
 
-// newReporter returns a reporter for a run that has made done of its updates.
+// newReporter returns a reporter for the given rank. updates is the total number of optimizer steps, and done is the
+// number already completed.
 func newReporter(o *options, rank, done, updates int) *reporter {
 	if o.steps > 0 {
 		updates = min(updates, o.steps)
@@ -48,7 +49,7 @@ func (r *reporter) step(epoch, step int, loss float64) error {
 	}{epoch, step, number(loss)})
 }
 
-// number is null in JSON if it is infinite or NaN.
+// jsonFloat is a float64 that is encoded as JSON null if it is infinite or NaN.
 type number float64
 
 // MarshalJSON implements json.Marshaler.

@@ -14,20 +14,21 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// samplesLog writes a line "epoch step sample sample …" for each step of a rank.
+// samplesLog records the samples that a rank trains on. Each line holds the epoch, the step, and that step's sample
+// indices.
 type samplesLog struct {
-	dir  string // "" means no log
+	dir  string // output directory; "" disables logging
 	rank int
 	file *os.File // opened at the first step, after rank 0 has truncated all logs
 	line []byte
 }
 
-// samplesLogs matches the names of log files.
+// samplesLogPattern matches the file names of the per-rank sample logs.
 var samplesLogs = lazy.Regexp(`^rank-\d+\.txt$`)
 
-// truncateSamplesLogs truncates all logs in dir at the cursor, since the run
-// will write the later steps again. An earlier run may have had more ranks.
-// Rank 0 calls it before any rank writes, and locks dir.
+// truncateSamplesLogs locks dir and removes the steps at or after cursor from the sample logs in it, because the run
+// will log those steps again. It processes every log, since an earlier run may have had more ranks. Rank 0 must call
+// it before any rank writes.
 func truncateSamplesLogs(dir string, at sampler.Cursor) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return fmt.Errorf("--samples-log: %w", err)
@@ -62,8 +63,8 @@ func truncateSamplesLogs(dir string, at sampler.Cursor) error {
 	return nil
 }
 
-// before returns the lines of a log before the cursor, without the incomplete
-// line that a killed run may have left.
+// linesBefore returns the lines of a sample log that record steps before cursor. It drops an incomplete last line,
+// which a killed run may have left behind.
 func before(text []byte, at sampler.Cursor) (kept []byte, err error) {
 	n := 0
 	for line := range bytes.Lines(text) {
@@ -83,8 +84,8 @@ func before(text []byte, at sampler.Cursor) (kept []byte, err error) {
 	return kept, nil
 }
 
-// write appends a line in a single write, so that a killed rank leaves complete
-// lines.
+// write appends the line for step s to the log. It uses a single write call, so that killing the process does not
+// leave a partial line.
 func (l *samplesLog) write(s batch.Step) error {
 	if l.dir == "" {
 		return nil
@@ -116,7 +117,7 @@ func (l *samplesLog) open() (err error) {
 	return nil
 }
 
-// Close closes the log, after creating it if there were no steps.
+// Close closes the log file. If no steps were logged, it creates the file first.
 func (l *samplesLog) Close() error {
 	if l.dir == "" {
 		return nil

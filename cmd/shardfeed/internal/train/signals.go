@@ -13,12 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// preemption ends the training with a checkpoint when a scheduler announces with a
-// signal that it will end the job.
+// preemptionHandler stops training gracefully, with a checkpoint, when a job scheduler signals that it is about to
+// terminate the job.
 type preemption struct {
-	ctx  context.Context // ends at other signals, and at a scheduler's signal while save is false
-	save atomic.Bool     // whether there is something to save
-	stop chan struct{}   // closed when the training should stop
+	ctx  context.Context // canceled with the parent context, except on preemption while canSave is true
+	save atomic.Bool     // whether training has started with checkpointing enabled
+	stop chan struct{}   // closed when training should save a checkpoint and stop
 	end  func()
 }
 
@@ -26,7 +26,7 @@ func newPreemption(ctx context.Context) *preemption {
 	p := &preemption{stop: make(chan struct{})}
 	inner, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	p.ctx = inner
-	// The signal may come again, from a launcher. Then it must not kill the process.
+	// A launcher may forward the same signal again. The duplicate must not kill the process.
 	again := make(chan os.Signal, 1)
 	signal.Notify(again, schedulerSignals...)
 	remove := context.AfterFunc(ctx, func() {
@@ -45,19 +45,18 @@ func newPreemption(ctx context.Context) *preemption {
 	return p
 }
 
-// signalSuffix ends the causes of signal.NotifyContext.
+// signalSuffix follows the signal name in the cancellation cause set by signal.NotifyContext.
 const signalSuffix = " signal received"
 
-// interrupted returns the error to report for a rank. If a signal ended all
-// ranks, that is the signal, and not an error that blames the first rank to
-// stop.
+// preferSignalError returns ctx's cancellation cause if err resulted from a signal that this rank received, and err
+// otherwise. This avoids blaming the first rank to exit when a signal stopped all ranks.
 func interrupted(ctx context.Context, err error) error {
 	other, ok := errors.AsType[*rendezvous.RankError](err)
 	if ok && strings.Contains(other.Words, signalSuffix) {
 		select {
 		case <-ctx.Done(): // this rank got the signal, too
 			return context.Cause(ctx)
-		case <-time.After(500 * time.Millisecond): // the launcher ends the other ranks after a second
+		case <-time.After(500 * time.Millisecond): // the launcher stops the remaining ranks after one second
 			return err
 		}
 	}

@@ -7,6 +7,5 @@ import (
 	"syscall"
 )
 
-// schedulerSignals are those with which schedulers announce that they will end a
-// job.
+// schedulerSignals lists the signals that job schedulers send before terminating a job.
 var schedulerSignals = []os.Signal{syscall.SIGTERM, syscall.SIGUSR1}

@@ -21,15 +21,15 @@ import (
 	files "github.com/shardfeed/shardfeed/shards/images"
 )
 
-// trainSets are the data sets of a run.
+// datasetPair holds the training and test datasets of a run.
 type trainSets struct{ train, test imageSet }
 
-// holdout reports whether there is no data for testing. Then a tenth of the rows is left
-// out of the training.
+// usesHoldout reports whether the run lacks a separate test set, in which case 10% of the training rows are held out
+// for testing.
 func (s trainSets) holdout() bool { return s.train.dataSplit == s.test.dataSplit }
 
-// holdoutRows returns the rows for training and for testing, in random order. They are the
-// same in every run.
+// holdoutRows shuffles n row indices and splits them into 90% for training and 10% for testing. The result is
+// deterministic.
 func holdoutRows(n int) (train, test []int) {
 	rows, at := make([]int, n), sampler.Shuffled(n).Epoch(0, 0)
 	for i := range rows {
@@ -39,14 +39,14 @@ func holdoutRows(n int) (train, test []int) {
 	return rows[tenth:], rows[:tenth]
 }
 
-// quiet drops the warnings about a data set. Its pipeline prints them later.
+// ignoreWarning is a no-op warning callback. It avoids duplicate warnings when a dataset is opened more than once.
 func quiet(string) {}
 
-// testSplits are the splits with test data, by precedence. Package splitname has the words
-// that name them.
+// testSplits lists the splits that can serve as test data, in order of preference. Package splitname defines their
+// aliases.
 var testSplits = []string{"test", "validation"}
 
-// dataSplit is a path, and the split to read there.
+// dataSplit identifies a dataset split by the dataset's path and an optional split name.
 type dataSplit struct{ path, split string }
 
 func (d dataSplit) String() string {
@@ -56,7 +56,7 @@ func (d dataSplit) String() string {
 	return fmt.Sprintf("%s (split %s)", d.path, d.split)
 }
 
-// splitPaths returns the training data in --data, and the possible test data.
+// findSplits locates the training split in --data, and the candidate test splits in order of preference.
 func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []dataSplit, err error) {
 	chosen := o.input.Split
 	if dir := filepath.Join(o.data, "train"); exists(dir) && o.input.Config == "" && (chosen == "" || chosen == "*") {
@@ -67,7 +67,7 @@ func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []data
 		return train, nil, nil
 	}
 	err = o.openUnsplit(ctx)
-	// An unreadable column matters only if train needs it, which describe checks.
+	// An unreadable column matters only if training needs it, which inspectDataset checks.
 	if err == nil || chosen == "" && strings.Contains(err.Error(), "Options.Columns") {
 		return train, nil, nil
 	}
@@ -77,14 +77,15 @@ func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []data
 	}
 	train.split = cmp.Or(chosen, "train")
 	for _, name := range testSplits {
-		if ok && found.Splits[name] != "" && !splitname.Has(train.split, name) { // unless the run trains on that split
+		if ok && found.Splits[name] != "" && !splitname.Has(train.split, name) { // never test on a split used for training
 			tests = append(tests, dataSplit{o.data, name})
 		}
 	}
 	return train, tests, nil
 }
 
-// openUnsplit opens --data without choosing a split. If it has several, the error names them.
+// tryOpenWithoutSplit opens and closes the --data dataset without selecting a split. If the dataset has multiple
+// splits, the returned error lists them.
 func (o *options) openUnsplit(ctx context.Context) error {
 	unsplit := *o.input
 	unsplit.Split = ""
@@ -95,7 +96,8 @@ func (o *options) openUnsplit(ctx context.Context) error {
 	return table.Close()
 }
 
-// testsBeside returns the possible test data beside the folder train. split is the value of --split.
+// findSiblingTestSplits returns the candidate test splits located next to the "train" directory, in order of
+// preference. split is the value of --split.
 func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSplit) {
 	if o.dataVersion <= 2 {
 		for i, name := range oldTestFolders {
@@ -106,10 +108,10 @@ func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSp
 		}
 		return tests
 	}
-	entries, _ := os.ReadDir(o.data) // if this fails, opening the folder train will fail too
+	entries, _ := os.ReadDir(o.data) // if this fails, opening the train directory will fail too
 	for _, name := range testSplits {
 		var folders []string
-		others := false // whether names such as test2017 or test.csv may have the split
+		others := false // whether an entry such as test2017 or test.csv may contain the split
 		for _, entry := range entries {
 			if splitname.Keywords[entry.Name()] == name {
 				folders = append(folders, entry.Name())
@@ -128,8 +130,8 @@ func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSp
 	return tests
 }
 
-// folderRank sorts the folders that may hold one split. Those that earlier data versions know come first,
-// in the same order as there.
+// testDirSortKey returns the key used to sort candidate test directories. Names in legacyTestDirs come first, in the
+// order of that list.
 func folderRank(name string) int {
 	i := slices.Index(oldTestFolders, name)
 	if i < 0 {
@@ -138,13 +140,13 @@ func folderRank(name string) int {
 	return i
 }
 
-// hasSplit reports whether --data has a split beside others.
+// hasSplit reports whether the --data dataset has multiple splits, including one with the given name.
 func (o *options) hasSplit(ctx context.Context, name string) bool {
 	found, ok := errors.AsType[*shards.SplitError](o.openUnsplit(ctx))
 	return ok && found.Splits[name] != ""
 }
 
-// findSets finds the data for training and for testing, and checks its columns.
+// findDatasets locates the training and test datasets and validates their columns.
 func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 	train, tests, err := o.splitPaths(ctx)
 	if err != nil {
@@ -155,7 +157,7 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 	}
 	for _, path := range tests {
 		if why := o.unlabeled(ctx, path, s.train.classes); why != "" && o.dataVersion > 1 {
-			if os.Getenv(beganVariable) == "" { // a rank stays quiet, since its launcher has printed this
+			if os.Getenv(beganVariable) == "" { // skip in ranks whose parent process has already warned
 				cli.Say("warning: %s is not used for testing: %s", path, why)
 			}
 			continue
@@ -174,15 +176,16 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 	return s, nil
 }
 
-// unlabeled returns "" if the data has labels of these classes, and otherwise says what it lacks. Public data sets
-// often withhold the labels of a split.
+// testSkipReason returns the reason why data cannot serve as a test set, such as having no labels or a class that is
+// not in classes. It returns "" if there is no reason to skip it. Public datasets often withhold the labels of a
+// split.
 func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []string) string {
 	table, err := o.input.Open(ctx, data.path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
 	if err != nil && ctx.Err() == nil && exists(data.path) && mayHoldAnything(data.path) {
 		return err.Error()
 	}
 	if err != nil {
-		return "" // describe reports it
+		return "" // inspectDataset reports the error
 	}
 	defer table.Close()
 	for _, c := range table.Columns() {
@@ -199,23 +202,23 @@ func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []strin
 	return "the split has no label column"
 }
 
-// mayHoldAnything reports whether a folder has a name such as dev or eval. Such a folder may be a
-// split, but may also have nothing to do with the data.
+// isAmbiguousSplitDir reports whether dir has a name such as "dev" or "eval", which could denote either a dataset
+// split or an unrelated directory.
 func mayHoldAnything(folder string) bool {
 	name := filepath.Base(folder)
 	return splitname.Keywords[name] != "" && !slices.Contains(testSplits, name)
 }
 
-// imageSet describes a data set with the columns image and label.
+// imageSet describes a dataset with "image" and "label" columns.
 type imageSet struct {
 	dataSplit
 	rows     int
-	shape    []int // of an image in a batch
+	shape    []int // shape of one image in a batch
 	classes  []string
-	decoding pipeline.Images // zero if the images aren't files
+	decoding pipeline.Images // decoding options; zero if the images are stored as pixel arrays
 }
 
-// describe describes the data set at a path, and checks its columns.
+// inspectDataset opens data, validates its "image" and "label" columns, and returns its metadata.
 func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err error) {
 	path := data.path
 	table, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: quiet})
@@ -240,7 +243,7 @@ func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err
 		return s, nil
 	}
 	size, crop := image.Pt(o.imageSize, o.imageSize), "center"
-	if o.imageSize == 0 { // all must have the size of the first that can be read
+	if o.imageSize == 0 { // all images must match the size of the first readable one
 		crop = "none"
 		for row := range min(s.rows, o.input.SkipBad+1) {
 			if size, err = imageSizeAt(ctx, table, row, o.dataVersion > 1); err == nil {
@@ -253,7 +256,8 @@ func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err
 	return s, err
 }
 
-// imageSizeAt returns the size of the image file in a row.
+// imageSizeAt returns the width and height of the encoded image in the given row. If upright is true, EXIF
+// orientation is taken into account.
 func imageSizeAt(ctx context.Context, table *shards.Table, row int, upright bool) (image.Point, error) {
 	b, err := input.ReadRows(ctx, table, row, 1)
 	if err != nil {

@@ -13,31 +13,31 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
-// summary is the last line of train --json.
+// summary holds the final results of a training run. It is printed as the last line of "train --json".
 type summary struct {
 	Accuracy  float64  `json:"test_accuracy"`
 	Loss      number   `json:"test_loss"`
 	Samples   int      `json:"test_samples"`
-	PerClass  []number `json:"per_class_accuracy"` // by label; null for a class without test rows
-	TrainLoss number   `json:"loss"`               // mean over the last epoch's updates by this process; null if it made none
+	PerClass  []number `json:"per_class_accuracy"` // indexed by label; null for a class without test rows
+	TrainLoss number   `json:"loss"`               // mean loss of the steps this process ran in the last epoch; null if none
 	World     int      `json:"world"`
-	Epochs    int      `json:"epochs"`             // completed, including those before a resume
-	Steps     int      `json:"steps"`              // updates, including those before a resume
-	Skipped   int      `json:"skipped"`            // updates that this process skipped because of a value that wasn't finite
-	Rate      float64  `json:"samples_per_second"` // of all ranks, without evaluation and checkpoints
-	Wait      float64  `json:"loader_wait_share"`  // share of the training time spent waiting for data, mean over the ranks
-	Overlap   float64  `json:"overlap"`            // share of the all-reduce time hidden by the backward pass, mean over the ranks
-	Overflows int      `json:"gradient_overflows"` // gradients that --grad-dtype bfloat16 made infinite, on all ranks
-	FirstStep float64  `json:"first_step_seconds"` // from the start of the command to the end of the first update
-	Seconds   float64  `json:"seconds"`            // since the start of the command
-	Device    string   `json:"device"`             // of rank 0
+	Epochs    int      `json:"epochs"`             // completed epochs, including those before resuming
+	Steps     int      `json:"steps"`              // optimizer steps, including those before resuming
+	Skipped   int      `json:"skipped"`            // optimizer steps this process skipped due to NaN or infinity
+	Rate      float64  `json:"samples_per_second"` // total throughput, excluding evaluation and checkpointing
+	Wait      float64  `json:"loader_wait_share"`  // fraction of training time spent waiting for data, averaged over ranks
+	Overlap   float64  `json:"overlap"`            // fraction of all-reduce time hidden by the backward pass, averaged over ranks
+	Overflows int      `json:"gradient_overflows"` // number of gradients that overflowed bfloat16, summed over ranks
+	FirstStep float64  `json:"first_step_seconds"` // time from command start to the end of the first optimizer step
+	Seconds   float64  `json:"seconds"`            // total time since the command started
+	Device    string   `json:"device"`             // name of rank 0's device
 	Why       string   `json:"device_reason"`
 	BLAS      string   `json:"blas"`
 
-	classes []string // names by label; nil if the dataset has none
+	classes []string // class names, indexed by label; nil if the dataset has none
 }
 
-// summary sums up the results of all ranks.
+// summarize aggregates the training results of all ranks.
 func (o *options) summary(ctx context.Context, r loop.Result, b device.Backend) (summary, error) {
 	overflows, err := b.Overflows(ctx)
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package train has the command train, which trains an image classifier on several ranks.
+// Package train implements the train command, which trains an image classifier on multiple ranks.
 //
-// The user's process checks the options, finds the data and chooses the device. Then it starts
-// the ranks, which run the same command with all options spelled out. If another launcher has
-// started the process, it is a rank itself.
+// The process started by the user validates the options, locates the dataset and selects the device. It then launches
+// the ranks, which run the same command with every option set explicitly. A process started by an external launcher,
+// such as torchrun, acts as a rank itself.
 package train
 
 import (
@@ -35,8 +35,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Command returns the command train. Each rank calls failpoint at named points of its run, so
-// that a test can make it fail there.
+// Command returns the train command. Each rank calls failpoint at named points during the run, so that tests can
+// inject faults.
 func Command(failpoint func(name string)) *cobra.Command {
 	o := &options{failpoint: failpoint}
 	cmd := &cobra.Command{
@@ -64,7 +64,7 @@ over the environment, and the environment over the file.`,
   shardfeed train --checkpoint runs/a --checkpoint-every 100 --steps 250
   shardfeed train --checkpoint runs/a --checkpoint-every 100 --resume
   shardfeed train --data shards --classes 100`,
-		Annotations: map[string]string{ // see cli.WithFlags
+		Annotations: map[string]string{ // see cli.TranslateMessage
 			"Images.Height":  "--image-size",
 			"Images.Width":   "--image-size",
 			"Run.Data":       "the training data",
@@ -93,9 +93,9 @@ over the environment, and the environment over the file.`,
 	return cli.Interruptible(cmd, schedulerSignals...)
 }
 
-// run runs train: as one rank, or as the launcher of ranks.
+// run executes the train command, either as a single rank or as the parent process that launches the ranks.
 func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
-	// Only the command line counts here: the environment and the file may be
+	// Only launch flags on the command line can conflict, because the environment and the configuration file may be
 	// shared with other commands.
 	starting := launch.GivenFlag(f)
 	if err := overlay(f, os.Getenv, o.config); err != nil {
@@ -114,12 +114,12 @@ func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
 	case starting != "" && o.compare != "":
 		return cli.Usagef("--%s cannot be combined with --compare, which starts its own ranks", starting)
 	}
-	if name := os.Getenv("SHARDFEED_BLAS"); name != "" { // report a mistake before starting ranks
+	if name := os.Getenv("SHARDFEED_BLAS"); name != "" { // report an invalid value before starting ranks
 		if err := nn.SetBLAS(name, 1); err != nil {
 			return fmt.Errorf("SHARDFEED_BLAS: %w", err)
 		}
 	}
-	if o.launch.Nodes == 1 { // else --node-rank identifies this process
+	if o.launch.Nodes == 1 { // with multiple machines, --node-rank identifies this process
 		if _, err := rendezvous.FromURL(o.initMethod); err != nil {
 			return err
 		}
@@ -148,7 +148,7 @@ func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
 	return o.startRanks(ctx, f)
 }
 
-// startRanks runs this command again as each rank, and waits for them.
+// startRanks re-executes this command once per rank and waits for the processes to exit.
 func (o *options) startRanks(ctx context.Context, f *pflag.FlagSet) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -157,7 +157,7 @@ func (o *options) startRanks(ctx context.Context, f *pflag.FlagSet) error {
 	cfg := o.launch.Config()
 	cfg.Args = append([]string{self, "train"}, o.args()...)
 	cfg.Env = append(os.Environ(), beganVariable+"="+clock.Text(o.began), whyVariable+"="+o.why)
-	cfg.Timeout = 2 * o.timeout // ranks report a late rank first
+	cfg.Timeout = 2 * o.timeout // give the ranks time to report a straggler first
 	cfg.Signals = nil           // train handles signals itself
 	if o.checkpoint != "" && !f.Changed("grace") {
 		cfg.Grace = savingTime
@@ -165,7 +165,8 @@ func (o *options) startRanks(ctx context.Context, f *pflag.FlagSet) error {
 	return launcher.Run(ctx, cfg)
 }
 
-// prepare finds the data and sets the options whose defaults depend on others.
+// prepare locates the datasets, resolves defaults that depend on the data or on other flags, and records the final
+// flag values.
 func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 	o.began = time.Now()
 	if began, err := clock.Parse(os.Getenv(beganVariable)); err == nil {
@@ -214,8 +215,8 @@ func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 	return nil
 }
 
-// chooseDevice chooses the device for all ranks on this machine, and their
-// number unless --nproc is given.
+// chooseDevice selects CPU or GPU training for all ranks on this machine. If GPUs are used and --nproc is not set, it
+// also sets the number of ranks.
 func (o *options) chooseDevice(f *pflag.FlagSet) error {
 	if n := o.device.DefaultRanks(); n > 0 && !f.Changed("nproc") && o.compare == "" {
 		o.launch.Nproc = n
@@ -234,15 +235,15 @@ func (o *options) chooseDevice(f *pflag.FlagSet) error {
 	}
 	o.why = on.Why
 	o.device.Hint()
-	// The default build has no choice to report.
+	// In the default build, auto always means cpu, so there is nothing to report.
 	if backend.DefaultGPU && o.device == "auto" && !o.json {
 		cli.Say("--device %s: %s", on.Kind(), on.Why)
 	}
 	return f.Set("device", on.Kind())
 }
 
-// isRank reports whether another program has started this process as a rank. With
-// --nnodes, that program has started a launcher on each machine.
+// isRank reports whether this process was started as a rank of a distributed job. With --nnodes, a process started by
+// a tool such as srun is instead the launcher for its machine.
 func (o *options) isRank() bool {
 	variable := rendezvous.RankVariable()
 	if o.launch.Nodes > 1 && !strings.HasPrefix(variable, "RANK=") {
@@ -251,8 +252,7 @@ func (o *options) isRank() bool {
 	return variable != "" || o.initMethod != "env://"
 }
 
-// args returns the arguments for the ranks: all options except those for
-// starting ranks.
+// rankArgs returns the command-line arguments to pass to each rank: all flags except --config and the launch flags.
 func (o *options) args() (args []string) {
 	for _, name := range slices.Sorted(maps.Keys(o.values)) {
 		if name != "config" && !launch.IsFlag(name) {
@@ -293,12 +293,12 @@ func (o *options) runComparison(ctx context.Context) error {
 	return c.Run(ctx, os.Stdout)
 }
 
-// savingTime is how long ranks may take to save a checkpoint before they are killed.
-// Slurm and Kubernetes allow as much.
+// checkpointGracePeriod is how long ranks have to save a checkpoint before they are killed. It matches the default in
+// Slurm and Kubernetes.
 const savingTime = 30 * time.Second
 
-// Environment variables for the ranks.
+// Environment variables that the parent process passes to the ranks.
 const (
-	beganVariable = "SHARDFEED_TRAIN_BEGAN" // start of the user's command
-	whyVariable   = "SHARDFEED_TRAIN_WHY"   // reason for the device
+	beganVariable = "SHARDFEED_TRAIN_BEGAN" // when the user started the command
+	whyVariable   = "SHARDFEED_TRAIN_WHY"   // why the CPU or GPU was selected
 )

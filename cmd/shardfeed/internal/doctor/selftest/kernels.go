@@ -22,8 +22,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// The models are tiny. Among many values, rounding would flip some ReLU or maximum, and a
-// healthy GPU would differ from the CPU.
+// The test models are deliberately tiny. In a large model, rounding errors would change the outcome of some ReLU or
+// max pooling comparison, and even a healthy GPU would disagree with the CPU.
 const (
 	side        = 6
 	channels    = 3
@@ -36,7 +36,7 @@ const (
 
 var alone = rendezvous.World{Size: 1, LocalSize: 1}
 
-// trial is a model that is trained on both the GPU and the CPU.
+// testCase is a model and optimizer that are run on both the GPU and the CPU to compare the results.
 type trial struct {
 	name      string
 	net       []nn.Layer
@@ -51,7 +51,8 @@ func conv(name string) nn.Layer {
 	return &nn.Conv2D{Name: name, In: channels, Out: channels, Height: side, Width: side, Kernel: 3, Padding: 1}
 }
 
-// layerTrial puts a convolution before a layer, so that its backward pass runs too.
+// layerTestCase returns a small model for testing layer, which produces the given number of outputs. A convolution
+// precedes the layer so that its backward pass is exercised too.
 func layerTrial(name string, layer nn.Layer, outputs int) trial {
 	return trial{name, []nn.Layer{conv("first"), layer, &nn.Linear{Name: "last", In: outputs, Out: classes}}, sgd()}
 }
@@ -60,10 +61,10 @@ func batchNormTrial() trial {
 	return layerTrial("BatchNorm", &nn.BatchNorm{Name: "norm", Channels: channels}, imageSize)
 }
 
-// trials returns new models. Each adds a few kernels to those before it, so the first that
-// fails names the cause.
+// newTestCases returns a fresh set of test models. Each model uses only a few kernels that the previous ones did not,
+// so the first failure narrows down the faulty kernel.
 func trials() []trial {
-	// With the usual Eps, AdamW would magnify the rounding of gradients near 0.
+	// With the default Eps, AdamW would amplify rounding errors in gradients near 0.
 	adamW := &optim.AdamW{LR: optim.Constant(0.01), Eps: 1e-3, WeightDecay: 0.5, Clip: optim.Clip{Norm: 0.1}}
 	return []trial{
 		{"Linear, cross-entropy or SGD", nn.MLP(imageSize, classes), sgd()},
@@ -78,7 +79,7 @@ func trials() []trial {
 	}
 }
 
-// checkKernels runs every kernel. It needs neither NCCL nor the other ranks.
+// checkKernels runs every GPU kernel and verifies the results. It does not require NCCL or the other ranks.
 func (t *tester) checkKernels(ctx context.Context, r *Result) (err error) {
 	group, err := nccl.Join(ctx, alone, t.engine)
 	if err != nil {
@@ -95,10 +96,10 @@ func (t *tester) checkKernels(ctx context.Context, r *Result) (err error) {
 	return t.checkOtherKernels()
 }
 
-// checkOtherKernels runs what the trials may leave out: the product without cuBLAS, the
-// conversions of bfloat16, and a search that finds a NaN.
+// checkOtherKernels tests the GPU kernels that training the test models may not cover: matrix multiplication without
+// cuBLAS, bfloat16 conversion, and NaN detection.
 func (t *tester) checkOtherKernels() error {
-	// Each row of the table has an input or an output.
+	// Each row of the table holds one kernel input or output.
 	const width = 5
 	table := trainer.OnDevice(t.engine, t.device.Addr, 6*width)
 	row := func(i int) trainer.Floats { return table.Slice(i*width, (i+1)*width) }
@@ -139,7 +140,7 @@ func (t *tester) checkOtherKernels() error {
 	return err
 }
 
-// checkTraining trains on all ranks together.
+// checkTraining trains a small model across all ranks and compares the result with training on the CPU.
 func (t *tester) checkTraining(ctx context.Context, r *Result) error {
 	onGPUs := batchNormTrial()
 	onGPUs.net = nn.SyncBatchNorm(onGPUs.net, t.group)
@@ -152,8 +153,8 @@ func (t *tester) checkTraining(ctx context.Context, r *Result) error {
 	return nil
 }
 
-// compareTraining trains a model on the GPUs of a group, and its twin on the CPU with the
-// rows of all ranks. It returns the time of the GPUs' fastest step.
+// compareTraining trains onGPU across the GPUs in group, and trains the equivalent model onCPU on the combined batch
+// of all ranks. It returns the duration of the fastest GPU step, or an error if the losses or parameters differ.
 func (t *tester) compareTraining(ctx context.Context, group trainer.Group, onGPU, onCPU trial) (time.Duration, error) {
 	mine, mineErr := randomBatch(group.Rank()*rowsPerRank, rowsPerRank)
 	all, allErr := randomBatch(0, group.Size()*rowsPerRank)
@@ -189,8 +190,8 @@ func (t *tester) compareTraining(ctx context.Context, group trainer.Group, onGPU
 	return step, nil
 }
 
-// train makes a few steps with one batch, and evaluates it. It returns all their losses, and
-// the time of the fastest step.
+// train runs a few training steps on batch b and then evaluates the model on the same batch. It returns the loss of
+// each step followed by the evaluation loss, and the duration of the fastest step.
 func train(ctx context.Context, group trainer.Group, model backend.Classifier, optimizer trainer.Optimizer, b *batch.Batch) (losses []float64, best time.Duration, err error) {
 	ddp, err := trainer.New(ctx, group, model, optimizer, trainer.Config{})
 	if err != nil {
@@ -198,7 +199,7 @@ func train(ctx context.Context, group trainer.Group, model backend.Classifier, o
 	}
 	best = math.MaxInt64
 	for epoch := range steps {
-		b.Epoch = epoch // so that Dropout draws new masks
+		b.Epoch = epoch // so that Dropout uses a different mask in each step
 		start := time.Now()
 		loss, err := ddp.Step(ctx, b)
 		if err != nil {
@@ -215,7 +216,8 @@ func train(ctx context.Context, group trainer.Group, model backend.Classifier, o
 	return append(losses, score.MeanLoss()), best, err
 }
 
-// randomBatch returns the samples from first on. A sample is the same in every batch.
+// randomBatch returns a batch of pseudorandom images with the sample indices [first, first+rows). Each image and
+// label depends only on its index.
 func randomBatch(first, rows int) (*batch.Batch, error) {
 	var step batch.Step
 	var pixels, labels []uint8

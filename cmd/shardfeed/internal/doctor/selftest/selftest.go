@@ -22,30 +22,30 @@ import (
 )
 
 const (
-	transferBytes = 16 << 20 // of a copy and of a large all-reduce
-	rounds        = 3        // the fastest counts, since the first also sets things up
+	transferBytes = 16 << 20 // size of the test copy and of the large all-reduce
+	rounds        = 3        // repetitions per timing; the fastest is used, because the first includes setup
 )
 
 // Result is the outcome of one check.
 type Result struct {
 	Name   string
-	Shared bool               // all ranks take part in the check
+	Shared bool               // whether all ranks take part in the check
 	Found  string             // describes the check and the measured speed
-	Speeds map[string]float64 // the figures of Found, for scripts
+	Speeds map[string]float64 // the measurements in Found, in machine-readable form
 	Err    error
 }
 
-// tester has what the checks of one rank share.
+// tester holds the GPU resources shared by all checks on one rank.
 type tester struct {
 	engine *gpu.Engine
 	group  trainer.Group
-	host   []byte     // transferBytes of pinned memory
-	device pinned.Mem // transferBytes on the GPU
+	host   []byte     // pinned host buffer of size transferBytes
+	device pinned.Mem // GPU buffer of size transferBytes
 }
 
-// Run checks this rank's GPU, first alone and then with the other ranks, and reports each
-// result. It goes on after a failed check, so that the other ranks can finish theirs. It
-// returns an error only if the GPU or the group can't be opened or closed.
+// Run tests this rank's GPU, first by itself and then together with the other ranks, and passes each result to
+// report. It continues after a failed check, so that the other ranks can finish. It returns an error only if setting
+// up or closing the GPU or the process group fails.
 func Run(ctx context.Context, world rendezvous.World, report func(Result)) (err error) {
 	info, err := gpu.Choose(world.LocalRank)
 	if err != nil {
@@ -79,7 +79,8 @@ func Run(ctx context.Context, world rendezvous.World, report func(Result)) (err 
 	run("copy", t.checkCopy)
 	run("overlap", t.checkOverlap)
 	run("kernels", t.checkKernels)
-	limits := nccl.Config{Timeout: time.Minute, StartTimeout: 5 * time.Minute} // only these end an all-reduce that hangs on the GPU
+	// Only these timeouts can abort an all-reduce that hangs on the GPU.
+	limits := nccl.Config{Timeout: time.Minute, StartTimeout: 5 * time.Minute}
 	if t.group, err = limits.Join(ctx, world, t.engine); err != nil {
 		return err
 	}
@@ -90,8 +91,8 @@ func Run(ctx context.Context, world rendezvous.World, report func(Result)) (err 
 	return t.group.Close()
 }
 
-// agree returns this rank's error, or else the first of another rank. A sum may be wrong on
-// only one of them.
+// gatherError exchanges errors with all ranks, because a collective operation may produce a wrong result on just one
+// of them. It returns localErr if that is non-nil, and otherwise the first error reported by another rank.
 func (t *tester) agree(ctx context.Context, mine error) error {
 	var text []byte
 	if mine != nil {
@@ -106,7 +107,8 @@ func (t *tester) agree(ctx context.Context, mine error) error {
 	return cmp.Or(mine, err)
 }
 
-// upload copies src to t.device as a Feeder does, and waits for the copy.
+// upload copies src to the GPU buffer t.device the same way that batches are uploaded, and waits for the copy to
+// finish.
 func (t *tester) upload(ctx context.Context, src []byte) error {
 	fence, err := t.engine.Device.Copy(t.device, src)
 	if err != nil {
@@ -115,7 +117,7 @@ func (t *tester) upload(ctx context.Context, src []byte) error {
 	return fence.Wait(ctx)
 }
 
-// checkCopy sends random bytes to the GPU and back.
+// checkCopy copies random bytes to the GPU and back, verifies them, and records the upload speed in r.
 func (t *tester) checkCopy(ctx context.Context, r *Result) error {
 	random := rand.NewChaCha8([32]byte{})
 	want := make([]byte, transferBytes)
@@ -148,8 +150,8 @@ func (t *tester) checkCopy(ctx context.Context, r *Result) error {
 	return nil
 }
 
-// checkOverlap blocks the compute stream, and expects a copy to end meanwhile. A busy host
-// may miss a short pause, so longer ones follow.
+// checkOverlap pauses the GPU's compute stream and verifies that a copy completes during the pause. A busy host may
+// miss a short pause, so the test is retried with a longer one.
 func (t *tester) checkOverlap(ctx context.Context, r *Result) error {
 	device := t.engine.Device
 	for _, pause := range []time.Duration{50 * time.Millisecond, 2 * time.Second} {
@@ -171,7 +173,8 @@ func (t *tester) checkOverlap(ctx context.Context, r *Result) error {
 		"unset CUDA_LAUNCH_BLOCKING and CUDA_DEVICE_MAX_CONNECTIONS, and detach any profiler")
 }
 
-// checkAllReduce sums a short and a long vector, since NCCL chooses its protocol by size.
+// checkAllReduce tests all-reduce with both a small and a large vector, because NCCL selects its protocol by message
+// size.
 func (t *tester) checkAllReduce(ctx context.Context, r *Result) error {
 	small, smallErr := t.timeAllReduce(ctx, 1024)
 	large, largeErr := t.timeAllReduce(ctx, transferBytes/4)
@@ -184,8 +187,8 @@ func (t *tester) checkAllReduce(ctx context.Context, r *Result) error {
 	return nil
 }
 
-// timeAllReduce sums n values of each rank, and returns the shortest time. The values are
-// small whole numbers, so their sum is exact in any order.
+// timeAllReduce repeatedly all-reduces a vector of n floats, verifies the sums, and returns the fastest time. The
+// values are small integers, so the sums are exact regardless of the order of addition.
 func (t *tester) timeAllReduce(ctx context.Context, n int) (time.Duration, error) {
 	vector, err := t.group.Alloc(n)
 	if err != nil {
@@ -204,7 +207,7 @@ func (t *tester) timeAllReduce(ctx context.Context, n int) (time.Duration, error
 		if err := vector.Write(mine); err != nil {
 			return 0, err
 		}
-		// The barrier keeps the other ranks' preparation out of the time.
+		// This barrier excludes the other ranks' setup from the measured time.
 		if _, err := t.group.AllGather(ctx, nil); err != nil {
 			return 0, err
 		}
@@ -217,7 +220,8 @@ func (t *tester) timeAllReduce(ctx context.Context, n int) (time.Duration, error
 			return 0, err
 		}
 		best = min(best, time.Since(start))
-		// The other ranks may have the right sum, and wait for this one in the next round.
+		// Keep going after a mismatch: other ranks may have the correct sum and would wait for this rank in the next
+		// round.
 		if err := compare(vector, want, 0); err != nil {
 			wrong = fmt.Errorf("all-reduce returned an incorrect sum: %w; run with NCCL_DEBUG=INFO, and try NCCL_P2P_DISABLE=1", err)
 		}
@@ -225,7 +229,8 @@ func (t *tester) timeAllReduce(ctx context.Context, n int) (time.Duration, error
 	return best, wrong
 }
 
-// compare returns an error that names the first value that isn't near the CPU's.
+// compare reads values from the GPU and returns an error describing the first element that is not within tolerance of
+// want.
 func compare(values trainer.Floats, want []float32, tolerance float64) error {
 	got := make([]float32, len(want))
 	if err := values.Read(got); err != nil {
@@ -239,7 +244,8 @@ func compare(values trainer.Floats, want []float32, tolerance float64) error {
 	return nil
 }
 
-// near reports whether got is within a tolerance of want. It is false for a NaN.
+// isClose reports whether got is approximately equal to want, using tolerance as both the absolute and the relative
+// tolerance. It returns false if either value is NaN.
 func near(got, want, tolerance float64) bool {
 	return math.Abs(got-want) <= tolerance*(1+math.Abs(want))
 }

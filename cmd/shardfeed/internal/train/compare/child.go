@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// InChildProcess returns a function that runs the train command for an entry in
-// another process, which doesn't outlive this one.
+// SubprocessTrainer returns a function for Comparison.Train that runs the train command with args in a child process.
+// The child does not outlive the current process.
 func InChildProcess(args []string) func(context.Context, Entry, io.Writer) error {
 	return func(ctx context.Context, e Entry, stdout io.Writer) error {
 		self, err := os.Executable()
@@ -26,7 +26,7 @@ func InChildProcess(args []string) func(context.Context, Entry, io.Writer) error
 		cmd := exec.CommandContext(ctx, self, args...)
 		cmd.Stdout, cmd.Stderr = stdout, os.Stderr
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-		cmd.WaitDelay = 10 * time.Second // longer than ranks get to stop
+		cmd.WaitDelay = 10 * time.Second // longer than the ranks' grace period
 		cmd.SysProcAttr = dieWithParent()
 		runtime.LockOSThread() // the child dies with the thread that started it
 		defer runtime.UnlockOSThread()

@@ -2,8 +2,8 @@ package compare
 
 import "syscall"
 
-// dieWithParent makes the kernel kill a child process when the thread that
-// started it ends. The child doesn't get signals from the terminal.
+// dieWithParent returns process attributes that make the kernel kill the child when the thread that started it exits.
+// The child runs in a separate process group, so it does not receive terminal signals.
 func dieWithParent() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

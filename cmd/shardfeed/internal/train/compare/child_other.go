@@ -4,6 +4,6 @@ package compare
 
 import "syscall"
 
-// dieWithParent returns nil. On these systems a child process ends when it can't
-// write its next line.
+// dieWithParent returns nil on systems other than Linux. There, an orphaned child process exits when it next fails to
+// write to its output pipe.
 func dieWithParent() *syscall.SysProcAttr { return nil }

@@ -1,5 +1,5 @@
-// Package compare implements train --compare: it trains once for each of several numbers of
-// ranks, and prints and draws the results.
+// Package compare implements "train --compare", which trains the same model with several world sizes, then prints and
+// plots the results. An entry is one configuration to compare, and a trial is the training run for an entry.
 package compare
 
 import (
@@ -17,13 +17,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
-// Comparison is a run of train --compare. It trains once for each entry.
+// Comparison configures "train --compare", which trains once for each entry.
 type Comparison struct {
 	Entries []Entry
 	Out     string // directory for compare.png, compare.svg and compare.json
 	JSON    bool   // print JSON instead of a table
-	Steps   int    // of each run, for the progress bar
-	// Train trains for an entry and writes the output of train --json to stdout.
+	Steps   int    // number of steps per run, for the progress bar
+	// Train runs the training for e and writes the output of "train --json" to stdout.
 	Train func(ctx context.Context, e Entry, stdout io.Writer) error
 }
 
@@ -43,8 +43,8 @@ func (e Entry) String() string {
 	return strconv.Itoa(e.Ranks)
 }
 
-// ParseEntries parses a list such as 1,2,4,4+syncbn. It allows as many entries as
-// there are colors for the picture.
+// ParseEntries parses a list such as "1,2,4,4+syncbn". The number of entries is limited to the number of chart
+// colors.
 func ParseEntries(list string) (entries []Entry, err error) {
 	for item := range strings.SplitSeq(list, ",") {
 		ranks, sync := strings.CutSuffix(strings.TrimSpace(item), syncBN)
@@ -65,10 +65,10 @@ func ParseEntries(list string) (entries []Entry, err error) {
 	return entries, nil
 }
 
-// Run trains once for each entry, prints the results and draws them. If a run
-// fails, it stops and draws nothing.
+// Run trains once for each entry, then prints and plots the results. If a training run fails, Run stops without
+// writing any charts.
 func (c *Comparison) Run(ctx context.Context, stdout io.Writer) error {
-	if err := cli.MakeOutputDir(c.Out); err != nil { // report it before training
+	if err := cli.MakeOutputDir(c.Out); err != nil { // fail before training starts
 		return fmt.Errorf("--out: %w", err)
 	}
 	width := len("entry")
@@ -105,7 +105,7 @@ func (c *Comparison) Run(ctx context.Context, stdout io.Writer) error {
 	return c.write(trials)
 }
 
-// trial runs the training of an entry.
+// runTrial trains with the configuration e and collects the metrics from the run's output.
 func (c *Comparison) trial(ctx context.Context, e Entry) (*trial, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -113,7 +113,7 @@ func (c *Comparison) trial(ctx context.Context, e Entry) (*trial, error) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		in.CloseWithError(c.Train(ctx, e, in)) // nil is the reader's io.EOF
+		in.CloseWithError(c.Train(ctx, e, in)) // if Train succeeds, the reader gets io.EOF
 	}()
 	bar := cli.ProgressBar{Format: e.String() + ": step %d / %d"}
 	defer bar.Clear()
@@ -127,7 +127,7 @@ func (c *Comparison) trial(ctx context.Context, e Entry) (*trial, error) {
 	return t, err
 }
 
-// write writes compare.json, compare.png and compare.svg.
+// saveResults writes compare.json, compare.png and compare.svg to the output directory.
 func (c *Comparison) write(trials []*trial) error {
 	data, err := json.Marshal(trials)
 	if err != nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
-// maxPoints limits the points of a line, and so the size of the SVG.
+// maxPoints limits the number of points in a loss curve, to keep the SVG small.
 const maxPoints = 500
 
-// drawTrials draws three panels: loss by step, accuracy by step, and time.
+// drawTrials renders three charts that compare the runs: training loss, test accuracy and total time.
 func drawTrials(trials []*trial) (png, svg []byte, err error) {
 	steps := 0
 	for _, t := range trials {
@@ -26,7 +26,7 @@ func drawTrials(trials []*trial) (png, svg []byte, err error) {
 	duration := chart.Panel{Title: "Time", X: chart.Axis{Label: "seconds"}}
 	var single, means []chart.Line
 	for i, t := range trials {
-		// Earlier lines are wider, so that they show below later ones.
+		// Earlier lines are wider, so that they remain visible behind later ones.
 		width := 1.4 + 2*float64(len(trials)-1-i)/float64(max(1, len(trials)-1))
 		faint := chart.Color(i)
 		faint.A = 0x38
@@ -45,8 +45,8 @@ func drawTrials(trials []*trial) (png, svg []byte, err error) {
 	return chart.Draw([]chart.Panel{loss, accuracy, duration}, 3, 400, 300)
 }
 
-// lossPoints returns at most maxPoints of the losses, as points for a
-// logarithmic axis.
+// lossPoints downsamples losses to at most maxPoints chart points. Values are clamped to a small positive minimum,
+// because the axis is logarithmic.
 func lossPoints(losses []lossAt) (points []chart.Point) {
 	every := (len(losses)-1)/maxPoints + 1
 	for i := 0; i < len(losses); i += every {
@@ -55,8 +55,7 @@ func lossPoints(losses []lossAt) (points []chart.Point) {
 	return points
 }
 
-// runningMean returns, for each loss, the mean of it and the window-1 losses
-// before it.
+// runningMean returns the trailing moving average of losses, using the given window size.
 func runningMean(losses []lossAt, window int) []lossAt {
 	means, sum := slices.Clone(losses), 0.0
 	for i, l := range losses {

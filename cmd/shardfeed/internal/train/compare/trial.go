@@ -10,7 +10,7 @@ import (
 	"slices"
 )
 
-// trial is the run of an entry, as in compare.json.
+// trial holds the results and learning curves of one training run, as saved in compare.json.
 type trial struct {
 	outcome
 	Losses     []lossAt     `json:"losses"`
@@ -19,18 +19,18 @@ type trial struct {
 	steps int
 }
 
-// outcome is the result of a trial, as printed with --json.
+// outcome is the final result of one training run in a comparison, as printed with --json.
 type outcome struct {
 	Entry   string          `json:"entry"`
 	Ranks   int             `json:"ranks"`
 	SyncBN  bool            `json:"syncbn"`
-	SpeedUp float64         `json:"speed_up"` // time of the first entry divided by the time of this one
+	SpeedUp float64         `json:"speed_up"` // duration of the first run divided by the duration of this run
 	Summary json.RawMessage `json:"summary"`  // as printed by train --json
 
 	summary summary
 }
 
-// summary has the fields of the last line of train --json that a comparison shows.
+// summary holds the final metrics that a comparison displays. It is parsed from the last line of "train --json".
 type summary struct {
 	Accuracy float64 `json:"test_accuracy"`
 	Loss     float64 `json:"test_loss"`
@@ -38,7 +38,7 @@ type summary struct {
 	Seconds  float64 `json:"seconds"`
 }
 
-// lossAt is the finite loss of a step. Steps count from 1.
+// stepLoss is the training loss at one step. Steps are numbered from 1, and Loss is always finite.
 type lossAt struct {
 	Step int     `json:"step"`
 	Loss float64 `json:"loss"`
@@ -50,9 +50,8 @@ type accuracyAt struct {
 	Accuracy float64 `json:"test_accuracy"`
 }
 
-// read reads the output of train --json to its end and calls step for each step.
-// It ignores unknown objects, and losses that are null because they were not
-// finite.
+// readOutput parses the output of "train --json" until EOF and records the metrics in t. After each step, it calls
+// onStep with the number of steps so far. It ignores unknown objects and null (non-finite) losses.
 func (t *trial) read(stdout io.Reader, step func(steps int)) error {
 	lines := bufio.NewReader(stdout)
 	for n := 1; ; n++ {
@@ -86,7 +85,7 @@ func (t *trial) read(stdout io.Reader, step func(steps int)) error {
 			t.add(*l.Accuracy)
 		case l.World != nil:
 			t.Summary = line
-			t.summary.Loss = math.NaN() // if it is null
+			t.summary.Loss = math.NaN() // stays NaN if the JSON value is null
 			if err := json.Unmarshal(line, &t.summary); err != nil {
 				return fmt.Errorf("the training process printed an invalid JSON summary on line %d: %w; the line is %.100q", n, err, line)
 			}
@@ -95,7 +94,8 @@ func (t *trial) read(stdout io.Reader, step func(steps int)) error {
 	}
 }
 
-// add adds a test accuracy, unless the summary repeats the one of the last epoch.
+// addAccuracy records the test accuracy at the current step. It ignores duplicates, because the final summary may
+// repeat the last epoch's accuracy.
 func (t *trial) add(accuracy float64) {
 	test := accuracyAt{t.steps, accuracy}
 	if !slices.Contains(t.Accuracies, test) {

@@ -1,5 +1,5 @@
-// Package device chooses between CPUs and GPUs for train, and joins the group of ranks on them.
-// Package backend does the joining. Only with the build tag cuda does auto choose GPUs.
+// Package device selects CPU or GPU training for the train command, and joins the matching process group using
+// package backend. "--device auto" selects GPUs only in builds with the cuda tag.
 package device
 
 import (
@@ -33,11 +33,11 @@ func (d *Flag) Set(name string) error {
 	return nil
 }
 
-// triesGPUs reports whether the run looks for GPUs. Unasked, the default build doesn't.
+// mayUseGPUs reports whether d allows training on GPUs. "auto" does so only in builds with the cuda tag.
 func (d Flag) triesGPUs() bool { return d == "cuda" || d == "auto" && backend.DefaultGPU }
 
-// Hint names --device cuda if auto stays on the CPUs of a machine with a GPU's driver.
-// It doesn't start the driver, which can take seconds.
+// SuggestCUDA prints a hint about --device cuda if "auto" means CPU in this build but an NVIDIA driver is installed.
+// It does not initialize the driver, which can take seconds.
 func (d Flag) Hint() {
 	if d != "auto" || d.triesGPUs() {
 		return
@@ -47,7 +47,7 @@ func (d Flag) Hint() {
 	}
 }
 
-// Choice is a choice between CPUs and GPUs, and the reason for it.
+// Choice records whether training uses GPUs, and why.
 type Choice struct {
 	GPU bool
 	Why string
@@ -61,8 +61,8 @@ func (c Choice) Kind() string {
 	return "cpu"
 }
 
-// Choose chooses the device for a run. world is its number of ranks, and here the number on this machine.
-// For auto it chooses GPUs if each rank can have one and NCCL connects them.
+// Choose selects the device for a job with worldSize ranks, of which localRanks run on this machine. If "auto" allows
+// GPUs, it selects them provided that each rank can have one and, for multiple ranks, NCCL is available.
 func (d Flag) Choose(here, world int) (Choice, error) {
 	if d == "cpu" {
 		return Choice{Why: "--device cpu"}, nil
@@ -94,8 +94,8 @@ func checkGPUs(n int) error {
 	return nil
 }
 
-// decide chooses GPUs, unless err says why they can't be used. n is the number of
-// GPUs that this process sees, and here the number of ranks on its machine.
+// decide selects GPUs if gpuErr is nil. Otherwise it falls back to the CPU, or returns an error if d is "cuda".
+// numGPUs is the number of GPUs visible to this process, and localRanks is the number of ranks on this machine.
 func (d Flag) decide(n, here int, err error) (Choice, error) {
 	switch {
 	case err == nil:
@@ -114,8 +114,7 @@ func (d Flag) decide(n, here int, err error) (Choice, error) {
 	}
 }
 
-// DefaultRanks returns the default number of ranks on GPUs, or 0 if there are none to
-// use.
+// DefaultRanks returns the default number of ranks for GPU training, or 0 if no GPUs can be used.
 func (d Flag) DefaultRanks() int {
 	if !d.triesGPUs() {
 		return 0

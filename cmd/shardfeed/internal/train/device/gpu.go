@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/cuda/nccl"
 )
 
-// gpuOf returns the UUID of a local rank's GPU.
+// gpuUUID returns the UUID of the GPU assigned to localRank.
 func gpuOf(localRank int) (string, error) {
 	info, err := gpu.Choose(localRank)
 	return info.UUID, err
@@ -21,5 +21,5 @@ func checkNCCL() error {
 	return err
 }
 
-// OutOfMemory reports whether err says that a GPU has too little memory.
+// IsOutOfMemory reports whether err is a GPU out-of-memory error.
 func OutOfMemory(err error) bool { return errors.Is(err, cuda.OutOfMemory) }

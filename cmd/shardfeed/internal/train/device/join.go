@@ -17,18 +17,18 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Config says how a rank joins the others.
+// Config holds the settings for joining a process group.
 type Config struct {
 	Device    Flag
-	Timeout   time.Duration // of waiting for another rank; 0 means forever
+	Timeout   time.Duration // how long to wait for another rank; 0 means forever
 	GradDtype string        // float32 or bfloat16
 	Quiet     bool          // don't print the choice for --device auto
 }
 
-// ncclStart is the least time that NCCL gets to start. A dead rank ends that wait.
+// minNCCLStartTimeout is the minimum timeout for NCCL initialization. The wait ends early if a rank dies.
 const ncclStart = 10 * time.Minute
 
-// Backend is what a rank trains with, and why.
+// Backend combines a rank's training backend with the device choice that led to it.
 type Backend struct {
 	*backend.Backend
 	Choice
@@ -45,10 +45,10 @@ func (b Backend) Overflows(ctx context.Context) (int, error) {
 	return group.Overflows(ctx)
 }
 
-// Join chooses the device together with the other ranks, and joins their group.
+// Join agrees on a device with the other ranks and joins the process group.
 //
-// A rank can't choose alone. If it sees one GPU, a scheduler may have given each
-// rank its own, or all ranks may see the same.
+// A rank cannot decide by itself: if it sees one GPU, the scheduler may have assigned a different GPU to each rank,
+// or all ranks may be seeing the same one.
 func (c Config) Join(ctx context.Context, world rendezvous.World) (b Backend, err error) {
 	if world.Rank == 0 {
 		c.Device.Hint()
@@ -90,7 +90,7 @@ func (c Config) Join(ctx context.Context, world rendezvous.World) (b Backend, er
 	return c.joinOn(ctx, store.Handover(), on)
 }
 
-// joinOn joins the group of ranks on the chosen device.
+// joinGroup joins the process group on the chosen device.
 func (c Config) joinOn(ctx context.Context, world rendezvous.World, on Choice) (Backend, error) {
 	if !on.GPU {
 		if err := c.prepareCPU(world); err != nil {
@@ -107,23 +107,23 @@ func (c Config) joinOn(ctx context.Context, world rendezvous.World, on Choice) (
 	return Backend{b, on}, nil
 }
 
-// prepareCPU checks the flags for CPUs, and chooses the library for matrix products.
+// prepareCPU checks that the flags are valid for CPU training, and selects the BLAS library and its thread count.
 func (c Config) prepareCPU(world rendezvous.World) error {
 	if c.GradDtype != "float32" {
 		return cli.Usagef("--grad-dtype %s is only supported on GPUs; CPU training always uses float32 gradients", c.GradDtype)
 	}
-	threads, _ := strconv.Atoi(os.Getenv("OMP_NUM_THREADS")) // launchers set it to 1 for several ranks
+	threads, _ := strconv.Atoi(os.Getenv("OMP_NUM_THREADS")) // launchers set this to 1 when starting multiple ranks
 	if threads < 1 && world.LocalSize == 1 {
 		threads = runtime.GOMAXPROCS(0)
 	}
 	return nn.SetBLAS(os.Getenv("SHARDFEED_BLAS"), threads)
 }
 
-// rankGPU is the GPU that a rank would use, or the reason why it has none.
+// rankGPU identifies the GPU that a rank would use. If the rank cannot use a GPU, Problem explains why.
 type rankGPU struct{ Host, UUID, Problem string }
 
-// compareGPUs returns why the ranks can't train on GPUs, or "" if they can. All
-// ranks get the same answer.
+// exchangeGPUInfo collects every rank's GPU assignment through store. It returns the reason why GPU training is
+// impossible, or "" if it is possible. All ranks get the same result.
 func compareGPUs(ctx context.Context, store *rendezvous.Store) (problem string, err error) {
 	world := store.World()
 	var mine rankGPU
@@ -160,7 +160,8 @@ func compareGPUs(ctx context.Context, store *rendezvous.Store) (problem string, 
 	return problem, store.Set(ctx, "gpu/problem", []byte(problem))
 }
 
-// firstProblem describes the first rank without a GPU of its own, or returns "".
+// findGPUProblem returns an error message for the first rank that has no usable GPU or shares one with another rank,
+// or "" if there is no such rank. gpus is indexed by rank.
 func firstProblem(all []rankGPU) string {
 	owners := map[rankGPU]int{}
 	for rank, g := range all {

@@ -1,4 +1,4 @@
-// Package testimages writes small sets of labeled images for the tests of train.
+// Package testimages writes small labeled image datasets for testing the train command.
 package testimages
 
 import (
@@ -18,8 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// WriteShards writes shards with the columns image and label. Each of the 10 classes has its own
-// pattern, with noise.
+// WriteShards writes shards with "image" and "label" columns to dir. Each of the 10 classes has a distinct pixel
+// pattern, to which random noise is added.
 func WriteShards(t *testing.T, dir string, rows int, label batch.Type, shape ...int) {
 	t.Helper()
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 200, RowsPerBatch: 70})
@@ -51,8 +51,8 @@ func WriteShards(t *testing.T, dir string, rows int, label batch.Type, shape ...
 	}
 }
 
-// WritePhotos writes a folder of 60 images in two classes, and returns it. An image's gray
-// value is its row number. The files of the rows in bad are truncated.
+// WriteImageDir writes 60 images in two classes to a temporary directory and returns its path. Each image's gray
+// level equals its row number. The files for the rows listed in bad are truncated.
 func WritePhotos(t *testing.T, bad ...int) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -76,8 +76,8 @@ func WritePhotos(t *testing.T, bad ...int) (dir string) {
 	return dir
 }
 
-// WriteClass writes 10 gray JPEG files of 16×8 pixels. If turned is set, they are stored
-// sideways, and their EXIF data says so.
+// WriteClass writes 10 gray JPEG files of 16×8 pixels to dir. If rotated is true, the pixels are stored sideways with
+// a matching EXIF orientation tag.
 func WriteClass(t *testing.T, dir string, gray uint8, turned bool) {
 	t.Helper()
 	size, exif := image.Rect(0, 0, 16, 8), ""
