@@ -40,7 +40,7 @@ func Barrier(ctx context.Context, g AllGatherer) error {
 	return err
 }
 
-// settings lists what must be equal on all ranks.
+// describeSettings returns one line of text for each setting and parameter that must be identical on all ranks.
 func settings(world int, params []*Param, cfg Config) []string {
 	lines := []string{
 		fmt.Sprintf("world size %d", world),
@@ -56,8 +56,8 @@ func settings(world int, params []*Param, cfg Config) []string {
 	return append(lines, cfg.MustMatch...)
 }
 
-// compare returns the same error on all ranks if the lines of a rank differ
-// from those of rank 0.
+// checkRanksAgree gathers lines from every rank. If any rank's lines differ from rank 0's, it returns the same error
+// on all ranks.
 func compare(ctx context.Context, g AllGatherer, lines []string) error {
 	all, err := g.AllGather(ctx, []byte(strings.Join(append(lines, "nothing more"), "\n")))
 	if err != nil {
@@ -76,7 +76,8 @@ func compare(ctx context.Context, g AllGatherer, lines []string) error {
 	return nil
 }
 
-// checksum returns a hash of tensors. Ranks compare it.
+// checksum returns a CRC-32 of the tensors' names, shapes and values, so that ranks can verify that they hold the
+// same tensors.
 func checksum(tensors []Tensor) uint32 {
 	sum := crc32.New(castagnoli)
 	for _, t := range tensors {

@@ -10,16 +10,15 @@ import (
 	"time"
 )
 
-// gradient is the range of a parameter's gradient in the memory of all
-// gradients.
+// gradientRange locates a parameter's gradient in the flat vector that holds all gradients.
 type gradient struct {
 	ParamRange
 	trained bool
 }
 
-// reduction sums the gradients of an update over all ranks, in buckets. All
-// ranks start the all-reduces in the same order, even if gradients become ready
-// in another one. Each update uses it from Reset to Wait.
+// reducer sums gradients across ranks, with one all-reduce per bucket of parameters. All ranks start the all-reduces
+// in the same order, even if their gradients become ready in a different order. Each update begins with a call to
+// Reset and ends with a call to Wait.
 type reduction struct {
 	params   []gradient
 	grad     Floats
@@ -28,35 +27,34 @@ type reduction struct {
 	bucketOf []int // index of each parameter's bucket; -1 if it is not trained
 
 	mu      sync.Mutex
-	done    []bool // by parameter: whether it was ready in the last pass
+	done    []bool // whether each parameter was marked ready in the latest backward pass
 	started int    // number of buckets whose all-reduce has started
-	misuse  error  // a wrong call of Ready or ReadyNoSync, or the error of an all-reduce that did not start
+	misuse  error  // set if Ready or ReadyNoSync was called incorrectly, or an all-reduce failed to start
 	waiters sync.WaitGroup
 }
 
-// bucket is a group of neighboring trained parameters whose gradients are
-// summed together.
+// bucket is a group of adjacent trainable parameters whose gradients are summed in a single all-reduce.
 type bucket struct {
-	params []int // indexes, ascending
+	params []int // parameter indices, in ascending order
 
-	// The rest belongs to one update.
-	missing        int                 // parameters that are not ready
-	lastNonFinite  func() (int, error) // waits for the last value that is not finite; -1 if there is none
-	wait           func() error        // for the all-reduce
+	// The remaining fields describe the current update.
+	missing        int                 // number of parameters whose gradients are not ready yet
+	lastNonFinite  func() (int, error) // returns the index of the last NaN or infinite value, or -1; may block
+	wait           func() error        // blocks until the bucket's all-reduce has finished
 	started, ended time.Time
 	err            error
 }
 
-// await waits for the all-reduce of a bucket, in a region for go tool trace.
+// await waits for the bucket's all-reduce, and records its error and end time. The wait appears as a region in
+// execution traces.
 func (b *bucket) await() {
 	defer trace.StartRegion(context.Background(), "shardfeed.all-reduce").End()
 	b.err = b.wait()
 	b.ended = time.Now()
 }
 
-// newReduction plans the buckets of the trained parameters. The first bucket
-// has room for first bytes, the others for rest bytes. sum starts to sum v over
-// all ranks.
+// newReducer returns a reducer for the gradients in grad. The target size is firstBucketBytes for the first bucket
+// and bucketBytes for the rest. The allReduce function must start summing v across all ranks.
 func newReduction(params []gradient, grad Floats, first, rest int, sum func(ctx context.Context, v Floats) (wait func() error, err error)) *reduction {
 	r := &reduction{params: params, grad: grad, sum: sum, buckets: planBuckets(params, first, rest), bucketOf: slices.Repeat([]int{-1}, len(params)), done: make([]bool, len(params))}
 	for k, b := range r.buckets {
@@ -67,13 +65,12 @@ func newReduction(params []gradient, grad Floats, first, rest int, sum func(ctx 
 	return r
 }
 
-// planBuckets divides the trained parameters into buckets. It starts with the last
-// parameter, since the backward pass completes that first.
+// planBuckets divides the trainable parameters into buckets. It starts from the last parameter, whose gradient the
+// backward pass computes first.
 //
-// A bucket is closed before a parameter that would make it too large. So small
-// gradients are sent while a large one is still being computed. But a bucket
-// that is less than 1/16 full takes the parameter as well, because a separate
-// all-reduce would take longer.
+// A new bucket begins when the next parameter would exceed the target size, so that small gradients can be sent while
+// a large one is still being computed. As an exception, a bucket that is less than 1/16 full always accepts the next
+// parameter, because a separate all-reduce would be slower.
 func planBuckets(params []gradient, first, rest int) (buckets []bucket) {
 	var trained []int
 	for i, p := range params {
@@ -96,7 +93,7 @@ func planBuckets(params []gradient, first, rest int) (buckets []bucket) {
 	return buckets
 }
 
-// Reset starts a pass.
+// Reset prepares the reducer for a new backward pass.
 func (r *reduction) Reset() {
 	clear(r.done)
 	r.started, r.misuse = 0, nil
@@ -106,16 +103,14 @@ func (r *reduction) Reset() {
 	}
 }
 
-// ReadyNoSync records that the gradient of a parameter is complete, in a pass without
-// communication.
+// ReadyNoSync records that a parameter's gradient is complete, without starting an all-reduce.
 func (r *reduction) ReadyNoSync(param int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mark(param)
 }
 
-// Ready records that the gradient of a parameter is complete, and starts the
-// all-reduce of its bucket if it was the last one.
+// Ready records that a parameter's gradient is complete, and starts any all-reduces that were waiting for it.
 func (r *reduction) Ready(ctx context.Context, param int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -124,7 +119,8 @@ func (r *reduction) Ready(ctx context.Context, param int) {
 	}
 }
 
-// mark records that a parameter is ready. It returns false after a wrong call.
+// markReady marks a parameter's gradient as complete, and reports whether it succeeded. It fails, leaving the reason
+// in r.err, if param is invalid or already marked, or if an earlier call failed.
 func (r *reduction) mark(param int) bool {
 	switch {
 	case r.misuse != nil:
@@ -143,8 +139,8 @@ func (r *reduction) mark(param int) bool {
 	return r.misuse == nil
 }
 
-// complete counts a ready parameter, and starts the all-reduces of all buckets
-// that are complete and next in order. The caller holds mu.
+// startReadyBuckets decrements the pending count of param's bucket, and then starts all-reduces in bucket order until
+// it reaches an incomplete bucket. r.mu must be held.
 func (r *reduction) complete(ctx context.Context, param int) {
 	r.buckets[r.bucketOf[param]].missing--
 	for r.started < len(r.buckets) && r.buckets[r.started].missing == 0 {
@@ -155,9 +151,9 @@ func (r *reduction) complete(ctx context.Context, param int) {
 			return
 		}
 		b.started = time.Now()
-		// An all-reduce may run only while it is waited for, so a goroutine waits
-		// beside the backward pass. The last bucket needs none: the backward pass
-		// has ended by then, and Wait takes it.
+		// An all-reduce may make progress only inside its wait function, so call that in a goroutine to overlap it
+		// with the backward pass. The last bucket needs no goroutine, because the backward pass is over by then; Wait
+		// handles it.
 		r.started++
 		if r.started < len(r.buckets) {
 			r.waiters.Go(b.await)
@@ -165,13 +161,13 @@ func (r *reduction) complete(ctx context.Context, param int) {
 	}
 }
 
-// values returns the gradients of a bucket.
+// gradients returns the slice of the gradient vector that belongs to bucket b.
 func (r *reduction) values(b *bucket) Floats {
 	return r.grad.Slice(r.params[b.params[0]].From, r.params[b.params[len(b.params)-1]].To)
 }
 
-// start starts the all-reduce of a bucket. It looks for values that are not
-// finite before that: afterwards all ranks would have them.
+// startAllReduce starts summing b's gradients across ranks. It first starts a check for NaN and infinite values,
+// because the sum would spread them to all ranks and hide their origin.
 func (r *reduction) start(ctx context.Context, b *bucket) (wait func() error, err error) {
 	v := r.values(b)
 	if b.lastNonFinite, err = v.CheckFinite(); err != nil {
@@ -180,8 +176,8 @@ func (r *reduction) start(ctx context.Context, b *bucket) (wait func() error, er
 	return r.sum(ctx, v)
 }
 
-// NonFiniteParam returns 1 + the last parameter whose gradient on this rank is not finite,
-// or 0 if all are finite.
+// NonFiniteParam returns the 1-based index of the last parameter whose gradient on this rank contains NaN or
+// infinity, or 0 if all gradients are finite.
 func (r *reduction) NonFiniteParam() (int, error) {
 	for k := range r.buckets {
 		b := &r.buckets[k]
@@ -202,8 +198,8 @@ func (r *reduction) NonFiniteParam() (int, error) {
 	return 0, nil
 }
 
-// Finish starts the remaining all-reduces. Parameters that the last pass did
-// not use may have gradients from earlier passes.
+// Finish starts the remaining all-reduces. They are needed even for parameters that the latest backward pass did not
+// use, because earlier passes may have accumulated gradients for them.
 func (r *reduction) Finish(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -218,8 +214,7 @@ func (r *reduction) Finish(ctx context.Context) error {
 	return r.misuse
 }
 
-// Wait returns when all gradients are summed over all ranks. Call it only after
-// Finish has succeeded.
+// Wait blocks until all gradients have been summed across ranks. Call it only after Finish has succeeded.
 func (r *reduction) Wait() error {
 	r.buckets[len(r.buckets)-1].await()
 	r.waiters.Wait()
@@ -231,7 +226,7 @@ func (r *reduction) Wait() error {
 	return nil
 }
 
-// bucketError adds the parameters of the bucket to an error.
+// bucketError wraps err with the names of the parameters in bucket b.
 func (r *reduction) bucketError(b *bucket, err error) error {
 	names := make([]string, len(b.params))
 	for k, i := range b.params {
@@ -240,14 +235,14 @@ func (r *reduction) bucketError(b *bucket, err error) error {
 	return fmt.Errorf("trainer: failed to average the gradients of %s: %w", joinNames(names), err)
 }
 
-// deviceClock is a Group that times its all-reduces on a device, as the Group of package nccl does.
+// deviceClock is implemented by Groups that time their all-reduces on the device, such as nccl.Group.
 type deviceClock interface {
 	DeviceTimes(v Floats) (started, ended time.Time)
 }
 
-// UseClock replaces the host's times of the buckets, and returns the end of the backward
-// pass: the time when the last bucket was complete. The host only queues a device's work,
-// so by its clock the backward pass ends far too early.
+// UseDeviceClock replaces the buckets' host timestamps with device timestamps. It returns the end of the backward
+// pass, taken as the start of the last all-reduce. Host timestamps are far too early, because the host only enqueues
+// work for the device.
 func (r *reduction) UseClock(clock deviceClock) (computed time.Time) {
 	var ended time.Time
 	for k := range r.buckets {
@@ -260,10 +255,10 @@ func (r *reduction) UseClock(clock deviceClock) (computed time.Time) {
 	return computed
 }
 
-// Times returns how long the all-reduces took, and how much of that was after
-// the given time. Buckets run one after the other.
+// Durations returns the total time spent in all-reduces, and the exposed part of that time, which came after
+// backwardEnd. It assumes that the all-reduces run sequentially.
 func (r *reduction) Times(computed time.Time) (all, after time.Duration) {
-	var before time.Time // the end of the bucket before
+	var before time.Time // end time of the previous bucket
 	for _, b := range r.buckets {
 		begin := b.started
 		if before.After(begin) {
@@ -279,7 +274,7 @@ func (r *reduction) Times(computed time.Time) (all, after time.Duration) {
 	return all, after
 }
 
-// joinNames joins names for an error, and shortens long lists.
+// joinNames formats names as a comma-separated list for an error message, truncating long lists.
 func joinNames(names []string) string {
 	const most = 8
 	if more := len(names) - most; more > 0 {

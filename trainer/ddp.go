@@ -81,36 +81,36 @@ type DDP[B any] struct {
 	group       Group
 	model       Model[B]
 	opt         Optimizer
-	builtin     builtin.Optimizer // opt, if it is one of package optim
+	builtin     builtin.Optimizer // extended interface of opt; nil unless opt is an optim.SGD or optim.AdamW
 	cfg         Config
 	params      []*Param
-	roles       []Role       // that the parameters had in New
-	ranges      []ParamRange // of each parameter in value; grad has the same ranges
-	trained     []int        // indexes of the trained parameters
+	roles       []Role       // each parameter's role at the time New was called
+	ranges      []ParamRange // each parameter's range in value and, if it is trainable, in grad
+	trained     []int        // indices of the trainable parameters
 	value, grad Floats
-	buffers     Floats    // the buffers among the values
-	before      []float32 // the buffers before the running update
+	buffers     Floats    // the part of value that holds the parameters with role Buffer
+	before      []float32 // copy of buffers from before the current update
 	reduction   *reduction
-	message     []byte // scratch for exchange
+	message     []byte // scratch buffer for exchangeReports
 	stats       Stats
 	steps       int
 	stopping    bool
 
-	sharesOptimizer bool // with another rank
-	droppedWeights  bool // New has replaced trained values, and no step has warned of that yet
-	rateWasZero     bool // in the last update
+	sharesOptimizer bool // whether another rank uses the same optimizer instance
+	droppedWeights  bool // whether New overwrote existing weights and the warning is still pending
+	rateWasZero     bool // whether the previous update had a learning rate of 0
 	warnedOfRate    bool
 	comparedSamples bool
-	samples         sampleSums // of this rank's first updates
+	samples         sampleSums // checksums of this rank's batches during the first updates
 
 	// Ranks scale gradients by rows/expectedRows before the sum. apply corrects the sum
 	// once the true number of rows is known.
 	expectedRows float64
 
-	// Since the last update, on this rank:
-	pending int // steps without communication
+	// The remaining fields accumulate on this rank between updates.
+	pending int // number of steps whose gradients have not been synchronized yet
 	rows    int
-	loss    float64 // sum over the rows
+	loss    float64 // sum of the per-row losses
 	used    []byte  // 1 for each parameter that had a gradient
 }
 
@@ -158,7 +158,8 @@ func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Con
 	return d, nil
 }
 
-// allocate gives the parameters new memory, and plans the buckets of their gradients.
+// allocate allocates memory for the parameters and their gradients, and divides the gradients into all-reduce
+// buckets.
 func (d *DDP[B]) allocate() error {
 	trained, unchanged, size, err := d.layout()
 	if err != nil {
@@ -188,8 +189,8 @@ func (d *DDP[B]) allocate() error {
 	return nil
 }
 
-// layout assigns a range to every parameter: trained ones first, then frozen
-// ones, then buffers. It returns the end of each kind.
+// assignRanges assigns each parameter a range in one flat vector: trainable parameters first, then frozen parameters,
+// then buffers. It returns the end offset of each of the three sections.
 func (d *DDP[B]) layout() (trained, unchanged, size int, err error) {
 	d.ranges = make([]ParamRange, len(d.params))
 	names, end := map[string]bool{}, 0
@@ -295,8 +296,8 @@ func (d *DDP[B]) Flush(ctx context.Context) (loss float64, err error) {
 	return d.update(ctx, func() error { return nil })
 }
 
-// beginStep checks the parameters. Before the first step of an update it copies
-// the buffers, to restore them if the update is skipped.
+// beginStep verifies that the parameters have not been reconfigured since New. In the first step of an update, it
+// also saves the model's buffers, so that they can be restored if the update is skipped.
 func (d *DDP[B]) beginStep() error {
 	if err := d.checkParams(); err != nil {
 		return err
@@ -311,7 +312,8 @@ func (d *DDP[B]) beginStep() error {
 	return nil
 }
 
-// compute runs the model on a batch and counts its rows and loss.
+// computeGradients runs the forward and backward passes on b, adds the batch's row count and loss to the totals for
+// the current update, and returns its mean loss.
 func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss float64, err error) {
 	if err := d.beginStep(); err != nil {
 		return 0, err
@@ -335,10 +337,12 @@ func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss 
 	return loss, d.noteUsed()
 }
 
-// callModel calls f, which runs the model.
+// callModel calls f, which invokes a method of the model. If the parameters are on a GPU, it converts a panic in f
+// into an error.
 func (d *DDP[B]) callModel(f func() error) error { return gpupanic.Catch(d.value.Device() != nil, f) }
 
-// rows returns the weight of a batch.
+// batchRows returns the number of rows in b, or 1 if b has no Rows method. The result is the batch's weight when
+// gradients are averaged.
 func rows[B any](b B) int {
 	if r, ok := any(b).(interface{ Rows() int }); ok {
 		return r.Rows()
@@ -346,8 +350,8 @@ func rows[B any](b B) int {
 	return 1
 }
 
-// noteUsed records which parameters had a gradient in a step. Without
-// FindUnused it returns an error if one had none.
+// recordUsedParams records which trainable parameters received a gradient in the latest step. It returns an error if
+// any did not, unless Config.FindUnused is set.
 func (d *DDP[B]) noteUsed() error {
 	var missing []string
 	for _, i := range d.trained {

@@ -12,22 +12,20 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Ranks exchange gradients, and not values. Their values stay equal only as long
-// as each makes the same update, and nothing else changes them. Two checks turn
-// a drift into an error. Both travel in the reports of an update, so they add no
-// collective.
+// Ranks exchange gradients, not parameter values. The values stay equal only as long as every rank makes the same
+// update and nothing else modifies them. Two checks turn divergence into an error. Both use the reports that ranks
+// exchange at each update, so they need no extra collective.
 //
-// Each report has the learning rate, if the optimizer is built in. Some reports
-// also have a digest, which is a checksum of each trained and frozen parameter.
-// That finds any other cause, but it reads all values. Most causes act from the
-// start, so digests are frequent at first. Buffers need none, since each update
-// ends with a broadcast of them.
+// First, each report contains the learning rate, if the optimizer is built in. Second, reports periodically contain a
+// digest: a checksum of each trainable and frozen parameter. A digest detects divergence of any cause, but has to
+// read all values. Most causes are present from the start of a run, so digests are more frequent early on. Buffers
+// need no checksum, because they are broadcast after each update.
 
-// digestEvery is the largest number of updates between two digests.
+// maxDigestInterval is the maximum number of updates between two comparisons of parameter checksums across ranks.
 const digestEvery = 128
 
-// digestDue reports whether the running update has a digest. The first three
-// have one, and then the distance doubles up to digestEvery.
+// isDigestDue reports whether the ranks compare parameter checksums in the current update. They do so in each of the
+// first three updates, after which the interval doubles until it reaches maxDigestInterval.
 func (d *DDP[B]) digestDue() bool {
 	n := d.stats.Updates
 	return d.group.Size() > 1 && (bits.OnesCount(uint(n)) == 1 || n%digestEvery == 0)
@@ -58,9 +56,10 @@ func (d *DDP[B]) Compare(ctx context.Context) error {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// appendDigest appends 4 bytes for each parameter to digest.
+// appendDigest appends a 4-byte checksum of each parameter's values to digest. It appends 0 for parameters whose role
+// is Buffer.
 func (d *DDP[B]) appendDigest(digest []byte) ([]byte, error) {
-	const block = 1 << 20 // values that are read from a device at a time
+	const block = 1 << 20 // number of values to read from a device at a time
 	var scratch []float32
 	if d.value.device != nil {
 		scratch = make([]float32, min(block, d.value.Len()))
@@ -84,13 +83,14 @@ func (d *DDP[B]) appendDigest(digest []byte) ([]byte, error) {
 	return digest, nil
 }
 
-// compareDigests names a parameter that differs between rank 0 and another rank. It
-// prefers a frozen one, since those can't be a consequence of others.
+// compareDigests compares the parameter checksums of rank 0 with those of the given rank, and returns an error that
+// lists the parameters that differ. If any frozen parameters differ, it lists only those, because they cannot have
+// diverged as a result of other parameters.
 func (d *DDP[B]) compareDigests(first, other []byte, rank int) error {
 	if bytes.Equal(first, other) {
 		return nil
 	}
-	var differ [Buffer][]string // by role
+	var differ [Buffer][]string // names of the parameters that differ, indexed by role
 	for i, at := range d.ranges {
 		if !bytes.Equal(first[4*i:4*i+4], other[4*i:4*i+4]) {
 			differ[d.roles[i]] = append(differ[d.roles[i]], at.Name)
@@ -108,9 +108,9 @@ func (d *DDP[B]) compareDigests(first, other []byte, rank int) error {
 		"after %d updates, rank %d and rank 0 have different values for %s; %s", d.steps, rank, joinNames(names), advice)
 }
 
-// checkDrift fails if the ranks' values differ, or would after this update.
+// checkDivergence returns an error if the ranks report different parameter checksums or different learning rates.
 func (d *DDP[B]) checkDrift(all []report) error {
-	first := -1 // the lowest rank that knows its rate
+	first := -1 // the lowest rank that reported a learning rate
 	for rank, r := range all {
 		if err := d.compareDigests(all[0].digest, r.digest, rank); err != nil {
 			return err

@@ -41,11 +41,12 @@ func Gather[T any](ctx context.Context, g AllGatherer, mine T) ([]T, error) {
 	return all, nil
 }
 
-// unsentMark begins the reason that a rank sends in place of its value. No JSON begins so.
+// encodeErrorPrefix marks the error message that a rank sends when it cannot encode its value. Valid JSON never
+// starts with this prefix.
 const unsentMark = "!"
 
-// checkExported fails if v holds something in an unexported field, which JSON would
-// lose. json.Marshal must have accepted v, so that it has no cycle.
+// checkExported returns an error if v contains a non-zero unexported field, which JSON encoding would silently drop.
+// To rule out cycles, call it only after json.Marshal has accepted v.
 func checkExported(v reflect.Value) error {
 	if !v.IsValid() || encodesItself(v) {
 		return nil
@@ -78,7 +79,7 @@ func checkExported(v reflect.Value) error {
 	return nil
 }
 
-// encodesItself reports whether json.Marshal calls a method of v, as for a time.Time.
+// hasCustomMarshaler reports whether v implements json.Marshaler or encoding.TextMarshaler, as time.Time does.
 func encodesItself(v reflect.Value) bool {
 	t := v.Type()
 	if v.CanAddr() && t.Kind() != reflect.Pointer && t.Kind() != reflect.Interface {

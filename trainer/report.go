@@ -7,20 +7,21 @@ import (
 	"math"
 )
 
-// report is what a rank sends to the others at each update.
+// report is the status message that each rank sends to all other ranks at every optimizer update.
 type report struct {
-	loss   float64 // sum over the rows
+	loss   float64 // sum of the per-row losses
 	rows   int
 	rate   float64 // the learning rate; NaN if it is unknown
-	bad    int     // 1 + the parameter whose gradient is not finite; 0 if there is none
+	bad    int     // 1-based index of a parameter with a NaN or infinite gradient, or 0
 	stop   bool    // whether Config.Stop is closed
 	used   []byte  // 1 for each parameter that had a gradient; empty without FindUnused
-	digest []byte  // of the values before the update; empty unless one is due
+	digest []byte  // parameter checksums from before the update; empty in most updates
 
-	samples sampleSums // zero except in the first updates
+	samples sampleSums // checksums of the rank's batches; set only in the first few updates
 }
 
-// exchange returns the reports of all ranks.
+// exchangeReports sends this rank's status report for the current update, including the given learning rate, and
+// returns the reports of all ranks in rank order.
 func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 	bad, err := d.reduction.NonFiniteParam()
 	if err != nil {
@@ -77,7 +78,8 @@ func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 	return all, nil
 }
 
-// allGatherSameLength is AllGather for messages that must have one length.
+// allGatherSameLength is like Group.AllGather, but returns an error unless all ranks send messages of the same
+// length.
 func (d *DDP[B]) allGatherSameLength(ctx context.Context, mine []byte) ([][]byte, error) {
 	all, err := d.group.AllGather(ctx, mine)
 	if err != nil {

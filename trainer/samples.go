@@ -8,32 +8,32 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// A sampler without Rank and World gives every rank the same samples. The run
-// looks normal, but gains nothing from its ranks. To notice that, the reports of
-// the first updates have checksums of the batches so far.
+// If a sampler's Rank and World are not set, every rank receives the same samples. The run looks normal, but gains
+// nothing from having multiple ranks. To detect this, the reports of the first updates include checksums of the
+// batches seen so far.
 //
-// Equal sample numbers are not enough, since each rank may have files of its own.
-// Equal batches are too much, since each rank may augment in its own way. So ranks
-// have the same samples if the numbers and at least one column are equal. If the
-// host can't read the columns, the numbers decide.
+// Equal sample indices prove nothing, because each rank may read different files. Requiring equal batches would be
+// too strict, because each rank may apply different augmentations. So ranks are considered to have the same samples
+// if the indices and at least one column match. If the columns are not in host memory, only the indices are compared.
 
-// enoughSamples is the number of a rank's samples that are not equal by chance.
-// It also limits the number of updates that have checksums.
+// minSamplesToCompare is the number of samples per rank needed to conclude that the ranks train on the same data,
+// rather than matching by chance. It is also the maximum number of updates for which samples are checksummed.
 const enoughSamples = 8
 
-// sampleSums has checksums of the batches of a rank.
+// sampleChecksums holds running checksums of a rank's batches, used to detect ranks that train on identical samples.
 type sampleSums struct {
 	Rows    uint32
 	Numbers uint32
-	Columns [8]uint32 // of the first columns; 0 if there is none
+	Columns [8]uint32 // checksums of the first 8 columns; 0 for absent columns
 }
 
-// comparesSamples reports whether the running update has sampleSums.
+// shouldCompareSamples reports whether the ranks exchange sample checksums in the current update.
 func (d *DDP[B]) comparesSamples() bool {
 	return d.group.Size() > 1 && !d.comparedSamples && d.stats.Updates < enoughSamples
 }
 
-// add adds a batch, if that is a batch.Step or has one in its field Step.
+// add updates the checksums with batch b. It does nothing unless b is a batch.Step or a struct whose Step field has
+// that type.
 func (s *sampleSums) add(b any) {
 	step := stepOf(b)
 	s.Rows += uint32(step.Rows())
@@ -48,7 +48,8 @@ func (s *sampleSums) add(b any) {
 	}
 }
 
-// stepOf returns the step of a batch, or the zero Step if it has none.
+// stepOf extracts the batch.Step from b, which may be a Step or a struct with a Step field. For other values, it
+// returns the zero Step.
 func stepOf(b any) batch.Step {
 	v := reflect.Indirect(reflect.ValueOf(b))
 	if v.Kind() != reflect.Struct {
@@ -64,7 +65,8 @@ func stepOf(b any) batch.Step {
 	return step
 }
 
-// same reports whether two ranks had the same samples.
+// matches reports whether s and other describe the same samples: the sample indices must be equal, and so must at
+// least one column, if any columns were checksummed.
 func (s sampleSums) same(other sampleSums) bool {
 	if s.Rows != other.Rows || s.Numbers != other.Numbers {
 		return false
@@ -77,7 +79,8 @@ func (s sampleSums) same(other sampleSums) bool {
 	return s.Columns == other.Columns
 }
 
-// compareSamples warns if all ranks have had the same samples.
+// warnIfSameSamples logs a warning if the reports show that all ranks are training on the same samples. The check
+// runs once, as soon as enough samples have been seen.
 func (d *DDP[B]) compareSamples(all []report) {
 	if !d.comparesSamples() || all[0].samples.Rows < enoughSamples {
 		return

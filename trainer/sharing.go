@@ -7,30 +7,30 @@ import (
 	"sync"
 )
 
-// Ranks that are goroutines share every value made before they started. If they share a
-// model or an optimizer, they overwrite each other's numbers.
+// registry detects models and optimizers that are shared between ranks. When ranks run as goroutines, they can share
+// these by accident, and would then overwrite each other's values.
 //
-// So a rank registers its parameters and its optimizer for as long as it is in New. New
-// has a collective, so that all ranks are in it at once. After that collective, a
-// rank knows whether another one has registered the same.
+// Each rank registers its parameters and its optimizer for the duration of New. New performs a collective operation,
+// which guarantees that all ranks are registered at the same time. After that operation, a rank can see whether
+// another rank registered the same pointer.
 var registry = struct {
 	sync.Mutex
-	of map[any]*users // by pointer
+	of map[any]*users // keyed by *Param or optimizer pointer
 }{of: map[any]*users{}}
 
-// users counts the ranks that have registered one thing.
+// registryEntry counts the ranks that have registered a particular parameter or optimizer.
 type users struct {
 	ranks  int
-	shared bool // there have been two at once
+	shared bool // whether the count has ever exceeded one
 }
 
 var errSharedOptimizer = errors.New("trainer: multiple ranks share the same optimizer; " +
 	"create the optimizer inside the function that each rank runs")
 
-// register reads the model's parameters, and registers them and the optimizer until
-// release is called. It returns the settings that ranks compare.
+// register adds the model's parameters and the optimizer to the registry that detects sharing between ranks. It
+// returns a description of the settings that must match across ranks, and a function that undoes the registration.
 func (d *DDP[B]) register() (lines []string, release func()) {
-	registry.Lock() // also for Params, which may make them at its first call
+	registry.Lock() // also guards Params, which may create the parameters on its first call
 	defer registry.Unlock()
 	d.params = d.model.Params()
 	mine := map[any]bool{}
@@ -62,8 +62,8 @@ func (d *DDP[B]) register() (lines []string, release func()) {
 	}
 }
 
-// checkSharing fails if another rank has registered a parameter or a built-in optimizer.
-// An optimizer of the user's may be shared for as long as it has no state.
+// checkSharing returns an error if another rank uses the same parameter or the same built-in optimizer. A custom
+// optimizer may be shared as long as it is stateless.
 func (d *DDP[B]) checkSharing() error {
 	registry.Lock()
 	defer registry.Unlock()

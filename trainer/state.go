@@ -23,7 +23,7 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d.builtin != nil && d.builtin.Taken() { // as before the first update of a later stage
+	if d.builtin != nil && d.builtin.Taken() { // the state belongs to another DDP, such as that of the previous stage
 		return tensors, nil
 	}
 	state := d.opt.State()
@@ -42,11 +42,11 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 	return tensors, nil
 }
 
-// statePrefix starts the names of tensors that hold the optimizer's state.
+// optimizerPrefix is the name prefix of checkpoint tensors that hold optimizer state.
 const statePrefix = "optimizer."
 
-// trains reports whether a parameter has a part in the optimizer's state. One that
-// was frozen since New has none, so that the next stage can restore the tensors.
+// hasOptimizerState reports whether checkpoints include optimizer state for the parameter at the given index.
+// Parameters that were frozen after New are excluded, so that the next training stage can restore the checkpoint.
 func (d *DDP[B]) trains(param int) bool {
 	return d.roles[param] == Trained && d.params[param].Role == Trained
 }
@@ -61,7 +61,8 @@ func (d *DDP[B]) currentValue(param int) Floats {
 	return d.value.Slice(at.From, at.To) // the program has cleared the parameter for a later stage
 }
 
-// paramTensors copies the values of all parameters. Buffers have their values from before any pending steps.
+// paramTensors returns a copy of every parameter's values. During gradient accumulation, buffers are returned as they
+// were after the last update.
 func (d *DDP[B]) paramTensors() (tensors []Tensor, err error) {
 	firstBuffer := d.value.Len() - len(d.before)
 	for i, at := range d.ranges {
@@ -78,7 +79,8 @@ func (d *DDP[B]) paramTensors() (tensors []Tensor, err error) {
 	return tensors, nil
 }
 
-// stateTensors splits one state of the optimizer, such as its momentum, into a tensor for each trained parameter.
+// stateTensors splits an optimizer state vector, such as the momentum, into one tensor per trainable parameter. Each
+// tensor is named prefix followed by the parameter's name.
 func (d *DDP[B]) stateTensors(prefix string, state Floats) (tensors []Tensor, err error) {
 	for i, at := range d.ranges {
 		if !d.trains(i) {
@@ -129,9 +131,9 @@ func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) err
 	return nil
 }
 
-// restoreOptimizer replaces the optimizer's state by one that is this DDP's.
+// restoreOptimizer loads state into the optimizer, and makes d the owner of that state.
 func (d *DDP[B]) restoreOptimizer(state map[string][]float32) error {
-	if err := d.takeOptimizer(); err != nil { // another DDP's state may have another length
+	if err := d.takeOptimizer(); err != nil { // first discard any state from another DDP, whose length may differ
 		return err
 	}
 	if err := d.opt.Restore(state); err != nil {
@@ -140,8 +142,8 @@ func (d *DDP[B]) restoreOptimizer(state map[string][]float32) error {
 	return d.takeOptimizer()
 }
 
-// match copies tensors into one slice of all values and one slice for each
-// state of the optimizer.
+// flattenTensors copies checkpoint tensors into flat vectors: one for all parameter values, and one for each named
+// optimizer state. It returns an error if a tensor is unknown, is missing or has the wrong shape.
 func (d *DDP[B]) match(tensors []Tensor) (value []float32, state map[string][]float32, err error) {
 	var errs []error
 	value, state = make([]float32, d.value.Len()), map[string][]float32{}

@@ -53,7 +53,7 @@ func (f Floats) Slice(i, j int) Floats {
 	return Floats{device: f.device, addr: f.addr + uintptr(4*i), n: j - i}
 }
 
-// is reports whether f and other are the same memory.
+// isSameMemory reports whether f and other refer to the same range of memory.
 func (f Floats) is(other Floats) bool {
 	if f.Len() != other.Len() || f.addr != other.addr {
 		return false
@@ -92,8 +92,8 @@ func (f Floats) CheckFinite() (verdict func() (last int, err error), err error) 
 	if f.device != nil {
 		return f.device.CheckFinite(f.addr, f.n)
 	}
-	// The sum of squares is fast to compute. It can also overflow if all values
-	// are finite: then the search finds nothing.
+	// Fast path: if the sum of squares is finite, so is every value. If the sum merely overflowed, the search below
+	// finds nothing.
 	last := len(f.Host) - 1
 	if last < 0 || finite(vek32.Dot(f.Host, f.Host)) {
 		return allFinite, nil
@@ -180,7 +180,7 @@ type Param struct {
 	Role        Role // New reads it: to change it later, call New again
 	Value, Grad Floats
 
-	loaded bool // Load has given it values
+	loaded bool // whether Load has set this parameter's values
 }
 
 // Len returns the number of values: the product of the shape.

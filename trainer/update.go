@@ -11,12 +11,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// update runs compute, averages the gradients over all ranks and applies them.
+// update calls compute to produce this rank's gradients, averages them across ranks, and runs the optimizer. It
+// returns the mean loss over the rows of all ranks.
 func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64, err error) {
 	defer func() { err = explainLeaving(err) }()
 	d.reduction.Reset()
-	// Other ranks may already wait for this one in an all-reduce. They end when
-	// the caller fails the group.
+	// If compute fails, other ranks may already be blocked in an all-reduce. They are released when the caller calls
+	// Group.Fail.
 	if err := compute(); err != nil {
 		return 0, err
 	}
@@ -28,7 +29,7 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 		return 0, fmt.Errorf("trainer: step %d: %w", d.steps, err)
 	}
 	reports, err := d.exchange(ctx, d.fixRate())
-	if err := d.reduction.Wait(); err != nil { // it explains a failed exchange
+	if err := d.reduction.Wait(); err != nil { // takes precedence, because it explains why the exchange failed
 		return 0, err
 	}
 	if err != nil {
@@ -49,7 +50,8 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 	return loss, err
 }
 
-// explainLeaving adds the usual advice to the error about a rank that has left. Groups pass it on as text.
+// addUnevenBatchesHint adds advice about uneven batch counts to err if it reports that a rank has left the group. It
+// matches the message, because errors travel between ranks as text.
 func explainLeaving(err error) error {
 	if err == nil || !rankLeft().MatchString(err.Error()) {
 		return err
@@ -60,7 +62,8 @@ func explainLeaving(err error) error {
 
 var rankLeft = lazy.Regexp(`\(call \d+\): ranks? .* (has|have) left`)
 
-// takeOptimizer makes the state of a built-in optimizer this DDP's.
+// claimOptimizer makes d the owner of a built-in optimizer's state, discarding any state left by another DDP. It does
+// nothing for custom optimizers.
 func (d *DDP[B]) takeOptimizer() error {
 	if d.builtin == nil {
 		return nil
@@ -68,8 +71,8 @@ func (d *DDP[B]) takeOptimizer() error {
 	return d.builtin.Take()
 }
 
-// fixRate returns the learning rate of the running update, or NaN if the optimizer
-// is not built in. It warns of two rates of 0 in a row: a warm-up may have one.
+// pinLearningRate determines and returns the learning rate that the current update will use. It returns NaN for
+// custom optimizers. It warns once if the rate is 0 in two consecutive updates; a single 0 is normal during warm-up.
 func (d *DDP[B]) fixRate() float64 {
 	if d.builtin == nil {
 		return math.NaN()
@@ -84,20 +87,21 @@ func (d *DDP[B]) fixRate() float64 {
 	return rate
 }
 
-// warn logs a message that is the same on all ranks.
+// warn logs a warning on rank 0 only. Use it for messages that would be identical on all ranks.
 func (d *DDP[B]) warn(message string, args ...any) {
 	if d.group.Rank() == 0 {
 		d.cfg.Log.Warn(message, args...)
 	}
 }
 
-// reset starts the next update.
+// reset clears the counters accumulated since the last update.
 func (d *DDP[B]) reset() {
 	d.pending, d.rows, d.loss = 0, 0, 0
 	clear(d.used)
 }
 
-// apply updates the parameters by the averaged gradients.
+// apply runs the optimizer on the averaged gradients, synchronizes the model's buffers, and returns the mean loss. If
+// any rank reports a NaN or infinite value, it fails, or skips the update if Config.SkipNonFinite is set.
 func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err error) {
 	total, firstWithRows := 0, 0
 	for rank, r := range all {
@@ -129,8 +133,7 @@ func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err err
 	}
 	d.steps++
 	d.stats.Updates++
-	// Buffers hold statistics of one rank's batches. All ranks take those of the
-	// lowest rank that had rows.
+	// Each rank's buffers reflect only its own batches. Broadcast them from the lowest rank that had any rows.
 	if d.buffers.Len() > 0 {
 		if err := d.group.Broadcast(ctx, d.buffers, firstWithRows); err != nil {
 			return 0, fmt.Errorf("trainer: failed to broadcast the model's buffers after step %d: %w", d.steps-1, err)
@@ -139,7 +142,7 @@ func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err err
 	return loss, nil
 }
 
-// usedParams returns the trained parameters that had a gradient on any rank.
+// usedParams returns the ranges of the trainable parameters that received a gradient on at least one rank.
 func (d *DDP[B]) usedParams(all []report) []ParamRange {
 	ranges := make([]ParamRange, 0, len(d.trained))
 	for _, i := range d.trained {
@@ -167,7 +170,8 @@ func (e *NonFiniteError) Error() string {
 	return fmt.Sprintf("trainer: %s on rank %d is not finite at step %d (loss: %v)", what, e.Rank, e.Step, e.Loss)
 }
 
-// nonFinite returns the first report of a value that is not finite, or nil.
+// findNonFinite returns an error for the lowest rank that reported a NaN or infinite loss or gradient, or nil if no
+// rank did.
 func (d *DDP[B]) nonFinite(all []report) *NonFiniteError {
 	for rank, r := range all {
 		if r.bad == 0 && !math.IsNaN(r.loss) && !math.IsInf(r.loss, 0) {
@@ -182,7 +186,7 @@ func (d *DDP[B]) nonFinite(all []report) *NonFiniteError {
 	return nil
 }
 
-// zero sets all values to 0.
+// fillZeros sets every element of v to 0.
 func zero(v Floats) error {
 	zeros := make([]float32, min(v.Len(), 1<<16))
 	for i := 0; i < v.Len(); i += len(zeros) {

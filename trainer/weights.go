@@ -44,8 +44,8 @@ func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	return nil
 }
 
-// withUncompiledNames removes the component that torch.compile inserts into the tensor names of each compiled
-// module, unless the model's own names contain it.
+// stripCompilePrefix removes the "_orig_mod." that torch.compile inserts into tensor names. If the model's parameter
+// names also contain it, the tensors are returned unchanged.
 func withUncompiledNames(tensors []Tensor, params []*Param) []Tensor {
 	const component = "._orig_mod."
 	isCompiled := func(name string) bool { return strings.Contains("."+name, component) }
@@ -60,8 +60,8 @@ func withUncompiledNames(tensors []Tensor, params []*Param) []Tensor {
 	return tensors
 }
 
-// allocateOnHost gives memory to the parameters in fresh, and lets the model
-// prepare itself. The other parameters keep their values.
+// allocateOnHost allocates host memory for the parameters in unallocated, and calls m.Init to initialize them. All
+// other parameters keep their values.
 func allocateOnHost[B any](m Model[B], params, fresh []*Param) error {
 	kept, err := readWeights(params)
 	if err != nil {
@@ -80,10 +80,11 @@ func allocateOnHost[B any](m Model[B], params, fresh []*Param) error {
 	return kept.write()
 }
 
-// weights holds values for some parameters of a model, on the host.
+// weights maps model parameters to values held in host memory.
 type weights map[*Param][]float32
 
-// weightsOf finds the tensor of each parameter, as described at [Load].
+// matchWeights matches tensors to params by name, skipping the layers listed in except. It returns an error if a
+// tensor is unknown, duplicated, missing or has the wrong shape. See [Load].
 func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, error) {
 	matched := map[string]bool{}
 	excepted := func(name string) bool {
@@ -155,16 +156,16 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 	return given, nil
 }
 
-// optional reports whether weights may lack a parameter. Many published files
-// are older than BatchNorm's counter.
+// isOptional reports whether p may be missing from pretrained weights. This applies only to BatchNorm's
+// num_batches_tracked, which many published weight files predate.
 func optional(p *Param) bool { return strings.HasSuffix(p.Name, ".num_batches_tracked") }
 
-// fits reports whether t can be the values of p.
+// matchesShape reports whether t has the same shape and number of values as p.
 func (t Tensor) fits(p *Param) bool { return slices.Equal(t.Shape, p.Shape) && len(t.Data) == p.Len() }
 
 func (p *Param) hasValues() bool { return p.Value.Len() > 0 && p.Value.Len() == p.Len() }
 
-// readWeights copies the values of the parameters that have some.
+// readWeights copies the values of params to host memory, skipping parameters that have not been allocated.
 func readWeights(params []*Param) (weights, error) {
 	w := weights{}
 	for _, p := range params {
@@ -189,7 +190,8 @@ func (w weights) write() error {
 	return nil
 }
 
-// keptWeights returns the values of the model that New keeps. It notes if New drops some.
+// weightsToKeep returns a copy of the weights that New must preserve, or nil if the model is to be reinitialized. In
+// the latter case, it sets d.droppedWeights if existing weights will be lost.
 func (d *DDP[B]) keptWeights() (weights, error) {
 	if d.cfg.KeepWeights || d.loaded() {
 		return readWeights(d.params)
@@ -200,12 +202,13 @@ func (d *DDP[B]) keptWeights() (weights, error) {
 	return nil, nil
 }
 
-// loaded reports whether Load has given the model values.
+// hasLoadedWeights reports whether Load has set any of the model's parameters.
 func (d *DDP[B]) loaded() bool {
 	return slices.ContainsFunc(d.params, func(p *Param) bool { return p.loaded })
 }
 
-// warnOfDroppedWeights waits for the first step, since Restore or Load may follow New.
+// warnIfWeightsDropped logs a warning if New overwrote the model's existing weights. It runs in the first step rather
+// than in New, because the program may still call Restore or Load in between.
 func (d *DDP[B]) warnOfDroppedWeights() {
 	if d.droppedWeights && !d.loaded() {
 		d.warn("the model already had weights, but trainer.New reinitialized them; " +
@@ -214,7 +217,7 @@ func (d *DDP[B]) warnOfDroppedWeights() {
 	d.droppedWeights = false
 }
 
-// checkParams fails if the program has changed a parameter in a way that only New takes up.
+// checkParams returns an error if a parameter's role or memory has changed in a way that requires calling New again.
 func (d *DDP[B]) checkParams() error {
 	for i, p := range d.params {
 		at := d.ranges[i]

@@ -93,7 +93,8 @@ func (c Config) Join(ctx context.Context, world rendezvous.World) (*Backend, err
 	return c.joinCPUs(ctx, world)
 }
 
-// joinCPUs joins the ranks on CPUs, of this machine or of several.
+// joinCPUs returns a Backend for CPU training. It connects the ranks through shared memory, or through MPI if they
+// span multiple machines.
 func (c Config) joinCPUs(ctx context.Context, world rendezvous.World) (*Backend, error) {
 	if c.BFloat16 {
 		return nil, errors.New("backend: Config.BFloat16 requires a GPU, but this rank runs on the CPU; " +

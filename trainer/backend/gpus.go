@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// joinGPUs opens this rank's GPU, and joins the other ranks with NCCL.
+// joinGPUs opens this rank's GPU, and connects to the other ranks through NCCL.
 func (c Config) joinGPUs(ctx context.Context, world rendezvous.World) (*Backend, error) {
 	mine, err := gpu.Choose(world.LocalRank)
 	if err != nil {

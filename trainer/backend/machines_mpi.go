@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// joinMachines joins the group of ranks on the CPUs of several machines.
+// joinMachines uses MPI to connect CPU ranks that run on multiple machines.
 func joinMachines(ctx context.Context, timeout time.Duration, world rendezvous.World) (trainer.Group, error) {
 	return mpi.Config{Timeout: timeout}.Join(ctx, world)
 }

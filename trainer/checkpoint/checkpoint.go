@@ -59,8 +59,7 @@ const (
 	Best   = "best"   // the one with the highest metric; the earliest if there are several
 )
 
-// format is the version of state.json that Save writes, and the newest one that
-// Load reads.
+// formatVersion is the version of state.json that Save writes, and the newest version that Load can read.
 const format = 1
 
 // stateFile is the content of state.json.
@@ -139,9 +138,8 @@ func Steps(dir string) ([]int, error) {
 	return steps, nil
 }
 
-// intact returns the state files of all checkpoints in dir that are not
-// damaged. It checks the size of the tensor files, but doesn't read the
-// tensors.
+// listValid returns the parsed state.json of each checkpoint in dir, skipping corrupt checkpoints. It validates the
+// header and size of each tensor file, but does not read the tensor data.
 func intact(dir string) (all []stateFile, err error) {
 	steps, err := list(dir)
 	for _, step := range steps {
@@ -157,8 +155,7 @@ func intact(dir string) (all []stateFile, err error) {
 	return all, err
 }
 
-// list returns the steps of all directories in dir that are named after a step,
-// in ascending order.
+// listSteps returns the step numbers of the step-N subdirectories of dir, in ascending order.
 func list(dir string) ([]int, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -177,7 +174,7 @@ func list(dir string) ([]int, error) {
 
 func stepName(step int) string { return fmt.Sprintf("step-%d", step) }
 
-// parseName is the inverse of stepName.
+// parseStepName extracts the step number from a directory name such as "step-500". It is the inverse of stepName.
 func parseName(name string) (step int, ok bool) {
 	step, err := strconv.Atoi(strings.TrimPrefix(name, "step-"))
 	return step, err == nil && step >= 0 && stepName(step) == name
@@ -188,7 +185,8 @@ func isStep(name string) bool {
 	return ok
 }
 
-// pathOf returns the directory of a checkpoint.
+// checkpointPath returns the directory of the checkpoint for step. If step-N does not exist, it returns the backup
+// path that Save uses while replacing a checkpoint.
 func pathOf(dir string, step int) string {
 	path := filepath.Join(dir, stepName(step))
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
@@ -197,10 +195,11 @@ func pathOf(dir string, step int) string {
 	return path
 }
 
-// none stands for no step.
+// noStep is used in place of a step number when there is no matching checkpoint.
 const none = -1
 
-// find returns the step of the named checkpoint.
+// resolveName returns the step number of the checkpoint in dir that name refers to. The name is "latest", "best" or
+// of the form "step-N".
 func find(dir, name string) (step int, err error) {
 	steps, err := list(dir)
 	if err != nil {
@@ -228,14 +227,14 @@ func find(dir, name string) (step int, err error) {
 	return step, err
 }
 
-// latest returns the step in the file latest, or the highest step if that is
-// missing.
+// latestStep returns the step number recorded in dir's "latest" file. If that file is missing, it returns the highest
+// of steps, or noStep if steps is empty.
 func latest(dir string, steps []int) (step int, err error) {
 	step, err = readName(filepath.Join(dir, Latest))
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && len(steps) == 0:
 		return none, nil
-	case errors.Is(err, fs.ErrNotExist): // killed during the first Save
+	case errors.Is(err, fs.ErrNotExist): // the process was killed during the first Save
 		return steps[len(steps)-1], nil
 	case err == nil && !slices.Contains(steps, step):
 		err = fmt.Errorf("file %s refers to checkpoint %s, which is missing", filepath.Join(dir, Latest), stepName(step))
@@ -246,7 +245,7 @@ func latest(dir string, steps []int) (step int, err error) {
 	return step, nil
 }
 
-// readName returns the step in the file latest or best.
+// readPointerFile returns the step number recorded in the "latest" or "best" file at path.
 func readName(path string) (step int, err error) {
 	text, err := read(path, 64)
 	if err != nil {
@@ -259,8 +258,8 @@ func readName(path string) (step int, err error) {
 	return step, nil
 }
 
-// damaged adds the names of undamaged checkpoints to the error for the checkpoint
-// that was requested by name. The result is not fs.ErrNotExist.
+// corruptionError returns the error to report when the named checkpoint is corrupt: the text of err, followed by a
+// list of the valid checkpoints in dir. It does not wrap err, so the result never matches fs.ErrNotExist.
 func damaged(dir, name string, err error) error {
 	all, _ := intact(dir)
 	if len(all) == 0 {
@@ -277,14 +276,14 @@ func damaged(dir, name string, err error) error {
 		err, filepath.Join(dir, Latest), strings.Join(names, ", "))
 }
 
-// best returns the step with the highest metric. If it can't read a metric, it
-// returns an error.
+// findBestStep reads the metrics of the given checkpoints in dir, and returns the step with the highest metric, or
+// noStep if there are no metrics. It fails if a state.json exists but is unreadable.
 func best(dir string, steps []int) (step int, err error) {
 	var all []stateFile
 	for _, s := range steps {
 		file, err := readState(filepath.Join(pathOf(dir, s), stateName), s)
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // a directory, but no checkpoint
+			continue // the directory is not a checkpoint
 		}
 		if err != nil {
 			return none, fmt.Errorf("cannot determine the best checkpoint because %s is unreadable: %w; "+
@@ -295,8 +294,8 @@ func best(dir string, steps []int) (step int, err error) {
 	return bestOf(all), nil
 }
 
-// bestOf returns the best step by the newest metric, or none. all is in
-// ascending order.
+// bestStep returns the step of the best checkpoint, judged by the most recently used metric, or noStep if no
+// checkpoint has a metric. The states must be sorted by step.
 func bestOf(all []stateFile) int {
 	for _, c := range slices.Backward(all) {
 		if c.Metric != nil {
@@ -306,8 +305,8 @@ func bestOf(all []stateFile) int {
 	return none
 }
 
-// bestBy returns the step with the highest metric of a name, the lowest if
-// there are several.
+// bestStepByMetric returns the step with the highest value of the named metric, or noStep if no checkpoint has that
+// metric. Ties go to the earliest step.
 func bestBy(all []stateFile, name string) int {
 	step, most := none, math.Inf(-1)
 	for _, c := range all {
@@ -318,7 +317,7 @@ func bestBy(all []stateFile, name string) int {
 	return step
 }
 
-// peek is Peek. It also returns the directory of the checkpoint.
+// peek implements Peek, and also returns the path of the checkpoint's directory.
 func peek(dir, name string, state any) (c Checkpoint, path string, err error) {
 	step, err := find(dir, name)
 	if err != nil {
@@ -338,13 +337,13 @@ func peek(dir, name string, state any) (c Checkpoint, path string, err error) {
 	return Checkpoint{Step: step, Metric: file.Metric, State: state, MetricName: file.MetricName, Notes: file.Notes}, path, nil
 }
 
-// hasState reports whether a directory has the state of a checkpoint.
+// hasStateFile reports whether dir contains a state.json file.
 func hasState(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, stateName))
 	return err == nil
 }
 
-// open opens a regular file and returns its size. It rejects other files:
+// openRegularFile opens path, and returns the file and its size. It rejects anything but a regular file, because
 // opening a named pipe could block.
 func open(path string) (f *os.File, size int64, err error) {
 	info, err := os.Stat(path)
@@ -358,7 +357,7 @@ func open(path string) (f *os.File, size int64, err error) {
 	return f, info.Size(), err
 }
 
-// read returns the content of a file with at most limit bytes.
+// readFileLimited returns the contents of the file at path, or an error if the file is larger than limit bytes.
 func read(path string, limit int64) ([]byte, error) {
 	f, size, err := open(path)
 	if err != nil {
@@ -371,7 +370,8 @@ func read(path string, limit int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, limit))
 }
 
-// readState reads the state.json of a step, but doesn't decode State.
+// readState reads the state.json file at path, and verifies that it was saved at the given step. It leaves the State
+// field as raw JSON.
 func readState(path string, step int) (file stateFile, err error) {
 	text, err := read(path, 1<<28)
 	if err != nil {
@@ -395,15 +395,15 @@ func readState(path string, step int) (file stateFile, err error) {
 	return file, nil
 }
 
-// strict decodes a JSON value. It is an error if v lacks a field.
+// unmarshalStrict decodes the JSON in text into v, treating unknown fields as errors.
 func strict(text []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	return d.Decode(v)
 }
 
-// unique returns an error if an object in the text has a name twice. Decoders
-// differ in which of the values they use. The text must be valid JSON.
+// checkUniqueKeys returns an error if any JSON object in text has a duplicate key, because decoders disagree on which
+// value to use. The text must be valid JSON.
 func unique(text []byte) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
@@ -435,8 +435,8 @@ func uniqueIn(d *json.Decoder) error {
 	return err
 }
 
-// readModel reads a tensor file: all of it with readTensors, or only the header
-// with readHeader.
+// readModel opens the safetensors file at path and parses it with read. Pass readTensors to load the whole file, or
+// readHeader to load only its header.
 func readModel[T any](path string, read func(r io.Reader, size int64) ([]T, error)) ([]T, error) {
 	f, size, err := open(path)
 	if err != nil {

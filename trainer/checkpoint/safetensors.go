@@ -27,23 +27,23 @@ import (
 // represent all values exactly: PyTorch's BatchNorm has an int64 counter, for
 // instance.
 
-// maxHeader is the limit of the reference implementation, in bytes.
+// maxHeaderSize is the maximum size of a safetensors header in bytes, as in the reference implementation.
 const maxHeader = 100_000_000
 
-// metadata is the only name in the header that is not a tensor.
+// metadataKey is the only key in a safetensors header that does not name a tensor.
 const metadata = "__metadata__"
 
-// entry describes one tensor in the header.
+// headerEntry describes one tensor in a safetensors header.
 type entry struct {
 	Type    string `json:"dtype"`
 	Shape   []int  `json:"shape"`
-	Offsets []int  `json:"data_offsets"` // start and end, relative to the end of the header
+	Offsets []int  `json:"data_offsets"` // start and end byte offsets, relative to the end of the header
 
 	name string
 }
 
-// writeTensors writes a safetensors file. Its metadata has the format "pt",
-// which the Python library requires for PyTorch.
+// writeTensors writes tensors to w as a safetensors file. It sets "format" to "pt" in the metadata, as the Python
+// library requires for PyTorch.
 func writeTensors(w io.Writer, tensors []trainer.Tensor) error {
 	header := map[string]any{metadata: map[string]string{"format": "pt"}}
 	end := 0
@@ -81,7 +81,7 @@ func writeTensors(w io.Writer, tensors []trainer.Tensor) error {
 	return nil
 }
 
-// writeValues writes values in blocks of 1 MiB.
+// writeValues writes values to w in little-endian byte order, 1 MiB at a time.
 func writeValues(w io.Writer, values []float32) error {
 	buf := make([]byte, 0, min(4*len(values), 1<<20))
 	for piece := range slices.Chunk(values, 1<<18) {
@@ -96,7 +96,8 @@ func writeValues(w io.Writer, values []float32) error {
 	return nil
 }
 
-// otherFormat explains a file that is often mistaken for safetensors, by its first 8 bytes.
+// diagnoseWrongFormat recognizes file types that are often mistaken for safetensors. Given a file's first 8 bytes, it
+// returns an error message for the user, and whether it recognized the type.
 func otherFormat(start string) (what string, ok bool) {
 	switch {
 	case strings.HasPrefix(start, "PK\x03\x04"), strings.HasPrefix(start, "\x80\x02\x8a"):
@@ -108,8 +109,8 @@ func otherFormat(start string) (what string, ok bool) {
 	return "", false
 }
 
-// readHeader reads the header of a safetensors file of size bytes. It checks
-// that the file has the data of all tensors.
+// readHeader reads the header of a safetensors file that is size bytes long. It verifies that the file size matches
+// the tensors that the header describes.
 func readHeader(r io.Reader, size int64) ([]entry, error) {
 	var length [8]byte
 	if size < 8 {
@@ -129,9 +130,8 @@ func readHeader(r io.Reader, size int64) ([]entry, error) {
 	return parseHeader(io.LimitReader(r, int64(n)), size-8-int64(n))
 }
 
-// readTensors reads a safetensors file of size bytes. The tensors have the
-// order of their data. For a damaged file, it allocates at most a small
-// multiple of size.
+// readTensors reads a safetensors file that is size bytes long, and returns the tensors in file order. Even if the
+// file is corrupt, it allocates no more than a small multiple of size.
 func readTensors(r io.Reader, size int64) ([]trainer.Tensor, error) {
 	entries, err := readHeader(r, size)
 	if err != nil {
@@ -148,7 +148,8 @@ func readTensors(r io.Reader, size int64) ([]trainer.Tensor, error) {
 	return tensors, nil
 }
 
-// readValues reads the data of a tensor in blocks of 2^18 values.
+// readValues reads the data of tensor e from r, and converts it to float32. It fails if a value cannot be represented
+// exactly.
 func readValues(r io.Reader, e entry) ([]float32, error) {
 	typ := types[e.Type]
 	values := make([]float32, (e.Offsets[1]-e.Offsets[0])/typ.size)
@@ -168,9 +169,9 @@ func readValues(r io.Reader, e entry) ([]float32, error) {
 	return values, nil
 }
 
-// parseHeader returns the tensors in a header, in the order of their data. It
-// checks that they fill exactly size bytes. It stops at the first wrong entry,
-// so a damaged header takes little memory.
+// parseHeader parses a safetensors JSON header, and returns its entries sorted by offset. It verifies that the
+// tensors occupy exactly dataSize bytes. It stops at the first invalid entry, so that a corrupt header uses little
+// memory.
 func parseHeader(text io.Reader, size int64) ([]entry, error) {
 	var entries []entry
 	in := jsonstream.New(text)
@@ -210,7 +211,7 @@ func parseHeader(text io.Reader, size int64) ([]entry, error) {
 	return entries, nil
 }
 
-// read reads an entry of the header.
+// decode fills e from the next JSON object in the stream.
 func (e *entry) read(in *jsonstream.Reader) error {
 	return in.Object(func(field string) error {
 		switch field {
@@ -225,7 +226,8 @@ func (e *entry) read(in *jsonstream.Reader) error {
 	})
 }
 
-// check checks an entry of a file that has size bytes after the header.
+// validate checks that e's type, shape and offsets are consistent, and that the tensor ends within the dataSize bytes
+// that follow the header.
 func (e *entry) check(size int64) error {
 	n, err := count(e.Shape)
 	typ, known := types[e.Type]
@@ -248,8 +250,8 @@ func (e *entry) check(size int64) error {
 	return nil
 }
 
-// trimModule removes the prefix that PyTorch's DistributedDataParallel adds to
-// the names of parameters.
+// trimModulePrefix removes the "module." prefix that PyTorch's DistributedDataParallel adds to parameter names. It
+// fails if two names then collide.
 func trimModule(entries []entry) error {
 	const prefix = "module."
 	if !slices.ContainsFunc(entries, func(e entry) bool { return strings.HasPrefix(e.name, prefix) }) {
@@ -268,8 +270,9 @@ func trimModule(entries []entry) error {
 	return nil
 }
 
-// types lists the element types that can be read. value converts an element to
-// float32. If that isn't exact, it returns the element as lost.
+// dtypes maps each supported safetensors dtype to its size in bytes and a function that converts one element to
+// float32. If the conversion loses precision, the function's second result is the original value; otherwise it is
+// nil.
 var types = map[string]struct {
 	size  int
 	value func(b []byte) (v float32, lost any)
@@ -291,7 +294,8 @@ var types = map[string]struct {
 	"U64": {8, func(b []byte) (float32, any) { return integer(binary.LittleEndian.Uint64(b)) }},
 }
 
-// narrow converts x to float32. A NaN may have other bits afterwards.
+// float64ToFloat32 converts x to float32. The second result is x if precision is lost, and nil otherwise. NaN
+// converts successfully, although its bit pattern may change.
 func narrow(x float64) (v float32, lost any) {
 	if v = float32(x); float64(v) != x && !math.IsNaN(x) {
 		return v, x
@@ -299,7 +303,8 @@ func narrow(x float64) (v float32, lost any) {
 	return v, nil
 }
 
-// integer converts x to float32, which has 24 significant bits.
+// intToFloat32 converts x to float32. If x needs more than float32's 24 significant bits, it returns 0 and x;
+// otherwise the second result is nil.
 func integer[T int64 | uint64](x T) (v float32, lost any) {
 	size := uint64(x)
 	if x < 0 {
@@ -311,11 +316,11 @@ func integer[T int64 | uint64](x T) (v float32, lost any) {
 	return float32(x), nil
 }
 
-// maxValues limits the values of a tensor, so that sizes in bytes don't
-// overflow.
+// maxElements limits the number of elements in a tensor, so that byte sizes cannot overflow an int.
 const maxValues = math.MaxInt / 16
 
-// count returns the number of values of a shape.
+// numElements returns the product of the dimensions in shape. It fails if a dimension is negative or the product
+// exceeds maxElements.
 func count(shape []int) (int, error) {
 	n := 1
 	for _, d := range shape {

@@ -26,8 +26,8 @@ import (
 // The run can continue.
 var ErrCleanup = errors.New("checkpoint cleanup failed")
 
-// filesPerCheckpoint counts the model and the state. gcsfuse limits the files
-// of a directory that it renames.
+// filesPerCheckpoint is the number of files in a checkpoint directory: model.safetensors and state.json. It matters
+// because gcsfuse can only rename directories with a limited number of files.
 const filesPerCheckpoint = 2
 
 // Lock creates dir if needed, and locks it for this process. It checks that dir
@@ -42,7 +42,7 @@ func Lock(dir string) error {
 	err := lock(dir)
 	if err == nil || errors.Is(err, errors.ErrUnsupported) {
 		name := filepath.Join(dir, temporary+Latest)
-		os.Remove(name) // a killed process may have left it
+		os.Remove(name) // a killed process may have left this file behind
 		if err := cmp.Or(os.WriteFile(name, nil, 0o666), os.Remove(name)); err != nil {
 			return fmt.Errorf("checkpoint: %w", atomicdir.Unwritable(dir, err))
 		}
@@ -149,9 +149,9 @@ func Amend(dir string, c Checkpoint, keep int) error {
 	})
 }
 
-// saver does the file operations of Save. Tests use it to inject faults.
+// saver performs the file operations for Save, with a hook that lets tests inject faults.
 type saver struct {
-	around func(op, path string, f func() error) error // if set, it is called for each operation, and calls f
+	around func(op, path string, f func() error) error // if not nil, wraps each file operation f
 }
 
 func (s saver) do(op, path string, f func() error) error {
@@ -183,7 +183,7 @@ func (s saver) setMetric(dir string, step int, metric float64, keep int) error {
 	return s.amend(dir, step, keep, func(file *stateFile) { file.Metric = &metric })
 }
 
-// amend changes the state.json of a step.
+// amend applies change to the state.json of the checkpoint for step, and then prunes old checkpoints.
 func (s saver) amend(dir string, step, keep int, change func(*stateFile)) error {
 	path := pathOf(dir, step)
 	file, err := readState(filepath.Join(path, stateName), step)
@@ -200,7 +200,7 @@ func (s saver) amend(dir string, step, keep int, change func(*stateFile)) error 
 	return nil
 }
 
-// replaceState replaces the state.json in the directory path.
+// replaceState atomically replaces the state.json of the checkpoint at path, using a temporary file in dir.
 func (s saver) replaceState(dir, path string, file stateFile) error {
 	text, err := file.text()
 	if err != nil {
@@ -216,7 +216,7 @@ func (s saver) replaceState(dir, path string, file stateFile) error {
 	return s.syncDir(path)
 }
 
-// stateText returns the content of state.json.
+// marshalState returns the contents of the state.json file for c.
 func stateText(c Checkpoint) ([]byte, error) {
 	own, err := json.Marshal(c.State)
 	if err != nil {
@@ -233,8 +233,8 @@ func (file stateFile) text() ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// publish writes a checkpoint. The process can be killed between any two of its
-// operations: Load always finds a complete checkpoint.
+// publish atomically writes a checkpoint to dir, and marks it as the latest. Load never sees a partial checkpoint,
+// even if the process is killed midway.
 func (s saver) publish(dir string, step int, tensors []trainer.Tensor, state []byte) (err error) {
 	if err := s.mkdirAll(dir); err != nil {
 		return err
@@ -244,7 +244,7 @@ func (s saver) publish(dir string, step int, tensors []trainer.Tensor, state []b
 	if err := replaceable(dir, path); err != nil {
 		return err
 	}
-	left := s.clean(dir) // an error matters only if publish fails, too
+	left := s.clean(dir) // this error is reported only if publish also fails
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, left, s.clean(dir))
@@ -267,8 +267,8 @@ func (s saver) publish(dir string, step int, tensors []trainer.Tensor, state []b
 	return s.point(dir, Latest, step)
 }
 
-// replaceable returns an error if path or the file latest was not written by
-// Save. It moves a model without a state aside.
+// prepareDestination verifies that Save may overwrite path and dir's "latest" file. It returns an error if either
+// exists but was not written by Save. If path contains only a model file, the directory is renamed to preserve it.
 func replaceable(dir, path string) error {
 	if _, err := readName(filepath.Join(dir, Latest)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -284,10 +284,11 @@ func replaceable(dir, path string) error {
 	if err != nil || len(entries) == 0 {
 		return err
 	}
-	if len(entries) == 1 && entries[0].Name() == modelName { // a damaged checkpoint, or the user's model
+	if len(entries) == 1 && entries[0].Name() == modelName { // a corrupt checkpoint, or a model that the user put there
 		return owned.MoveAside(path)
 	}
-	// A state that isn't JSON is damaged. One without a format is from another program.
+	// Invalid JSON indicates a corrupt checkpoint, which may be replaced. Valid JSON without a format version was
+	// written by another program.
 	var file stateFile
 	text, err := read(filepath.Join(path, stateName), 1<<28)
 	if err != nil || json.Valid(text) && (json.Unmarshal(text, &file) != nil || file.Format < 1) {
@@ -296,7 +297,7 @@ func replaceable(dir, path string) error {
 	return nil
 }
 
-// fill writes a checkpoint to a new directory.
+// writeCheckpointDir creates dir, writes the model and state files into it, and syncs them to disk.
 func (s saver) fill(dir string, tensors []trainer.Tensor, state []byte) error {
 	if err := s.do("mkdir", dir, func() error { return os.Mkdir(dir, 0o777) }); err != nil {
 		return err
@@ -310,7 +311,7 @@ func (s saver) fill(dir string, tensors []trainer.Tensor, state []byte) error {
 	return s.syncDir(dir)
 }
 
-// point writes the name of a checkpoint to the file latest or best.
+// writePointerFile atomically updates the named file in dir, "latest" or "best", to refer to the checkpoint for step.
 func (s saver) point(dir, file string, step int) error {
 	next := filepath.Join(dir, temporary+file)
 	if err := s.write(next, func(w io.Writer) error { _, err := fmt.Fprintln(w, stepName(step)); return err }); err != nil {
@@ -322,8 +323,7 @@ func (s saver) point(dir, file string, step int) error {
 	return s.syncDir(dir)
 }
 
-// markBest writes the name of the best checkpoint to the file best, or removes
-// the file if step is none.
+// markBest records step in dir's "best" file, or removes that file if step is noStep.
 func (s saver) markBest(dir string, step int) error {
 	path := filepath.Join(dir, Best)
 	named, err := readName(path)
@@ -332,7 +332,7 @@ func (s saver) markBest(dir string, step int) error {
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return err // the file is not from Save
+		return err // the file is unreadable or was not written by Save
 	case step == none:
 		return s.do("remove", path, func() error { return os.Remove(path) })
 	case named == step:
@@ -356,8 +356,8 @@ func (s saver) mkdirAll(dir string) error {
 	return s.syncDir(above)
 }
 
-// clean removes what an interrupted Save has left. If a checkpoint was being
-// replaced and the new one is missing, clean restores the old one.
+// removeLeftovers removes the temporary files and directories that Save left in dir. If Save was interrupted while
+// replacing a checkpoint, and the new version is missing, it restores the old version.
 func (s saver) clean(dir string) error {
 	entries, err := os.ReadDir(dir)
 	errs := []error{err}
@@ -370,7 +370,7 @@ func (s saver) clean(dir string) error {
 				continue
 			}
 		} else if name, ok := strings.CutPrefix(e.Name(), temporary); !ok || !isStep(name) && name != Latest && name != Best && name != stateName {
-			continue // not from Save
+			continue // not created by Save
 		}
 		errs = append(errs, s.do("remove", path, func() error { return discard(path) }))
 	}
@@ -379,8 +379,8 @@ func (s saver) clean(dir string) error {
 
 var layout = owned.Match(regexp.QuoteMeta(modelName) + "|" + regexp.QuoteMeta(stateName))
 
-// discard removes a temporary file, or a checkpoint that was renamed. Files that others
-// have added to the checkpoint return to their old paths.
+// discard removes a temporary file, or a checkpoint directory that was renamed for deletion. Any files that other
+// programs added to the checkpoint are moved back to their original paths.
 func discard(path string) error {
 	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
 		return os.Remove(path)
@@ -409,8 +409,8 @@ func discard(path string) error {
 	return layout.Vacate(path)
 }
 
-// prune updates the file best and removes old checkpoints; see Save. It renames
-// each one before it removes it, so that no partial checkpoint is visible.
+// prune updates the "best" file and removes old checkpoints as described for Save, always keeping savedStep. It
+// renames each checkpoint before deleting it, so that readers never see a partial checkpoint.
 func (s saver) prune(dir string, keep, saved int) error {
 	all, err := intact(dir)
 	if err != nil {
@@ -434,7 +434,7 @@ func (s saver) prune(dir string, keep, saved int) error {
 	return s.clean(dir)
 }
 
-// write creates a file and syncs it to disk.
+// writeFile creates the file at path, calls writeContent to fill it, and syncs it to disk.
 func (s saver) write(path string, content func(w io.Writer) error) error {
 	var f *os.File
 	err := s.do("create", path, func() (err error) { f, err = os.Create(path); return err })
@@ -448,7 +448,7 @@ func (s saver) write(path string, content func(w io.Writer) error) error {
 	return cmp.Or(err, f.Close())
 }
 
-// writer makes each Write to a file an operation of the saver.
+// hookedWriter is an io.Writer that routes each write to a file through the saver's fault injection hook.
 type writer struct {
 	saver
 	f *os.File

@@ -12,11 +12,11 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// testBatch is the batch size of the evaluation on each rank.
+// evalBatchSize is the per-rank batch size for evaluation, unless Run.Test is a pipeline.
 const testBatch = 250
 
-// evaluate computes the score of the model on Test. It ends at once if the run is
-// told to stop, since a resumed run does it again.
+// evaluate scores the model on Run.Test, and stores the sum over all ranks in t.result. A stop request cancels it
+// immediately, because a resumed run repeats the evaluation.
 func (t *training) evaluate(ctx context.Context) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -37,7 +37,7 @@ func (t *training) evaluate(ctx context.Context) error {
 		return fmt.Errorf("evaluation: %w", err)
 	}
 	sum, err := mine.Sum(ctx, t.group)
-	if err == nil && isEmpty(sum) { // the model has counted on no rank
+	if err == nil && isEmpty(sum) { // the model did not count rows on any rank, so use our count
 		mine.Rows = rows
 		sum, err = mine.Sum(ctx, t.group)
 	}
@@ -53,11 +53,11 @@ func (t *training) evaluate(ctx context.Context) error {
 	return nil
 }
 
-// isEmpty reports whether a score counts no rows.
+// isEmptyScore reports whether no rows have been counted in s.
 func isEmpty(s nn.Score) bool { return s.Rows == 0 && s.All().Rows == 0 }
 
-// evaluateEnd evaluates the model at the end of a run, unless its last epoch just
-// did. Within an epoch, it adds the metric to a checkpoint that has none.
+// runFinalEvaluation evaluates the model at the end of a run, unless it was already evaluated after the last update.
+// If the run ended mid-epoch, it also records the metric in the latest checkpoint, unless that already has one.
 func (t *training) evaluateEnd(ctx context.Context) error {
 	if t.Test == nil || t.tested == t.ddp.Steps() {
 		return nil
@@ -71,7 +71,8 @@ func (t *training) evaluateEnd(ctx context.Context) error {
 	return t.saveResult()
 }
 
-// score evaluates this rank's share of Test, and counts its rows.
+// evaluateLocal evaluates the model on this rank's share of Run.Test. It returns the score and the number of rows
+// evaluated.
 func (t *training) score(ctx context.Context) (score nn.Score, rows int, err error) {
 	if t.tests == nil {
 		order := sampler.Distributed{Order: sampler.Sequential(t.Test.Len()), Rank: t.group.Rank(), World: t.group.Size(), Tail: sampler.Uneven}
@@ -96,7 +97,7 @@ func (t *training) score(ctx context.Context) (score nn.Score, rows int, err err
 	return score, rows, nil
 }
 
-// withoutPadding removes the padding from a step, unless it has nothing else.
+// trimPadding returns step without its padding rows. A step that consists only of padding is returned unchanged.
 func withoutPadding(step batch.Step) batch.Step {
 	rows := step.Rows()
 	if rows == 0 || step.Padded == 0 {

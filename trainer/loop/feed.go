@@ -15,11 +15,11 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-// feed returns the batches of data, in the memory in which the model reads them.
-// change, if not nil, changes each step before it is read.
+// newBatchSource returns a source that loads batches from data according to plan, and copies them to Run.Device if
+// that is set. If adjustStep is not nil, it is applied to each step before the step is read.
 //
-// It doesn't use the pipeline's Epochs, since that would miss the Read of a type
-// that embeds the pipeline.
+// It does not use Pipeline.Epochs, which would bypass the Read method of a user-defined type that embeds the
+// pipeline.
 func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) batch.Step) pinned.Source {
 	batches := loader.New(plan, t.fetch(data, change), loaderConfig(data))
 	source := pinned.Source(batches.Epochs)
@@ -34,7 +34,7 @@ func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) bat
 	return source
 }
 
-// loaderConfig returns how far to read ahead in data.
+// loaderConfig returns the worker and prefetch settings of data if it is a pipeline, and the defaults otherwise.
 func loaderConfig(data Data) loader.Config {
 	p, ok := data.(pipeline)
 	if !ok {
@@ -43,7 +43,7 @@ func loaderConfig(data Data) loader.Config {
 	fixed := p.Prefetch()
 	if paced, ok := data.(interface{ LoaderConfig() loader.Config }); ok {
 		cfg := paced.LoaderConfig()
-		// A type that embeds the pipeline may have a Prefetch of its own.
+		// A type that embeds the pipeline may override Prefetch, in which case its settings take precedence.
 		if cfg.Workers == fixed.Workers && cmp.Or(cfg.Prefetch, cfg.MinPrefetch) == fixed.Prefetch {
 			return cfg
 		}
@@ -51,7 +51,8 @@ func loaderConfig(data Data) loader.Config {
 	return fixed
 }
 
-// fetch reads steps of data, and gives each batch the position of its step.
+// newFetchFunc returns a function that reads one step from data, and labels the batch with the step's epoch and
+// index. If adjustStep is not nil, it is applied to the step first.
 func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[*batch.Batch] {
 	var warned atomic.Bool
 	return func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
@@ -69,7 +70,7 @@ func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.F
 		if b == nil {
 			return nil, errors.New("loop: Data.Read returned a nil batch without an error; it must return either a batch or an error")
 		}
-		b, err = b.Move(nil) // this copies a batch that serves several steps
+		b, err = b.Move(nil) // copies the batch if Read reuses it for several steps
 		if err != nil {
 			return nil, fmt.Errorf("loop: cannot use the batch returned by Data.Read: %w", err)
 		}
@@ -81,9 +82,9 @@ func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.F
 	}
 }
 
-// counted passes the statistics of each step of source to add. The times Wait and
-// Work are those of the loop, which include the copies to a device. The workers'
-// statistics come from total.
+// withStats wraps source so that it reports statistics to add for each batch. Wait and Work are measured as the
+// training loop sees them, so they include copies to the device. Worker statistics are derived from loaderStats,
+// which returns cumulative totals.
 func counted(source pinned.Source, total func() loader.Stats, add func(loader.Stats)) pinned.Source {
 	var before loader.Stats
 	addWithWorkers := func(s loader.Stats) {
@@ -96,7 +97,7 @@ func counted(source pinned.Source, total func() loader.Stats, add func(loader.St
 	}
 	return func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
-			defer addWithWorkers(loader.Stats{}) // fetches that the loop didn't use
+			defer addWithWorkers(loader.Stats{}) // account for batches that were fetched but never consumed
 			asked := time.Now()
 			for b, err := range source(ctx, first, skip, end) {
 				if err != nil {

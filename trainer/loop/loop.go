@@ -190,7 +190,7 @@ func (r Run) Updates(g trainer.Group) (int, error) {
 	if r.Data == nil {
 		return 0, errors.New("loop: Run.Data must be set before calling Updates")
 	}
-	r.Log = slog.New(slog.DiscardHandler) // Train gives the warnings
+	r.Log = slog.New(slog.DiscardHandler) // Train logs the same warnings
 	if err := r.prepareData(g); err != nil {
 		return 0, err
 	}
@@ -204,7 +204,7 @@ func (r Run) Updates(g trainer.Group) (int, error) {
 	return r.lastUpdate(start), nil
 }
 
-// lastUpdate returns the number of updates at which the run ends.
+// totalUpdates returns the update count at which the run ends, including any updates made before start.
 func (r *Run) lastUpdate(start Start) int {
 	last := start.TotalUpdates(r.Order, r.Epochs, r.DDP.Accumulate)
 	if r.MaxUpdates > 0 {

@@ -29,13 +29,14 @@ var (
 	Loss     = Metric{Name: "loss", Value: meanLoss, Lower: true}
 )
 
-// accuracy is NaN if no row has a class.
+// accuracy returns the fraction of rows that were classified correctly, or NaN if s contains no classification
+// results.
 func accuracy(s nn.Score) float64 {
 	all := s.All()
 	return float64(all.Correct) / float64(all.Rows)
 }
 
-// meanLoss is NaN for an empty score, since 0 would be the best loss.
+// meanLoss returns the mean loss per row. For an empty score it returns NaN, because 0 would rank as the best loss.
 func meanLoss(s nn.Score) float64 {
 	if isEmpty(s) && s.Loss == 0 {
 		return math.NaN()
@@ -43,7 +44,8 @@ func meanLoss(s nn.Score) float64 {
 	return s.MeanLoss()
 }
 
-// accuracyName is stored as "", since old checkpoints have an accuracy and no name.
+// accuracyName is the name of the Accuracy metric. Checkpoints store it as "", for compatibility with older releases,
+// which saved the accuracy without a metric name.
 const accuracyName = "accuracy"
 
 func (r *Run) checkBest() error {
@@ -57,13 +59,14 @@ func (r *Run) checkBest() error {
 	return nil
 }
 
-// ranking is what rank 0 knows of the metrics so far.
+// metricHistory summarizes earlier evaluations. Rank 0 uses it to choose the default metric, and to detect that a
+// resumed run uses a different metric.
 type ranking struct {
-	classifies         bool   // a row was classified correctly
-	metricBeforeResume string // the newest metric before the resume, until there is a newer one
+	classifies         bool   // whether any evaluation has classified a row correctly
+	metricBeforeResume string // name of the last metric saved before resuming; cleared once a new one is computed
 }
 
-// readRanking returns the ranking of the checkpoints in dir.
+// readMetricHistory reconstructs the metric history from the checkpoints in dir.
 func readRanking(dir string) (r ranking, err error) {
 	steps, err := checkpoint.Steps(dir)
 	if err != nil {
@@ -74,7 +77,7 @@ func readRanking(dir string) (r ranking, err error) {
 		if err != nil {
 			return r, err
 		}
-		// An accuracy of 0 ranks nothing. Old checkpoints of regressions have it.
+		// Ignore an accuracy of 0, which older releases saved for regression models.
 		if c.Metric == nil || c.MetricName == "" && *c.Metric == 0 {
 			continue
 		}
@@ -84,7 +87,8 @@ func readRanking(dir string) (r ranking, err error) {
 	return r, nil
 }
 
-// metric returns Run.Best or its default.
+// selectMetric returns Run.Best if it is set. Otherwise it returns Accuracy once the model has classified any row
+// correctly, and Loss until then.
 func (t *training) metric() Metric {
 	if t.Best.Value != nil {
 		return t.Best
@@ -96,8 +100,8 @@ func (t *training) metric() Metric {
 	return Loss
 }
 
-// measure returns the metric of the last evaluation and its name, as checkpoints
-// store them. The metric is nil if it is not finite.
+// checkpointMetric returns the metric value and name to store in a checkpoint for the latest evaluation. The value is
+// negated if lower is better, and is nil if it is NaN or infinite.
 func (t *training) measure() (*float64, string) {
 	m := t.metric()
 	value := m.Value(t.result.Score)

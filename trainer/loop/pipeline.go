@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// pipeline is what Train needs of a pipeline.Pipeline. As an interface, it also
-// matches types that embed one, and keeps the file formats out of other programs.
+// pipeline is the subset of pipeline.Pipeline's methods that Train uses. Using an interface also supports types that
+// embed a Pipeline, and avoids linking the file format readers into programs that do not need them.
 type pipeline interface {
 	Len() int
 	Sampler() sampler.Distributed
@@ -20,8 +20,8 @@ type pipeline interface {
 	Prefetch() loader.Config
 }
 
-// dropsLast reports whether data is a pipeline with Config.DropLast. Steps alone
-// can't tell on a rank that has no sample in the last step.
+// dropsLast reports whether data is a pipeline with Config.DropLast set. It tries the DropsLast method first, because
+// comparing step counts is inconclusive on a rank that has no samples in the last step.
 func dropsLast(data any) bool {
 	if p, ok := data.(interface{ DropsLast() bool }); ok && p.DropsLast() {
 		return true
@@ -30,7 +30,8 @@ func dropsLast(data any) bool {
 	return ok && p.Steps() < p.Sampler().Batches().Steps()
 }
 
-// adoptPipeline takes Order, DropLast and DDP.Accumulate from Data, if that is a pipeline.
+// applyPipelineSettings copies Order, DropLast and DDP.Accumulate from r.Data if it is a pipeline. It returns an
+// error if r has conflicting settings.
 func (r *Run) adoptPipeline(g trainer.Group) error {
 	p, ok := r.Data.(pipeline)
 	if !ok {
@@ -66,7 +67,8 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 	return nil
 }
 
-// checkTestPipeline fails if the pipeline in Run.Test leaves out samples.
+// checkTestPipeline returns an error if the evaluation pipeline p would drop samples, or is configured for the wrong
+// rank or world size.
 func checkTestPipeline(p pipeline, g trainer.Group) error {
 	d := p.Sampler()
 	if d.Tail == sampler.Drop {
@@ -76,7 +78,7 @@ func checkTestPipeline(p pipeline, g trainer.Group) error {
 	if err := checkRank("Test", p, g); err != nil {
 		return err
 	}
-	shortened := hasStreams(p) && d.Order.Len() < p.Len() // a stream's order ends with a whole step
+	shortened := hasStreams(p) && d.Order.Len() < p.Len() // a stream's epoch is already truncated to whole steps
 	if dropsLast(p) && (p.Steps()/shapeOf(p).Batches < d.Steps() || shortened) {
 		return errors.New("loop: the pipeline in Run.Test drops its last batch, " +
 			"but evaluation must include every sample; omit Config.DropLast")
@@ -84,8 +86,8 @@ func checkTestPipeline(p pipeline, g trainer.Group) error {
 	return nil
 }
 
-// warnOfOtherClasses warns if two pipelines give one class different numbers. That is no
-// error, since the model may not use the column.
+// warnIfClassesDiffer logs a warning if Run.Data and Run.Test assign different label indices to the same class. This
+// is not an error, because the model may not use that column.
 func (r *Run) warnOfOtherClasses() {
 	type classified interface{ Classes() map[string][]string }
 	data, ok := r.Data.(classified)
@@ -107,7 +109,8 @@ func (r *Run) warnOfOtherClasses() {
 	}
 }
 
-// checkRank compares the pipeline in a field of Run with the group.
+// checkPipelineRank returns an error if p's rank or world size differs from g's. The field argument, "Data" or
+// "Test", identifies p in the error message.
 func checkRank(field string, p pipeline, g trainer.Group) error {
 	d := p.Sampler()
 	if d.Rank != g.Rank() || max(1, d.World) != g.Size() {

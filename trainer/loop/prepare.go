@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// prepare sets defaults and checks the Run.
+// prepare fills in default values and validates r.
 func (r *Run) prepare(g trainer.Group) error {
 	if r.Data == nil || r.Model == nil || r.Optimizer == nil {
 		return errors.New("loop: Run.Data, Run.Model and Run.Optimizer must all be set")
@@ -25,7 +25,7 @@ func (r *Run) prepare(g trainer.Group) error {
 	return r.checkTest(g)
 }
 
-// prepareData completes Order, and checks the fields that decide on the steps.
+// prepareData fills in the defaults of r.Order, and validates the settings that determine the number of steps.
 func (r *Run) prepareData(g trainer.Group) error {
 	if r.Epochs < 1 {
 		return fmt.Errorf("loop: invalid Run.Epochs %d: must be at least 1", r.Epochs)
@@ -49,13 +49,14 @@ func (r *Run) prepareData(g trainer.Group) error {
 	return r.checkSteps()
 }
 
-// checkRanks compares Order with the group. A Rank or World of 0 was left out.
+// checkOrderRank returns an error if the rank or world size in r.Order conflicts with g. Zero values are treated as
+// unset.
 func (r *Run) checkRanks(g trainer.Group) error {
 	rank := cmp.Or(r.Order.Rank, g.Rank())
 	world := cmp.Or(r.Order.World, g.Size())
 	switch {
 	case rank == g.Rank() && world == g.Size():
-	case r.Order.Rank == 0 && world == 1: // to a sampler, that is the same as leaving both out
+	case r.Order.Rank == 0 && world == 1: // a sampler treats this the same as leaving both unset
 		if g.Rank() == 0 {
 			r.Log.Warn("Run.Order.World is set to 1, but is ignored because the training loop always splits "+
 				"the dataset across all ranks; omit Run.Order.World",
@@ -68,7 +69,7 @@ func (r *Run) checkRanks(g trainer.Group) error {
 	return nil
 }
 
-// checkSteps fails if an epoch has no step.
+// checkEpochNotEmpty returns an error if an epoch would contain no steps.
 func (r *Run) checkSteps() error {
 	samples := r.Order.Order.Len()
 	p, isPipeline := r.Data.(pipeline)
@@ -88,7 +89,8 @@ func (r *Run) checkSteps() error {
 	return nil
 }
 
-// checkTest fails if an evaluation couldn't count each sample of Test once.
+// checkTestData returns an error if Run.Test is unsuitable for evaluation, for example because it is empty, is
+// endless or drops samples.
 func (r *Run) checkTest(g trainer.Group) error {
 	if r.Test == nil {
 		return nil

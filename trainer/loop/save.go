@@ -11,35 +11,35 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
-// state is stored in checkpoints besides the tensors. Programs decode it strictly,
-// so it can't gain a field: use notes.
+// state is the training loop's state, stored as JSON in each checkpoint. Do not add fields, because existing programs
+// reject unknown ones; use Checkpoint.Notes instead.
 type state struct {
 	Cursor  sampler.Cursor    `json:"cursor"`
 	World   int               `json:"world"`
 	Options map[string]string `json:"options"`
 }
 
-// A checkpoint is saved before its evaluation and OnEpoch, so that nothing is lost if
-// they fail. Its notes tell a resumed run what is left to do.
+// Keys and values of Checkpoint.Notes. A checkpoint is saved before evaluation and OnEpoch run, so that no training
+// is lost if they fail. The notes record which of them a resumed run still has to do.
 const (
-	endNote        = "epoch_end"  // at the end of an epoch: pending or finished; without it, a metric means finished
-	evaluationNote = "evaluation" // within an epoch: pending, if the run has ended there
-	lossNote       = "epoch_loss" // Epoch.Loss so far, until the epoch's end is finished
-	rowsNote       = "rows"       // none, if all steps so far were empty
+	endNote        = "epoch_end"  // status of end-of-epoch work; if absent, a saved metric implies "finished"
+	evaluationNote = "evaluation" // "pending" if the run ended mid-epoch and has not been evaluated yet
+	lossNote       = "epoch_loss" // the epoch's mean loss so far; removed once the epoch is finished
+	rowsNote       = "rows"       // "none" if every step so far was empty
 
 	pending  = "pending"
 	finished = "finished"
 	none     = "none"
 )
 
-// saving says when a rank wants checkpoints. Only rank 0 saves, so all follow its
-// settings.
+// saveSettings specifies whether and how often checkpoints are saved. Only rank 0 writes checkpoints, so all ranks
+// use rank 0's settings.
 type saving struct {
 	On    bool
-	Every int // updates
+	Every int // number of updates between periodic checkpoints; 0 disables them
 }
 
-// lock keeps other runs out of the checkpoint directory until this one ends.
+// lockCheckpointDir locks the checkpoint directory against other runs until this run ends.
 func (t *training) lock() error {
 	if t.Checkpoint == "" {
 		return nil
@@ -71,7 +71,8 @@ func (t *training) restore(ctx context.Context, updates int) error {
 	return t.ddp.Restore(ctx, updates, c.Tensors)
 }
 
-// savedLoss returns the lossNote of a checkpoint, or NaN for an old one without it.
+// savedLoss returns the mean epoch loss recorded in c, or NaN if there is none, as in checkpoints from older
+// releases.
 func savedLoss(c checkpoint.Checkpoint) float64 {
 	loss, err := strconv.ParseFloat(c.Notes[lossNote], 64)
 	if err != nil {
@@ -80,7 +81,8 @@ func savedLoss(c checkpoint.Checkpoint) float64 {
 	return loss
 }
 
-// save saves a checkpoint on rank 0, unless the ranks' models differ. All ranks call it.
+// save verifies that the parameters are identical on all ranks, and then writes a checkpoint on rank 0. All ranks
+// must call it.
 func (t *training) save(ctx context.Context) error {
 	if !t.saving.On {
 		return nil
@@ -92,7 +94,7 @@ func (t *training) save(ctx context.Context) error {
 	if err != nil || t.group.Rank() != 0 {
 		return err
 	}
-	if t.newest.Step != t.ddp.Steps() { // otherwise its metric still holds
+	if t.newest.Step != t.ddp.Steps() { // when saving the same update again, keep its metric
 		t.newest = checkpoint.Checkpoint{Step: t.ddp.Steps()}
 	}
 	t.newest.Notes = t.notes()
@@ -104,7 +106,8 @@ func (t *training) save(ctx context.Context) error {
 	return t.ignoreCleanup(checkpoint.Save(t.Checkpoint, c, t.Keep))
 }
 
-// notes returns the notes of a new checkpoint.
+// checkpointNotes returns the Notes for a new checkpoint, which record the epoch's mean loss and any work that is
+// still pending.
 func (t *training) notes() map[string]string {
 	if t.ddp.Steps() == 0 {
 		return nil
@@ -121,8 +124,8 @@ func (t *training) notes() map[string]string {
 	return notes
 }
 
-// saveResult adds the metric to the newest checkpoint, and records that nothing is
-// pending there, on rank 0.
+// saveResult records the evaluation metric in the latest checkpoint, and marks the checkpoint's pending work as done.
+// It does nothing on ranks other than 0.
 func (t *training) saveResult() error {
 	if !t.savesCheckpoints() {
 		return nil
@@ -155,8 +158,8 @@ func (t *training) saveMetric() error {
 // savesCheckpoints reports whether this rank writes checkpoints.
 func (t *training) savesCheckpoints() bool { return t.saving.On && t.group.Rank() == 0 }
 
-// ignoreCleanup logs that old checkpoints couldn't be removed. The run
-// continues.
+// ignoreCleanupError logs a warning and returns nil if err only means that old checkpoints could not be cleaned up.
+// It returns other errors unchanged.
 func (t *training) ignoreCleanup(err error) error {
 	if errors.Is(err, checkpoint.ErrCleanup) {
 		t.Log.Warn("failed to remove old checkpoints", "error", err)

@@ -19,18 +19,19 @@ type Start struct {
 	Saved   sampler.Cursor // the next step, counted with the checkpoint's global batch size
 
 	dropLast bool
-	batches  int // of an epoch, if the data has Config.Accumulation
+	batches  int // set only if the data is a pipeline with Config.Accumulation
 	pending  pendingWork
 }
 
-// pendingWork is work that follows a checkpoint, and that a kill may have prevented.
+// pendingWork identifies work that was due after a checkpoint was saved, and that a resumed run must complete before
+// it continues training.
 type pendingWork int
 
 const (
 	nothing     pendingWork = iota
-	evaluation              // of a run that ended within an epoch
-	epochEnd                // the evaluation and OnEpoch of the epoch before Start.At
-	endIfTested             // epochEnd if the run has Test: an old checkpoint has neither notes nor a metric
+	evaluation              // the final evaluation of a run that ended mid-epoch
+	epochEnd                // evaluation and OnEpoch for the epoch before Start.At
+	endIfTested             // a legacy checkpoint with no notes or metric; means pendingEpochEnd if Run.Test is set
 )
 
 // TotalUpdates returns the number of updates at the end of the last epoch,
@@ -51,7 +52,7 @@ func FindStart(dir string, order sampler.Distributed) (Start, error) {
 	return findStart(dir, plainOrder{order}, false)
 }
 
-// plainOrder is the Resumer of data that is no pipeline.
+// samplerResumer implements Resumer using only a sampler, for datasets that are not pipelines.
 type plainOrder struct{ order sampler.Distributed }
 
 func (p plainOrder) Sampler() sampler.Distributed { return p.order }
@@ -77,7 +78,8 @@ func FindStartOf(dir string, data Resumer) (Start, error) {
 	return findStart(dir, data, dropsLast(data))
 }
 
-// findStart finds the start of the run, and takes the order that a pipeline has from there on.
+// findStart returns the run's starting point: the latest checkpoint, or else the beginning. It also refreshes
+// r.Order, because resuming can change a pipeline's sampler.
 func (r *Run) findStart() (Start, error) {
 	data, ok := r.Data.(Resumer)
 	if _, isPipeline := r.Data.(pipeline); !ok || !isPipeline {
@@ -118,7 +120,7 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 	return start, nil
 }
 
-// startAt returns a Start after some batches of an epoch of data.
+// startAt returns a Start positioned after the first batchesDone batches of the given epoch.
 func startAt(data Resumer, epoch, done int, dropLast bool) Start {
 	order, shape := data.Sampler(), shapeOf(data)
 	start := Start{At: order.Cursor(epoch, done), dropLast: dropLast}
@@ -129,14 +131,14 @@ func startAt(data Resumer, epoch, done int, dropLast bool) Start {
 	return start
 }
 
-// pendingWorkAt returns what is left to do at the checkpoint of s.
+// pendingWorkAt returns the work that was still unfinished at checkpoint c, from which s resumes.
 func (s Start) pendingWorkAt(c checkpoint.Checkpoint) pendingWork {
 	switch {
 	case s.At.Step > 0 && c.Notes[evaluationNote] == pending:
 		return evaluation
 	case s.At.Step > 0 || s.At.Epoch == 0:
 		return nothing
-	case s.Saved.Step > 0 || c.Notes[endNote] == pending: // a change has ended the epoch, or a step has
+	case s.Saved.Step > 0 || c.Notes[endNote] == pending: // the epoch was cut short by new settings, or ended normally
 		return epochEnd
 	case c.Metric == nil && c.Notes[endNote] == "":
 		return endIfTested

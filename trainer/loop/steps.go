@@ -19,7 +19,8 @@ func epochSteps(order sampler.Distributed, dropLast bool) int {
 	return plan.Steps()
 }
 
-// batchesOf returns the number of batches in an epoch of data, whose optimizer steps an order may have.
+// epochBatches returns the number of batches in one epoch of data. If data is a pipeline with gradient accumulation,
+// each step of order consists of several batches.
 func batchesOf(data any, order sampler.Distributed, dropLast bool) int {
 	steps, shape := epochSteps(order, dropLast), shapeOf(data)
 	if shape.Epoch == 0 {
@@ -28,8 +29,8 @@ func batchesOf(data any, order sampler.Distributed, dropLast bool) int {
 	return min(steps*shape.Batches, shape.Epoch)
 }
 
-// shapeOf returns how data splits the steps of its order into batches. Only a pipeline with
-// Config.Accumulation does.
+// accumulationShape describes how data splits each sampler step into batches for gradient accumulation. There is one
+// batch per step unless data is a pipeline with Config.Accumulation set.
 func shapeOf(data any) accumulation.Shape {
 	if p, ok := data.(streamPipeline); ok {
 		if shape, _, err := accumulation.Parse(p.Cursor(batch.Step{Index: -1}).Order); err == nil {
@@ -39,14 +40,14 @@ func shapeOf(data any) accumulation.Shape {
 	return accumulation.Shape{Batches: 1}
 }
 
-// cursorAt returns the position after some batches of an epoch.
+// cursorAt returns a cursor positioned after the first batchesDone batches of the given epoch.
 func (t *training) cursorAt(epoch, done int) sampler.Cursor {
 	at := t.Order.Cursor(epoch, done)
 	at.Order = t.shape.Order(at.Order)
 	return at
 }
 
-// plan returns this rank's steps of Data.
+// plan returns the sequence of training steps for this rank, honoring Run.DropLast.
 func (t *training) plan() loader.Plan {
 	plan := planOf(t.Data, t.Order.Batches())
 	if t.DropLast && !dropsLast(t.Data) {
@@ -55,8 +56,8 @@ func (t *training) plan() loader.Plan {
 	return plan
 }
 
-// planOf returns the plan of a pipeline, which its cache follows, and otherwise
-// the given one.
+// planOrDefault returns data's plan if data is a pipeline, because the pipeline's cache prefetches according to that
+// plan. Otherwise it returns fallback.
 func planOf(data Data, otherwise loader.Plan) loader.Plan {
 	if p, ok := data.(pipeline); ok {
 		return p.Plan()
@@ -64,7 +65,7 @@ func planOf(data Data, otherwise loader.Plan) loader.Plan {
 	return otherwise
 }
 
-// shortened is a plan whose epochs have at most a number of steps.
+// truncatedPlan wraps a loader.Plan, and limits each epoch to maxSteps steps.
 type shortened struct {
 	plan  loader.Plan
 	steps int
@@ -80,8 +81,8 @@ func (s shortened) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	}
 }
 
-// steps yields a batch for each remaining step. If this rank has no samples in
-// a step, the batch is empty: other ranks can have one sample more.
+// fillMissingSteps yields batches, inserting an empty batch for each step in which this rank has no samples. This
+// keeps the ranks in lockstep when the samples do not divide evenly among them.
 func (t *training) steps(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
 		next := t.at.Epoch*t.perEpoch + t.at.Step

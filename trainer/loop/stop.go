@@ -2,11 +2,11 @@ package loop
 
 import "cmp"
 
-// stopper joins Run.Stop and Run.DDP.Stop.
+// stopSignal merges the Run.Stop and Run.DDP.Stop channels, because DDP can watch only one channel.
 type stopper struct {
 	run, ddp <-chan struct{}
-	either   <-chan struct{} // for DDP, which watches one channel
-	joined   chan struct{}   // either, if there are two channels and it is still open
+	either   <-chan struct{} // the channel to pass to DDP
+	joined   chan struct{}   // writable alias of out; nil once closed, or if there is nothing to merge
 }
 
 func newStopper(run, ddp <-chan struct{}) stopper {
@@ -18,8 +18,8 @@ func newStopper(run, ddp <-chan struct{}) stopper {
 	return s
 }
 
-// poll closes either if one of two channels is closed. A goroutine could do this,
-// but then the last update would depend on the scheduler.
+// poll closes the merged stop channel if either input channel is closed. Doing this in a goroutine would make the
+// update at which training stops depend on scheduling.
 func (s *stopper) poll() {
 	if s.joined != nil && s.isClosed() {
 		close(s.joined)
@@ -27,7 +27,7 @@ func (s *stopper) poll() {
 	}
 }
 
-// isClosed reports whether one of the two channels is closed.
+// isClosed reports whether Run.Stop or Run.DDP.Stop is closed.
 func (s *stopper) isClosed() bool {
 	select {
 	case <-s.run:

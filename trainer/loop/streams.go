@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// streamPipeline is what Train needs of a pipeline.Pipeline that reads a pipeline.Stream.
+// streamPipeline is the subset of pipeline.Pipeline's methods that Train uses to support streams.
 type streamPipeline interface {
 	HasStreams() bool
 	Endless() bool
@@ -21,7 +21,8 @@ func hasStreams(data any) bool {
 	return ok && s.HasStreams()
 }
 
-// cursor returns the position of the run, with the bookmarks of all ranks. They all call it.
+// gatherCursor returns the run's current position in the data. For streams, it includes the read positions
+// (bookmarks) of every rank, so all ranks must call it.
 func (t *training) cursor(ctx context.Context) (sampler.Cursor, error) {
 	at := t.at
 	if !hasStreams(t.Data) {

@@ -18,29 +18,29 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
-// training is a run in progress.
+// training holds one rank's state during a call to Run.Train.
 type training struct {
 	Run
 	group    trainer.Group
-	perEpoch int                // number of steps
-	shape    accumulation.Shape // of Data
+	perEpoch int
+	shape    accumulation.Shape // how Run.Data splits steps for gradient accumulation
 	ddp      *trainer.DDP[*batch.Batch]
 	tests    pinned.Source
-	closers  []func() error // of the feeders and the checkpoint directory
+	closers  []func() error // functions that close the device feeders and unlock the checkpoint directory
 	stopper  stopper
 	ranking  ranking
-	saving   saving                // of rank 0
-	newest   checkpoint.Checkpoint // without tensors and state; only rank 0 keeps it up to date
+	saving   saving                // rank 0's checkpoint settings
+	newest   checkpoint.Checkpoint // metadata of the latest checkpoint; kept current only on rank 0
 
-	at      sampler.Cursor // after the last step
-	stop    int            // number of updates at which the run ends
-	tested  int            // number of updates at the last evaluation
-	losses  mean           // of this epoch
-	hasRows bool           // some rank is known to have trained on a row, also before a resume
+	at      sampler.Cursor // position of the next step
+	stop    int            // update count at which the run ends
+	tested  int            // update count at the latest evaluation, or -1
+	losses  mean           // mean loss of the current epoch
+	hasRows bool           // whether any rank is known to have trained on a row, including before a resume
 	result  Result
 }
 
-// close releases what the run holds.
+// close releases the run's resources. If *err is nil, it is set to the first error encountered.
 func (t *training) close(err *error) {
 	for _, close := range t.closers {
 		*err = cmp.Or(*err, close())
@@ -57,8 +57,7 @@ func (t *training) begin(ctx context.Context) error {
 			return err
 		}
 	}
-	// This is also a barrier: rank 0 may still have been saving the end of an earlier
-	// run of this group.
+	// Gather also acts as a barrier: rank 0 may still be saving the final checkpoint of an earlier run on this group.
 	all, err := trainer.Gather(ctx, t.group, saving{On: t.Checkpoint != "", Every: t.SaveEvery})
 	if err != nil {
 		return err
@@ -86,7 +85,8 @@ func (t *training) begin(ctx context.Context) error {
 	return t.resume(ctx, start)
 }
 
-// config returns Run.DDP with its defaults, and with what the ranks must agree on.
+// ddpConfig returns a copy of Run.DDP with defaults filled in, and with MustMatch extended by the loop settings that
+// must be equal on all ranks.
 func (t *training) config(start Start) trainer.Config {
 	cfg := t.DDP
 	cfg.Stop = t.stopper.either
@@ -95,7 +95,7 @@ func (t *training) config(start Start) trainer.Config {
 	cfg.Log = cmp.Or(cfg.Log, t.Log)
 	found := "no checkpoint"
 	if start.Resumed {
-		cfg.KeepWeights = true // the checkpoint replaces them, so New needn't warn
+		cfg.KeepWeights = true // the checkpoint overwrites the weights, so New need not warn about them
 		found = fmt.Sprintf("a checkpoint after update %d (evaluated: %t)", start.Updates, t.pending(start) == nothing)
 	}
 	cfg.MustMatch = append([]string{
@@ -103,15 +103,16 @@ func (t *training) config(start Start) trainer.Config {
 		fmt.Sprintf("DropLast %t", t.DropLast),
 		found,
 	}, cfg.MustMatch...)
-	// This comes after the program's own settings, which name a cause in its user's words.
+	// Compare the program's MustMatch entries first, because they describe a mismatch in terms that its user knows.
 	cfg.MustMatch = append(cfg.MustMatch, fmt.Sprintf("Run.Epochs and Run.MaxUpdates for %d updates", t.stop))
-	if hasStreams(t.Data) { // saving gathers their bookmarks
+	if hasStreams(t.Data) { // saving gathers the stream bookmarks of all ranks
 		cfg.MustMatch = append(cfg.MustMatch, fmt.Sprintf("Run.Checkpoint is set: %t; Run.SaveEvery is %d", t.Checkpoint != "", t.SaveEvery))
 	}
 	return cfg
 }
 
-// pending returns what the run has to do at its checkpoint before it goes on.
+// workBeforeResume returns the unfinished work to do before training resumes from start, taking into account whether
+// Run.Test is set.
 func (t *training) pending(start Start) pendingWork {
 	switch {
 	case t.Test == nil && (start.pending == evaluation || start.pending == endIfTested):
@@ -122,7 +123,8 @@ func (t *training) pending(start Start) pendingWork {
 	return start.pending
 }
 
-// resume restores the checkpoint, and does what an earlier run has left undone there.
+// resume restores the latest checkpoint, and completes any evaluation or OnEpoch call that the previous run did not
+// finish.
 func (t *training) resume(ctx context.Context, start Start) error {
 	if err := t.restore(ctx, start.Updates); err != nil {
 		return fmt.Errorf("checkpoint %s: %w", t.Checkpoint, err)
@@ -141,7 +143,8 @@ func (t *training) resume(ctx context.Context, start Start) error {
 	}
 	t.losses.add(savedLoss(t.newest))
 	if start.Saved.Step > 0 {
-		// The epoch has ended by a change. Record that, as after any last step.
+		// The checkpoint was saved mid-epoch, but with the new settings no steps remain. Save an end-of-epoch
+		// checkpoint.
 		if err := t.save(ctx); err != nil {
 			return err
 		}
@@ -149,7 +152,8 @@ func (t *training) resume(ctx context.Context, start Start) error {
 	return t.endEpoch(ctx, t.at.Epoch-1)
 }
 
-// run makes the remaining steps, and the final evaluation.
+// run executes the remaining training steps and the final evaluation, and verifies that all ranks end with the same
+// parameters.
 func (t *training) run(ctx context.Context) error {
 	if t.ddp.Steps() < t.stop {
 		if err := t.runSteps(ctx); err != nil {
@@ -189,7 +193,8 @@ func (t *training) runSteps(ctx context.Context) error {
 	return nil
 }
 
-// finalResult returns the result with the run's totals, however the run has ended.
+// finalResult returns t.result with the run's totals filled in. It is also valid for a run that failed or stopped
+// early.
 func (t *training) finalResult() Result {
 	result := t.result
 	if t.ddp == nil {
@@ -207,7 +212,7 @@ func (t *training) finalResult() Result {
 	return result
 }
 
-// step trains on a batch.
+// step runs one training step on b, updates the run's position and statistics, and calls Run.OnStep.
 func (t *training) step(ctx context.Context, b *batch.Batch) (err error) {
 	t.stopper.poll()
 	before, skipped, loss := t.ddp.Steps(), t.ddp.Stats().Skipped, 0.0
@@ -240,7 +245,7 @@ func (t *training) step(ctx context.Context, b *batch.Batch) (err error) {
 	return t.OnStep(Step{b.Step, updated, loss})
 }
 
-// note logs a message that is the same on all ranks.
+// logInfo logs a message on rank 0 only. Use it for messages that would be identical on all ranks.
 func (t *training) note(message string, args ...any) {
 	if t.group.Rank() == 0 {
 		t.Log.Info(message, args...)
@@ -254,7 +259,7 @@ func (t *training) afterStep(ctx context.Context, epoch int) error {
 	if ended {
 		t.at = t.cursorAt(epoch+1, 0)
 	}
-	if t.ddp.Pending() > 0 { // the last step of an epoch leaves none
+	if t.ddp.Pending() > 0 { // still accumulating gradients, which is never the case at the end of an epoch
 		return nil
 	}
 	updates := t.ddp.Steps()
@@ -276,8 +281,8 @@ func (t *training) afterStep(ctx context.Context, epoch int) error {
 	return t.endEpoch(ctx, epoch)
 }
 
-// checkRows finds out whether any rank has had a row so far. At the last update, it
-// fails if none has. All ranks call it.
+// checkRowsSeen sets t.hasRows if any rank has trained on at least one row. It returns an error if no rank has done
+// so by the final update. All ranks must call it.
 func (t *training) checkRows(ctx context.Context) error {
 	if t.hasRows {
 		return nil
@@ -293,13 +298,13 @@ func (t *training) checkRows(ctx context.Context) error {
 	return nil
 }
 
-// stopEarly ends a run that was told to stop.
+// stopEarly handles a stop request: it synchronizes the ranks, and returns an error that wraps ErrStopped.
 func (t *training) stopEarly(ctx context.Context) (err error) {
 	if t.saving.On {
-		// Launchers end all ranks when the first one exits, but rank 0 must save.
+		// Wait for rank 0 to finish saving, because launchers kill all ranks as soon as one exits.
 		err = trainer.Barrier(ctx, t.group)
 	} else {
-		err = t.ddp.Compare(ctx) // as save does
+		err = t.ddp.Compare(ctx) // with checkpoints, save has already run this check
 	}
 	if err != nil {
 		return err
@@ -350,7 +355,8 @@ func (t *training) agreeOnStop(ctx context.Context, request error) error {
 	return err
 }
 
-// mean is the mean of finite numbers, or NaN if there are none.
+// runningMean accumulates the mean of a series of numbers, ignoring NaN and infinite values. The mean of an empty
+// series is NaN.
 type mean struct {
 	sum float64
 	n   int

@@ -35,12 +35,12 @@ type BatchNorm struct {
 	recaller
 	gradient   gradientCall
 	x, y, dx   Matrix
-	count      float64   // values per channel in the batch, on all ranks
-	mean, m2   []float64 // by channel: mean, and sum of squared differences from it
+	count      float64   // number of values per channel in the batch, summed over the ranks of Group
+	mean, m2   []float64 // per-channel mean, and sum of squared deviations from the mean
 	invstd     []float64 // 1/√(var+eps)
-	sumDy      []float64 // by channel: sum of dy
-	sumDyXmu   []float64 // by channel: sum of dy·(x-mean)
-	both       []float64 // sumDy and sumDyXmu in one slice
+	sumDy      []float64 // per-channel sum of dy
+	sumDyXmu   []float64 // per-channel sum of dy·(x-mean)
+	both       []float64 // backing slice of sumDy and sumDyXmu
 	message    []byte
 	normalized bool // whether the last Forward used the statistics of the batch
 }
@@ -50,7 +50,7 @@ const (
 	momentum = 0.1  // weight of the batch in the running mean and variance
 )
 
-// Indexes in Params.
+// Indices into the slice returned by BatchNorm.Params.
 const (
 	bnWeight = iota
 	bnBias
@@ -74,7 +74,7 @@ func (l *BatchNorm) Params() []*trainer.Param {
 		})
 	}
 	for _, p := range l.params[bnMean:] {
-		if p.Role != trainer.Buffer { // other goroutines may read it
+		if p.Role != trainer.Buffer { // avoid needless writes, because other goroutines may be reading Role
 			p.Role = trainer.Buffer
 		}
 	}
@@ -161,7 +161,8 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 	return y, nil
 }
 
-// planes calls f for each channel of each row, with its range in x.Data.
+// forEachPlane calls f for each channel c of each input row, passing the range [from, to) that the channel occupies
+// in l.x.Data.
 func (l *BatchNorm) planes(f func(c, from, to int)) {
 	size := l.x.Cols / l.Channels
 	for i := range l.x.Rows * l.Channels {
@@ -169,8 +170,8 @@ func (l *BatchNorm) planes(f func(c, from, to int)) {
 	}
 }
 
-// moments computes count, mean and m2 of this rank's rows. The second pass
-// keeps the variance exact if the mean is large.
+// computeMoments computes the per-channel statistics (l.count, l.mean and l.m2) of this rank's input. It uses two
+// passes, so that the variance stays accurate when the mean is large.
 func (l *BatchNorm) moments() {
 	l.count = float64(l.x.Rows * (l.x.Cols / l.Channels))
 	clear(l.mean)
@@ -182,7 +183,8 @@ func (l *BatchNorm) moments() {
 	l.planes(func(c, from, to int) { l.m2[c] += squares(l.x.Data[from:to], l.mean[c]) })
 }
 
-// combine replaces count, mean and m2 by those of all ranks.
+// syncMoments replaces this rank's batch statistics with the combined statistics of all ranks. It does nothing if
+// l.Group is nil.
 func (l *BatchNorm) combine(p *Pass) error {
 	if l.Group == nil {
 		return nil
@@ -227,7 +229,7 @@ func Moments(all [][]byte, size int, mean, m2 []float64) (count float64, err err
 	return count, nil
 }
 
-// track computes invstd from the batch, and updates the running statistics. The
+// updateRunningStats computes the batch's inverse standard deviation, and updates the running mean and variance. The
 // running variance uses the unbiased variance of the batch.
 func (l *BatchNorm) track() {
 	mean, variance := l.params[bnMean].Value.Host, l.params[bnVar].Value.Host
@@ -308,8 +310,7 @@ func appendFloats(b []byte, v ...float64) []byte {
 	return b
 }
 
-// sum returns the sum of v. Four separate sums are faster, since additions
-// don't wait for each other.
+// sum returns the sum of v. It uses four independent accumulators, so that the CPU can overlap the additions.
 func sum(v []float32) float64 {
 	var s0, s1, s2, s3 float64
 	for len(v) >= 4 {
@@ -325,7 +326,7 @@ func sum(v []float32) float64 {
 	return s0 + s1 + s2 + s3
 }
 
-// squares returns the sum of squared differences from mean.
+// sumSquaredDeviations returns the sum of (x-mean)² over all x in v.
 func squares(v []float32, mean float64) float64 {
 	var s0, s1 float64
 	for len(v) >= 2 {
@@ -340,7 +341,7 @@ func squares(v []float32, mean float64) float64 {
 	return s0 + s1
 }
 
-// sums returns the sums of dy and dy·(x-mean).
+// gradientSums returns the sum of dy and the sum of dy·(x-mean), which BatchNorm's backward pass needs.
 func sums(dy, x []float32, mean float64) (a, b float64) {
 	x = x[:len(dy)]
 	for i, d := range dy {

@@ -25,16 +25,16 @@ func Check(net []Layer, input []int) error {
 	return err
 }
 
-// shaped is a layer of this package.
+// builtinLayer is implemented by the layers defined in this package, which can validate their input shapes.
 type shaped interface {
-	// name returns the name for errors.
+	// name returns the layer's name for use in error messages.
 	name() string
-	// output returns the shape of the output. It returns an error if the layer
-	// can't take in, or if its fields are invalid.
+	// outputShape returns the layer's output shape for the given input shape. It returns an error if the input is
+	// incompatible or the layer's fields are invalid.
 	output(in shape) (shape, error)
 }
 
-// outputOf returns the shape of the output of net.
+// netOutputShape propagates the input shape through every layer of net, and returns the output shape.
 func outputOf(net []Layer, in shape) (shape, error) {
 	for _, l := range net {
 		out, err := outputOfLayer(l, in)
@@ -42,15 +42,16 @@ func outputOf(net []Layer, in shape) (shape, error) {
 			return shape{}, err
 		}
 		if out.values == 0 {
-			out = shape{} // it depends on an unknown shape
+			out = shape{} // derived from an unknown shape, so also unknown
 		}
 		in = out
 	}
 	return in, nil
 }
 
-// outputOfLayer names the types, since a layer that embeds one is shaped too, but
-// may have another output.
+// layerOutputShape returns l's output shape, or the zero (unknown) shape for a custom layer. It switches on concrete
+// types, because a custom layer that embeds a built-in one also implements builtinLayer, but may produce a different
+// shape.
 func outputOfLayer(l Layer, in shape) (shape, error) {
 	switch l := l.(type) {
 	case *Linear, *Conv2D, *BatchNorm, *ReLU, *Dropout, *MaxPool2D, *GlobalAvgPool:
@@ -63,13 +64,14 @@ func outputOfLayer(l Layer, in shape) (shape, error) {
 	return shape{}, nil
 }
 
-// checkLayers returns an error if net uses a layer or a parameter twice.
+// checkLayers returns an error if net contains a nil layer or uses a layer or parameter twice, or if a container's
+// Params method omits a nested parameter.
 func checkLayers(net []Layer) error {
 	seen := map[Layer]bool{}
 	err := walk(net, func(l Layer) error {
 		t := reflect.TypeOf(l)
 		if t.Kind() != reflect.Pointer || !canRemember(t.Elem()) {
-			return nil // it has no state of its own
+			return nil // a stateless layer may be used twice
 		}
 		if seen[l] {
 			return usedTwice(nameOf(l))
@@ -98,7 +100,7 @@ func checkLayers(net []Layer) error {
 	})
 }
 
-// innerParams returns the parameters of the layers inside l.
+// innerParams returns the parameters of the layers nested in l, or nil if l is not a Container.
 func innerParams(l Layer) []*trainer.Param {
 	c, ok := l.(Container)
 	if !ok {
@@ -107,7 +109,8 @@ func innerParams(l Layer) []*trainer.Param {
 	return paramsOf(c.Layers())
 }
 
-// warnOfZeros warns of a container whose Init seems to skip its layers.
+// warnIfUninitialized logs a warning if l is a Container whose nested parameters are all zero, which suggests that
+// its Init method did not initialize them. It is a callback for walk, and always returns nil.
 func warnOfZeros(l Layer) error {
 	params := innerParams(l)
 	for _, p := range params {
@@ -122,7 +125,8 @@ func warnOfZeros(l Layer) error {
 	return nil
 }
 
-// canRemember reports whether a type has room for a layer's input: it has more than single numbers.
+// canStoreActivations reports whether a layer of type t could store its input or output, that is, whether t contains
+// anything other than booleans, numbers and strings.
 func canRemember(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct {
 		return t.Kind() > reflect.Complex128 && t.Kind() != reflect.String
@@ -147,6 +151,7 @@ func usedTwice(layer string) error {
 	return fmt.Errorf("nn: layer %s: %w", layer, errUsedTwice)
 }
 
-// errUsedTwice does no harm without gradients.
+// errUsedTwice reports that a layer instance appears twice in a network. Inference ignores this error, because
+// reusing a layer only corrupts gradients.
 var errUsedTwice = errors.New("the same layer instance is used twice, which would produce incorrect gradients; " +
 	"create a new layer for each use")

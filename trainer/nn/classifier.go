@@ -128,7 +128,7 @@ func (c *Classifier) Logits(ctx context.Context, b *batch.Batch, values []float3
 	return append(values, y.Data[:y.Rows*y.Cols]...), nil
 }
 
-// run returns the outputs of the net, without padding.
+// forward runs the network on b's image column, and returns the logits for each row that is not padding.
 func (c *Classifier) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
 	column, err := columnOf(b, cmp.Or(c.Image, "image"), "the Image field of an nn.Classifier")
 	if err != nil {
@@ -141,8 +141,9 @@ func (c *Classifier) run(ctx context.Context, b *batch.Batch, train bool) (Matri
 	return y, c.passes.output.checkGroups(flat(y.Cols))
 }
 
-// compare runs the net and returns the mean loss, without padding. It sets dy to its
-// gradient times scale. If score is not nil, compare adds the results to it.
+// lossAndGradient runs the network on b, and returns the mean cross-entropy, ignoring padding rows. It stores the
+// loss gradient, multiplied by scale, in c.dy. If score is not nil, it adds the loss and the per-class counts to
+// score.
 func (c *Classifier) compare(ctx context.Context, b *batch.Batch, train bool, scale float64, score *Score) (loss float64, err error) {
 	column, err := columnOf(b, cmp.Or(c.Label, "label"), "the Label field of an nn.Classifier")
 	if err != nil {
@@ -183,9 +184,8 @@ func (c *Classifier) compare(ctx context.Context, b *batch.Batch, train bool, sc
 	return loss / float64(max(scores.Rows, 1)), nil
 }
 
-// crossEntropy returns -log softmax(scores)[label]. It sets d to the gradient
-// with respect to the scores, softmax(scores) - onehot(label), times scale.
-// Subtracting the highest score first prevents an overflow.
+// crossEntropy returns -log softmax(scores)[label], and sets grad to its gradient multiplied by scale:
+// scale·(softmax(scores) - onehot(label)). It subtracts the maximum score first to avoid overflow.
 func crossEntropy(scores []float32, label int, scale float64, d []float32) float64 {
 	top := float64(slices.Max(scores))
 	sum := 0.0

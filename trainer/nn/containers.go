@@ -16,14 +16,14 @@ type Sequential struct {
 	Net []Layer
 
 	params   paramList
-	pass     *Pass  // of the last Forward
-	numbers  []int  // Pass.Layer of each layer
-	reached  int    // the last layer whose Gradient was called; len(Net) if none
-	dy       Matrix // gradient with respect to its output
-	err      error  // of Gradient
+	pass     *Pass  // the Pass given to the last Forward call
+	numbers  []int  // the Pass.Layer value assigned to each layer in Net
+	reached  int    // index of the layer that the backward pass has reached; starts at len(Net)
+	dy       Matrix // gradient with respect to the output of Net[current]
+	err      error  // error from the backward pass, which Gradient cannot return
 	gradient gradientCall
 	xs, dys  copies
-	y        Matrix // the output of a prediction, if it can't be a shared buffer
+	y        Matrix // holds the output during inference if a pooled buffer cannot be returned
 }
 
 // Layers returns Net.
@@ -67,8 +67,8 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 	return y, nil
 }
 
-// Gradient makes the backward pass down to the first layer with trained
-// parameters. If that fails, Backward and the model's Step return the error.
+// Gradient runs the backward pass down to the first layer with trainable parameters. If that fails, Backward and the
+// model's Step return the error.
 func (l *Sequential) Gradient(dy Matrix) {
 	l.gradient.record(dy)
 	l.reached = len(l.Net)
@@ -84,7 +84,8 @@ func (l *Sequential) Gradient(dy Matrix) {
 	}
 }
 
-// Backward makes the rest of the backward pass. It returns an error unless Gradient was called first, with the same dy.
+// Backward runs the rest of the backward pass. It returns an error unless Gradient was called first, with the same
+// dy.
 func (l *Sequential) Backward(p *Pass, dy Matrix) (Matrix, error) {
 	if err := l.gradient.check("Sequential or Residual", dy); err != nil {
 		return Matrix{}, err
@@ -98,8 +99,7 @@ func (l *Sequential) Backward(p *Pass, dy Matrix) (Matrix, error) {
 	return l.below(p)
 }
 
-// descend goes on with the backward pass until it has called Gradient of layer
-// to.
+// backpropagateTo continues the backward pass until it has called Gradient on l.Net[target].
 func (l *Sequential) descend(p *Pass, to int) error {
 	for l.reached > to {
 		dy, err := l.below(p)
@@ -113,7 +113,8 @@ func (l *Sequential) descend(p *Pass, to int) error {
 	return nil
 }
 
-// below returns the gradient with respect to the input of the layer reached.
+// inputGradient calls Backward on l.Net[l.current], and returns the gradient with respect to that layer's input. If
+// the backward pass has not reached any layer yet, it returns l.dy.
 func (l *Sequential) below(p *Pass) (Matrix, error) {
 	if l.reached == len(l.Net) {
 		return l.dy, nil
@@ -128,7 +129,7 @@ func (l *Sequential) below(p *Pass) (Matrix, error) {
 // Residual computes y = Main(x) + Shortcut(x). In a ResNet, a ReLU follows it.
 type Residual struct {
 	Main     []Layer
-	Shortcut []Layer // nil means x itself
+	Shortcut []Layer // nil means the identity
 
 	params         paramList
 	main, shortcut Sequential
@@ -160,7 +161,8 @@ func (l *Residual) output(in shape) (shape, error) {
 	return l.sumOf(main, shortcut)
 }
 
-// sumOf returns the shape of the sum of both paths.
+// sumShape returns the shape that results from adding the outputs of the main and shortcut paths, or an error if
+// their shapes are incompatible.
 func (l *Residual) sumOf(main, shortcut shape) (shape, error) {
 	if main.known() && shortcut.known() && (main.values != shortcut.values || !main.fits(shortcut)) {
 		name := "Residual"
@@ -206,7 +208,7 @@ func (l *Residual) Gradient(dy Matrix) {
 	l.shortcut.Gradient(dy)
 }
 
-// Backward returns the sum of what both paths return.
+// Backward returns the sum of the input gradients of both paths.
 func (l *Residual) Backward(p *Pass, dy Matrix) (Matrix, error) {
 	main, err := l.main.Backward(p, dy)
 	if err != nil {
@@ -221,7 +223,7 @@ func (l *Residual) Backward(p *Pass, dy Matrix) (Matrix, error) {
 	return l.dx, nil
 }
 
-// add sets sum to a + b.
+// add stores the element-wise sum of a and b in dst.
 func add(sum, a, b Matrix) {
 	for i := range sum.Data {
 		sum.Data[i] = a.Data[i] + b.Data[i]

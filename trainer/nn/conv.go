@@ -17,23 +17,24 @@ import (
 // of shape [Out], unless NoBias is set.
 type Conv2D struct {
 	Name          string
-	In, Out       int  // channels of the input and the output
-	Height, Width int  // of an input image
+	In, Out       int  // number of input and output channels
+	Height, Width int  // size of an input image
 	Kernel        int  // height and width of the kernel
 	Stride        int  // distance between positions of the kernel; 0 means 1
 	Padding       int  // number of zeros at each edge of the image
-	NoBias        bool // leaves out the bias, as is usual before a BatchNorm
+	NoBias        bool // omits the bias, as is usual before a BatchNorm
 
 	affine
 	recaller
-	fanOut   bool // chooses the first values of torchvision's ResNets
+	fanOut   bool // whether to use Kaiming fan-out initialization, as torchvision's ResNets do
 	x, y, dx Matrix
 	convScratch
-	sum []float32 // scratch for the gradient of the weight
+	sum []float32 // scratch buffer for the weight gradient
 }
 
-// convScratch is the memory for the products of a Conv2D; see unfold and collect.
-// In a prediction, all convolutions use the same.
+// convScratch holds the scratch matrices with which Conv2D computes a convolution as a matrix product: cols is the
+// unfolded (im2col) input, and byChannel is the output or its gradient, with one row per channel. During inference,
+// all of a model's convolutions share one convScratch.
 type convScratch struct{ cols, side []float32 }
 
 func (s *convScratch) swap(other *convScratch) { *s, *other = *other, *s }
@@ -44,16 +45,17 @@ func (l *Conv2D) Size() (height, width int) {
 	return places(l.Height, l.Kernel, l.stride(), l.Padding), places(l.Width, l.Kernel, l.stride(), l.Padding)
 }
 
-// places returns the number of positions of a kernel in a line of n values.
+// outputLength returns the output size of a convolution or pooling operation along a dimension whose input size is n.
 func places(n, kernel, stride, padding int) int {
 	return max(0, (n+2*padding-kernel+stride)/stride)
 }
 
 func (l *Conv2D) stride() int { return max(l.Stride, 1) }
 
-// area returns the number of values in an output image. inputs returns the
-// number of input values for each of them.
-func (l *Conv2D) area() int   { h, w := l.Size(); return h * w }
+// outputArea returns the number of pixels in one output channel.
+func (l *Conv2D) area() int { h, w := l.Size(); return h * w }
+
+// fanIn returns the number of input values that contribute to each output value.
 func (l *Conv2D) inputs() int { return l.In * l.Kernel * l.Kernel }
 
 // Params returns the weight and, unless NoBias is set, the bias.
@@ -185,15 +187,15 @@ func (l *Conv2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	return l.dx, nil
 }
 
-// rowsPerProduct returns the number of rows in a matrix product. The matrix
-// must be wide enough to be fast, but should fit in the cache.
+// samplesPerProduct returns the number of samples to process in each matrix multiplication. It aims for matrices that
+// are wide enough to be efficient, but still fit in the CPU cache.
 func (l *Conv2D) rowsPerProduct() int {
 	const wide = 512
 	return max(1, wide/l.area())
 }
 
-// collect copies rows of dy to side, ordered by channel: line i of side has
-// channel i of all rows.
+// groupByChannel copies the samples [from, to) of dy into l.byChannel, so that row i of that matrix holds channel i
+// of all those samples.
 func (l *Conv2D) collect(dy Matrix, from, to int) {
 	area := l.area()
 	width := (to - from) * area
@@ -205,9 +207,8 @@ func (l *Conv2D) collect(dy Matrix, from, to int) {
 	}
 }
 
-// unfold copies rows of x to cols, as PyTorch's nn.Unfold: cols has a line for
-// each weight of an output channel, with the input values that the weight is
-// multiplied by. Padding is 0.
+// unfold expands the input samples [from, to) into l.cols (im2col), like PyTorch's nn.Unfold. Each row of l.cols
+// holds the input values that one kernel weight multiplies, with zeros for padding.
 func (l *Conv2D) unfold(from, to int) {
 	l.cols = gemm.Grow(l.cols, l.inputs()*(to-from)*l.area())
 	clear(l.cols)
@@ -224,7 +225,8 @@ func (l *Conv2D) unfold(from, to int) {
 	})
 }
 
-// fold is the reverse of unfold: it adds the values in cols to dx.
+// fold is the backward pass of unfold (col2im): it accumulates the gradients in l.cols into the samples [from, to) of
+// l.dx.
 func (l *Conv2D) fold(from, to int) {
 	stride := l.stride()
 	l.overlaps(from, to, func(col, at, n int) {
@@ -235,9 +237,9 @@ func (l *Conv2D) fold(from, to int) {
 	})
 }
 
-// overlaps calls f for each run of input values that a weight is multiplied by.
-// The n values start at x.Data[at], are a stride apart, and belong to
-// cols[col:col+n].
+// forEachSegment enumerates the mapping between the input samples [from, to) and the im2col matrix l.cols, skipping
+// padding. Each call to f describes one segment: l.cols[col:col+n] corresponds to n input values that start at
+// l.x.Data[offset] and are one stride apart.
 func (l *Conv2D) overlaps(from, to int, f func(col, at, n int)) {
 	height, width := l.Size()
 	stride, col := l.stride(), 0
@@ -259,10 +261,10 @@ func (l *Conv2D) overlaps(from, to int, f func(col, at, n int)) {
 	}
 }
 
-// unpadded returns the range of kernel positions at which column k of the
-// kernel is outside the padding. n is the number of values in a line.
+// unpaddedRange returns the range [from, to) of output columns for which kernel column k falls inside the image
+// rather than in the padding.
 func (l *Conv2D) unpadded(k, n, places int) (from, to int) {
-	stride, skip := l.stride(), k-l.Padding // position i uses the value i·stride + skip
+	stride, skip := l.stride(), k-l.Padding // output column i reads input column i·stride + skip
 	if skip < 0 {
 		from = (-skip + stride - 1) / stride
 	}

@@ -18,13 +18,13 @@ import (
 // resume. Batches that do not come from a sampler therefore need distinct sample
 // numbers or epochs. Dropout logs one warning if consecutive batches repeat them.
 type Dropout struct {
-	P float64 // 0 to 1
+	P float64 // probability of zeroing a value, from 0 to 1
 
 	noParams
-	mask  Matrix // the factor of each value
+	mask  Matrix // multiplier for each input value: 0 or 1/(1-P)
 	y, dx Matrix
-	layer int    // Pass.Layer in the last Forward
-	twins uint64 // number of earlier Dropouts with the same, inside a layer from another package
+	layer int    // value of Pass.Layer in the last training pass
+	twins uint64 // distinguishes Dropouts within one custom layer, which all get the same Pass.Layer
 
 	repeats maskRepeats
 }
@@ -104,14 +104,15 @@ func (l *Dropout) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	return l.dx, nil
 }
 
-// maskRepeats detects that a Dropout gives its rows the same masks as in the previous batch.
+// maskRepeatDetector warns if a Dropout generates the same masks for consecutive batches.
 type maskRepeats struct {
 	seeds  [suspiciousRepeats]uint64 // the mask seeds of the first rows of the previous batch
 	streak int                       // number of consecutive rows whose seed was repeated
 	warned bool
 }
 
-// suspiciousRepeats is a streak that sampling with replacement is unlikely to produce by chance.
+// maskRepeatThreshold is the number of consecutive repeated dropout masks that triggers a warning. Sampling with
+// replacement is unlikely to produce that many by chance.
 const suspiciousRepeats = 6
 
 func (r *maskRepeats) observe(row int, seed uint64) {

@@ -7,25 +7,26 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// gradientCall records a layer's last call of Gradient. A layer whose Backward continues the work of that call
-// uses it to avoid returning a stale gradient.
+// gradientCall records the most recent call to a layer's Gradient method. Layers whose Backward method reuses results
+// from Gradient check it to make sure that those results are not stale.
 type gradientCall struct {
-	sinceForward bool   // Gradient was called after the last Forward
-	checksum     uint32 // checksum of its argument dy
+	sinceForward bool   // whether Gradient has been called since the last Forward
+	checksum     uint32 // checksum of the dy passed to Gradient
 }
 
-// reset must be called by Forward.
+// reset invalidates the recorded Gradient call, unless p only recomputes activations. A layer must call it from
+// Forward.
 func (c *gradientCall) reset(p *Pass) {
 	if !p.recomputing {
 		c.sinceForward = false
 	}
 }
 
-// record must be called by Gradient.
+// record notes that Gradient was called with dy. A layer must call it from Gradient.
 func (c *gradientCall) record(dy Matrix) { *c = gradientCall{true, checksumOf(dy)} }
 
-// check returns an error unless Gradient has received dy since the last Forward.
-// An empty dy is not compared.
+// check returns an error unless Gradient has been called with the same dy since the last Forward. If dy is empty, any
+// Gradient call is accepted.
 func (c *gradientCall) check(layer string, dy Matrix) error {
 	isSameArgument := len(dy.Data) == 0 || checksumOf(dy) == c.checksum
 	if c.sinceForward && isSameArgument {

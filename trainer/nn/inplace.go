@@ -1,12 +1,12 @@
 package nn
 
-// copies gives layers from other packages their own copy of x or dy, so that they
-// may work in place. The original is still needed: it may be the batch itself,
-// the output that a ReLU remembers, or the input of both paths of a Residual.
-// Layers of this package change neither, and get no copy.
-type copies []Matrix // by index of the layer
+// inputCopies holds a private copy of the x or dy argument for each custom layer, so that the layer may modify it in
+// place. The original must stay intact, because it may be the batch itself, a ReLU's saved output, or the input to
+// both paths of a Residual. Built-in layers never modify their arguments, and need no copy.
+type copies []Matrix // indexed by layer
 
-// of returns m as layer i of net may get it.
+// copyIfCustom returns the matrix to pass to net[i]: m itself for a built-in layer, or a copy of m for a custom
+// layer.
 func (c *copies) of(net []Layer, i int, m Matrix) Matrix {
 	if isOurs(net[i]) {
 		return m
@@ -19,7 +19,7 @@ func (c *copies) of(net []Layer, i int, m Matrix) Matrix {
 	return m
 }
 
-// forward calls Forward of layer i of net.
+// forward calls net[i].Forward. A custom layer receives a copy of x, and runs with output buffer pooling disabled.
 func (c *copies) forward(p *Pass, net []Layer, i int, x Matrix) (Matrix, error) {
 	before := p.lend(isOurs(net[i]))
 	defer p.lend(before)
@@ -31,8 +31,8 @@ func (c *copies) forward(p *Pass, net []Layer, i int, x Matrix) (Matrix, error) 
 	return net[i].Forward(p, x)
 }
 
-// isOurs reports whether l is a layer of this package. One that embeds such a
-// layer is not.
+// isBuiltin reports whether l is one of this package's standard layer types. It is false for a custom type that
+// embeds one of them.
 func isOurs(l Layer) bool {
 	switch l.(type) {
 	case *Linear, *Conv2D, *BatchNorm, *ReLU, *Dropout, *MaxPool2D, *GlobalAvgPool, *Sequential, *Residual:

@@ -36,9 +36,9 @@ type Pass struct {
 	Epoch   int
 	Samples []int // sample index of each row; nil means the rows are numbered from 0
 
-	recomputing bool   // this pass repeats a prediction, because a backward pass needs its activations
-	inner       int    // number of layers inside others that have run
-	trace       *trace // nil unless a model of this package runs the pass
+	recomputing bool   // whether this pass repeats an inference pass to recover its activations
+	inner       int    // number of nested layers that have run so far
+	trace       *trace // validation state; nil if a custom model runs the pass
 }
 
 // Layer is a differentiable function with parameters. The matrices that its
@@ -78,8 +78,8 @@ type Container interface {
 	Layers() []Layer
 }
 
-// walk calls f for each layer of net, and for all layers inside them. It stops at
-// the first error. A nil layer is an error.
+// walk calls f for each layer in net, recursing into containers. It stops at the first error, and returns an error if
+// a layer is nil.
 func walk(net []Layer, f func(Layer) error) error {
 	for _, l := range net {
 		if isNil(l) {
@@ -97,7 +97,7 @@ func walk(net []Layer, f func(Layer) error) error {
 
 func walkInside(l Layer, f func(Layer) error) error {
 	switch l := l.(type) {
-	case *Residual: // its Layers would allocate in every pass
+	case *Residual: // avoid Residual.Layers, which would allocate in every pass
 		if err := walk(l.Main, f); err != nil {
 			return err
 		}
@@ -108,14 +108,14 @@ func walkInside(l Layer, f func(Layer) error) error {
 	return nil
 }
 
-// isNil reports whether l is nil, or a nil pointer to a layer that needs its
-// fields.
+// isNil reports whether l is nil, or is a nil pointer to a layer type that can store activations. Nil pointers to
+// stateless layer types are accepted.
 func isNil(l Layer) bool {
 	v := reflect.ValueOf(l)
 	return l == nil || v.Kind() == reflect.Pointer && v.IsNil() && canRemember(v.Type().Elem())
 }
 
-// noParams implements the methods that only matter to layers with parameters.
+// noParams provides no-op Params, Init and Gradient methods for layers that have no parameters.
 type noParams struct{}
 
 // Params returns nil.

@@ -94,14 +94,14 @@ func (l *Linear) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	return l.dx, nil
 }
 
-// affine is the common part of layers with a weight and a bias.
+// affine holds the parameters and the matrix multiplier of a Linear or Conv2D layer.
 type affine struct {
 	ownParams
 	mul gemm.Multiplier
 }
 
-// product returns the multiplier of the layer. It keeps the library that was in
-// use at the first call.
+// multiplier returns the layer's matrix multiplier, creating it on first use from the BLAS library that is selected
+// at that time.
 func (a *affine) product() gemm.Multiplier {
 	if a.mul == nil {
 		a.mul = gemm.Current().New()
@@ -109,13 +109,12 @@ func (a *affine) product() gemm.Multiplier {
 	return a.mul
 }
 
-// weightAndBias returns a weight of the given shape and a bias for its first
-// dimension.
+// newWeightAndBias returns two parameters: name.weight with the given shape, and name.bias with length shape[0].
 func weightAndBias(name string, shape ...int) []*trainer.Param {
 	return []*trainer.Param{newParam(name+".weight", shape...), newParam(name+".bias", shape[0])}
 }
 
-// uniform sets params to random values between ±1/√inputs.
+// initUniform fills params with random values drawn uniformly between -1/√fanIn and 1/√fanIn.
 func uniform(r *rand.Rand, params []*trainer.Param, inputs int) {
 	bound := 1 / math.Sqrt(float64(inputs))
 	for _, p := range params {
@@ -131,9 +130,9 @@ type ReLU struct {
 	noParams
 	recaller
 	y, dx Matrix
-	// These find a second use in a model that doesn't check its net.
-	forwards int  // in training, since the last Backward
-	lost     bool // several came before the last Backward, so only one y is left
+	// These fields detect a ReLU that is used twice in a custom model, which may not validate its layers.
+	forwards int  // number of training Forward calls since the last Backward
+	lost     bool // whether a later Forward overwrote the y that the next Backward needs
 }
 
 func (l *ReLU) name() string { return "ReLU" }

@@ -35,7 +35,7 @@ type Model struct {
 	Loss Loss
 
 	passes passes
-	y, dy  Matrix // the arguments of Loss
+	y, dy  Matrix // reusable buffers that are passed to Loss
 }
 
 // Params returns the parameters of all layers in order of use.
@@ -92,7 +92,7 @@ func (m *Model) Predict(ctx context.Context, b *batch.Batch, values []float32) (
 	return append(values, y.Data[:y.Rows*y.Cols]...), nil
 }
 
-// run returns the outputs of the net, without padding.
+// forward runs the network on b's input column, and returns the outputs for each row that is not padding.
 func (m *Model) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
 	column, err := columnOf(b, cmp.Or(m.Input, "input"), "the input argument of Backend.Model, or the Input field of an nn.Model")
 	if err != nil {
@@ -105,7 +105,8 @@ func (m *Model) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, er
 	return y, m.passes.output.checkGroups(flat(y.Cols))
 }
 
-// lossAndGradient runs the net and returns the mean loss. It sets dy to its gradient times scale.
+// lossAndGradient runs the network on b, and returns the mean loss. It stores the loss gradient, multiplied by scale,
+// in m.dy.
 func (m *Model) lossAndGradient(ctx context.Context, b *batch.Batch, train bool, scale float64) (float64, error) {
 	if m.Loss == nil {
 		return 0, errors.New("nn: the model has no loss function; pass one to Backend.Model, or set Model.Loss")

@@ -1,14 +1,12 @@
-// Package nn provides small neural networks on the CPU, for trainer.DDP to train.
-// Most programs need a [Classifier] or a [Regressor], a net for it from [MLP],
-// [CNN] or [ResNet18], and a [Score] for its evaluation. A net is a list of
-// layers, such as [Linear] and [ReLU]; to write your own, implement [Layer].
-// For a custom loss function, use a [Model].
+// Package nn provides small neural networks on the CPU, for trainer.DDP to train. Most programs need a [Classifier]
+// or a [Regressor], a net for it from [MLP], [CNN] or [ResNet18], and a [Score] for its evaluation. A net is a list
+// of layers. Built-in layers include [Linear] and [ReLU]; to write a custom layer, implement [Layer]. For a custom
+// loss function, use a [Model].
 //
-// Formulas, parameters and their names are those of PyTorch, so checkpoints can
-// be exchanged. Layers process a whole batch at once, one example per row.
-// Results are bitwise deterministic. Layers reuse their memory, and allocate almost
-// nothing after the first step. Prediction keeps only a few layers' outputs at a time,
-// so they are recomputed if the program then calls a layer's Gradient or Backward.
+// Formulas, parameters and their names are those of PyTorch, so checkpoints can be exchanged. Layers process a whole
+// batch at once, one example per row. Results are bitwise deterministic. Layers reuse their memory, and allocate
+// almost nothing after the first step. Inference (prediction and evaluation) keeps only a few layers' outputs at a
+// time, so they are recomputed if the program then calls a layer's Gradient or Backward.
 //
 // Matrix products use one of several libraries; see [SetBLAS].
 package nn

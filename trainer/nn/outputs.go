@@ -2,18 +2,17 @@ package nn
 
 import "github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 
-// outputs is the memory that layers share in a prediction. In training, each
-// layer keeps its output for the backward pass. A prediction needs an output only
-// until the next layer has run, so a few buffers serve a whole net.
+// outputPool holds the buffers that layers share during inference. In training, each layer keeps its output for the
+// backward pass. In inference, an output is needed only until the next layer has run, so a few buffers suffice for
+// the whole network.
 //
-// Only the models and containers of this package know when an output has been
-// used. So a layer gets a shared buffer only if one of them calls it. A layer from
-// another package never sees one, and may keep what its inner layers return.
+// Only built-in models and containers release buffers, so a layer gets a pooled buffer only when one of them calls it
+// directly. Custom layers never receive pooled buffers, and may therefore retain the outputs of their nested layers.
 type outputs struct {
-	lending bool // whether the caller of the running layer releases its output
+	lending bool // whether the current layer may return a pooled buffer
 	buffers []outputBuffer
 	conv    convScratch
-	mul     gemm.Multiplier // of the first layer in this pass that has one
+	mul     gemm.Multiplier // shared by all layers; borrowed from the first layer that needs one
 }
 
 type outputBuffer struct {
@@ -21,7 +20,7 @@ type outputBuffer struct {
 	used bool
 }
 
-// reset releases all buffers.
+// reset marks all buffers as free, in preparation for a new forward pass.
 func (o *outputs) reset() {
 	o.lending = false
 	o.mul = nil
@@ -30,8 +29,8 @@ func (o *outputs) reset() {
 	}
 }
 
-// take returns the first free buffer. The choice doesn't depend on sizes, so the
-// second pass allocates nothing.
+// acquire returns the first free buffer, resized to rows×cols, and adds a buffer if none is free. It ignores buffer
+// sizes when choosing, so that a repeated pass makes the same choices and does not allocate.
 func (o *outputs) take(rows, cols int) Matrix {
 	i := 0
 	for i < len(o.buffers) && o.buffers[i].used {
@@ -44,11 +43,12 @@ func (o *outputs) take(rows, cols int) Matrix {
 	return o.buffers[i].Matrix
 }
 
-// predicting reports whether the layers of p share their outputs.
+// isInference reports whether p is an inference pass in which layers share buffers instead of saving their
+// activations.
 func (p *Pass) predicting() bool { return p.traced() && p.trace.prediction != nil }
 
-// multiplier returns the multiplier for the forward pass of a layer. A multiplier may
-// keep copies of its operands, so in a prediction all layers use the same.
+// multiplier returns the matrix multiplier for layer's forward pass. During inference, all layers share one to save
+// memory, because a multiplier may keep copies of its operands.
 func (p *Pass) multiplier(layer *affine) gemm.Multiplier {
 	own := layer.product()
 	if !p.predicting() {
@@ -60,10 +60,11 @@ func (p *Pass) multiplier(layer *affine) gemm.Multiplier {
 	return p.trace.outputs.mul
 }
 
-// lending reports whether the running layer may return a shared buffer.
+// isPooling reports whether the current layer may write its output to a pooled buffer.
 func (p *Pass) lending() bool { return p.predicting() && p.trace.outputs.lending }
 
-// lend says whether the next layers may return shared buffers. It returns the former setting.
+// setPooling enables or disables pooled output buffers for the layers that run next, and returns the previous
+// setting. It has no effect outside inference.
 func (p *Pass) lend(lending bool) (before bool) {
 	if p.predicting() {
 		before, p.trace.outputs.lending = p.trace.outputs.lending, lending
@@ -71,7 +72,8 @@ func (p *Pass) lend(lending bool) (before bool) {
 	return before
 }
 
-// release frees the shared buffer of m, unless a needed matrix uses the same buffer.
+// release returns m's buffer to the output pool, unless a matrix in keep uses the same buffer. It does nothing if m
+// is not pooled.
 func (p *Pass) release(m Matrix, needed ...Matrix) {
 	if !p.predicting() {
 		return
@@ -92,8 +94,8 @@ func sameMemory(a, b Matrix) bool {
 	return len(a.Data) > 0 && len(b.Data) > 0 && &a.Data[0] == &b.Data[0]
 }
 
-// result returns the memory for the output of a layer, and records its shape.
-// That is a shared buffer, or else the layer's own.
+// allocOutput returns a matrix for a layer's output, and records that its rows have shape s. It uses a pooled buffer
+// if pooling is enabled, and otherwise resizes and returns *layerBuf.
 func (p *Pass) result(own *Matrix, rows int, s shape) (y Matrix) {
 	if p.lending() && rows*s.values > 0 {
 		y = p.trace.outputs.take(rows, s.values)

@@ -9,8 +9,8 @@ import (
 
 func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }
 
-// paramsOf returns the parameters of all layers in order of use. It skips nil
-// layers, which checkLayers reports.
+// collectParams returns the parameters of all layers in net, in order. It skips nil layers, leaving it to checkLayers
+// to report them.
 func paramsOf(net []Layer) []*trainer.Param {
 	var params []*trainer.Param
 	for _, l := range net {
@@ -21,12 +21,12 @@ func paramsOf(net []Layer) []*trainer.Param {
 	return params
 }
 
-// paramList remembers the parameters of some layers. The program may replace a
-// layer at any time, so the list is compared with the layers at each use.
+// paramCache caches the combined parameter list of a sequence of layers. The cache is revalidated on every access,
+// because the program may replace a layer at any time.
 type paramList struct{ list []*trainer.Param }
 
-// of returns the parameters of nets in order of use. If they are the same as in
-// the last call, it returns the same slice, and neither allocates nor writes.
+// get returns the parameters of all layers in nets, in order. If they are unchanged since the last call, it returns
+// the cached slice without allocating or modifying c.
 func (c *paramList) of(nets ...[]Layer) []*trainer.Param {
 	if !c.matches(nets) {
 		c.list = paramsOf(slices.Concat(nets...))
@@ -51,27 +51,27 @@ func (c *paramList) matches(nets [][]Layer) bool {
 	return len(rest) == 0
 }
 
-// paramFields are the fields of a layer that determine its parameters.
+// paramSpec holds the layer settings that determine the names and shapes of a layer's parameters.
 type paramFields struct {
 	name            string
 	in, out, kernel int
 	noBias          bool
 }
 
-// ownParams holds the parameters of one layer. They follow the layer's fields,
-// which the program may change after it has called Params.
+// layerParams holds a layer's parameters and the settings that they were created from, so that they can be recreated
+// if the program changes the layer's fields.
 type ownParams struct {
 	params  []*trainer.Param
 	madeFor paramFields
 }
 
-// outdated reports whether the parameters don't fit the fields.
+// isStale reports whether the parameters have not been created yet, or were created from a different spec.
 func (o *ownParams) outdated(fields paramFields) bool {
 	return o.params == nil || o.madeFor != fields
 }
 
-// replace sets new parameters. They take over the roles of the old ones, and
-// also their values if only the name has changed.
+// replace installs params, created from spec, as the layer's parameters. They inherit the roles of the old
+// parameters. If only the layer's name has changed, they also inherit the values.
 func (o *ownParams) replace(fields paramFields, params []*trainer.Param) {
 	o.madeFor.name = fields.name
 	for i, old := range o.params[:min(len(o.params), len(params))] {
@@ -86,8 +86,8 @@ func (o *ownParams) replace(fields paramFields, params []*trainer.Param) {
 	o.madeFor = fields
 }
 
-// newParam returns a trained parameter. A negative size becomes 0, so that
-// trainer.New can allocate it and the layer can report it.
+// newParam returns a trainable parameter. Negative dimensions are clamped to 0, so that allocation in trainer.New
+// succeeds and the layer can report a clear error later.
 func newParam(name string, shape ...int) *trainer.Param {
 	p := &trainer.Param{Name: name, Shape: make([]int, len(shape))}
 	for i, size := range shape {
@@ -111,8 +111,7 @@ func checkValues(params []*trainer.Param) error {
 	return nil
 }
 
-// checkGradients returns an error unless all trained params have memory for
-// their gradient.
+// checkGradients returns an error if any trainable parameter lacks a gradient buffer in host memory.
 func checkGradients(params []*trainer.Param) error {
 	for _, p := range params {
 		if trained(p) && len(p.Grad.Host) != p.Len() {

@@ -13,25 +13,26 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/columns"
 )
 
-// passes runs batches forward and backward through a net. It is the part of a
-// model that doesn't depend on the loss.
+// runner executes forward and backward passes through a network. It contains the logic shared by Classifier,
+// Regressor and Model, which differ mainly in their loss functions.
 type passes struct {
 	params paramList
-	// initialized has the parameters at the last init. A DDP knows only these.
+	// initialParams is the parameter list at the last call to init. These are the only parameters that a DDP can
+	// train.
 	initialized []*trainer.Param
 	seed        uint64
 	holder      claim.Holder
 	survey      survey
 	booleans    columns.BooleanCheck
-	x           Matrix // the input, if it is converted
-	output      shape  // of the last forward pass
+	x           Matrix // buffer for input that has to be converted to float32
+	output      shape  // shape of the last forward pass's output
 	xs, dys     copies
 	pass        Pass
 	trace       trace
-	prediction  prediction // the last one
+	prediction  prediction // the most recent inference pass
 }
 
-// init sets the first values of all parameters.
+// init validates net, and initializes its parameters from seed.
 func (m *passes) init(net []Layer, seed uint64) error {
 	err := checkLayers(net)
 	if err != nil && !errors.Is(err, errUsedTwice) {
@@ -43,15 +44,15 @@ func (m *passes) init(net []Layer, seed uint64) error {
 	}
 	m.initialized = params
 	m.seed = seed
-	r := rand.New(rand.NewPCG(seed, 0x6e6e)) // "nn" keeps this stream apart from others with the same seed
+	r := rand.New(rand.NewPCG(seed, 0x6e6e)) // 0x6e6e ("nn") distinguishes this generator from others with the same seed
 	for _, l := range net {
 		l.Init(r)
 	}
 	return walk(net, warnOfZeros)
 }
 
-// begin starts a pass: it claims the model and its layers, and checks that they
-// can run. Unless it fails, the caller must call end.
+// begin acquires exclusive use of the model and its layers for one pass, and validates them. If it succeeds, the
+// caller must call end.
 func (m *passes) begin(ctx context.Context, net []Layer, train bool) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -66,10 +67,11 @@ func (m *passes) begin(ctx context.Context, net []Layer, train bool) error {
 	return err
 }
 
-// end lets the next pass use the model and its layers.
+// end releases the model and the layers that begin acquired.
 func (m *passes) end() { m.holder.End() }
 
-// prepare is the part of begin that runs while the pass has the model.
+// prepare acquires exclusive use of the layers in net, and validates the layers and their parameters. The caller must
+// already have acquired the model.
 func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 	if m.trace.holder != &m.holder {
 		// The model is new, or a copy that must not share scratch memory with the original.
@@ -103,7 +105,8 @@ func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 	return nil
 }
 
-// columnOf returns a column of b. field is the field of the model that names it.
+// hostColumn returns the named column of b, or an error if the column is missing or b is not in host memory. The
+// option argument tells the user, in error messages, which model setting selects the column.
 func columnOf(b *batch.Batch, name, field string) (batch.Column, error) {
 	if b.Slab == nil && b.Addr != 0 {
 		return batch.Column{}, errors.New("nn: the batch is in GPU memory, but this model runs on the CPU; " +
@@ -119,7 +122,7 @@ func columnOf(b *batch.Batch, name, field string) (batch.Column, error) {
 	return b.Column(name), nil
 }
 
-// run returns the outputs of the net for a column of b, without padding.
+// run performs a forward pass on the given column of b, and returns the outputs for each row that is not padding.
 func (m *passes) run(ctx context.Context, net []Layer, b *batch.Batch, column batch.Column, train bool) (Matrix, error) {
 	x, err := m.input(b, column)
 	if err != nil {
@@ -134,7 +137,7 @@ func (m *passes) run(ctx context.Context, net []Layer, b *batch.Batch, column ba
 	return m.forward(net, x, in)
 }
 
-// empty makes both passes without any rows.
+// stepEmpty runs a forward and a backward pass with zero rows, so that layers can still communicate with other ranks.
 func (m *passes) empty(ctx context.Context, net []Layer, ready func(param int)) error {
 	if err := m.begin(ctx, net, true); err != nil {
 		return err
@@ -148,7 +151,7 @@ func (m *passes) empty(ctx context.Context, net []Layer, ready func(param int)) 
 	return m.backward(net, Matrix{Cols: y.Cols}, ready)
 }
 
-// input returns a column of b without its padding, for the first layer.
+// inputMatrix returns a column of b as a float32 matrix, omitting padding rows. It scales uint8 values to [0, 1].
 func (m *passes) input(b *batch.Batch, column batch.Column) (Matrix, error) {
 	rows, width := b.Rows(), column.Values()
 	switch {
@@ -169,7 +172,7 @@ func (m *passes) input(b *batch.Batch, column batch.Column) (Matrix, error) {
 	return m.x, nil
 }
 
-// pixelValue[p] is p/255.
+// pixelValue is a lookup table that maps each 8-bit pixel value p to p/255.
 var pixelValue = func() (s [256]float32) {
 	for p := range s {
 		s[p] = float32(p) / 255
@@ -177,7 +180,7 @@ var pixelValue = func() (s [256]float32) {
 	return s
 }()
 
-// forward runs all layers. The rows of x have the shape in.
+// forward passes x, whose rows have shape inShape, through every layer of net, and returns the last layer's output.
 func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 	m.trace.begin(in)
 	defer m.trace.end()
@@ -196,8 +199,8 @@ func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 	return x, m.trace.err
 }
 
-// backward adds the gradients of all trained parameters, and calls ready from
-// the last to the first. It stops at the first trained parameter.
+// backward backpropagates dy through net, accumulating the gradient of each trainable parameter and calling ready for
+// it, in reverse order. It skips the layers before the first trainable parameter.
 func (m *passes) backward(net []Layer, dy Matrix, ready func(param int)) error {
 	params := m.params.list
 	first := slices.IndexFunc(params, trained)

@@ -16,7 +16,7 @@ type MaxPool2D struct {
 
 	recaller
 	x, y, dx Matrix
-	at       []int // indexes in x.Data of the maxima: of a line of y if tiled, or else of all
+	at       []int // index in x.Data of each window's maximum; covers only one output row if isTiled
 }
 
 // OutputSize returns the height and width of an output image. A dimension is 0 if
@@ -27,7 +27,8 @@ func (l *MaxPool2D) OutputSize() (height, width int) {
 
 func (l *MaxPool2D) stride() int { return max(cmp.Or(l.Stride, l.Size), 1) }
 
-// tiled reports whether the squares lie side by side. That case has faster code.
+// isTiled reports whether the pooling windows tile the input with no overlap, gaps or padding, which enables a fast
+// path.
 func (l *MaxPool2D) tiled() bool { return l.stride() == l.Size && l.Padding == 0 }
 
 func (l *MaxPool2D) name() string { return "MaxPool2D" }
@@ -74,7 +75,8 @@ func (l *MaxPool2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	return y, nil
 }
 
-// search sets out to the maxima, for any stride and padding. If remember is true, it also sets at.
+// findMaxima writes the maximum of each pooling window to out, for any stride and padding. If saveIndices is true, it
+// also records their positions in l.argmax for the backward pass.
 func (l *MaxPool2D) search(out Matrix, remember bool) {
 	height, width := l.OutputSize()
 	l.at = l.at[:0]
@@ -141,8 +143,8 @@ func (l *MaxPool2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	return l.dx, nil
 }
 
-// lines calls f for each line of the output images in data. first is the index
-// in x.Data of the line's first square.
+// forEachOutputLine calls f for each row of pixels in data, which is laid out like the layer's output. The second
+// argument to f is the index in l.x.Data at which the row's first pooling window starts.
 func (l *MaxPool2D) lines(f func(line []float32, first int), data []float32) {
 	width := l.Width / l.Size
 	for plane := 0; plane < len(l.x.Data); plane += l.Height * l.Width {
@@ -153,14 +155,14 @@ func (l *MaxPool2D) lines(f func(line []float32, first int), data []float32) {
 	}
 }
 
-// index returns the index in x.Data of value k of the square that starts at
-// first.
+// inputIndex returns the index in l.x.Data of the k-th element, in row-major order, of the pooling window that starts
+// at windowStart.
 func (l *MaxPool2D) index(first, k int) int { return first + k/l.Size*l.Width + k%l.Size }
 
 // GlobalAvgPool returns the mean of each channel, as PyTorch's
 // nn.AdaptiveAvgPool2d(1) and nn.Flatten.
 type GlobalAvgPool struct {
-	Height, Width int // of an input image
+	Height, Width int // size of an input image
 
 	noParams
 	y, dx Matrix

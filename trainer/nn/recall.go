@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// prediction is a forward pass in which the layers have shared their outputs.
-// It keeps enough to repeat the pass.
+// inferencePass records the arguments of a forward pass that did not save its activations, so that the pass can be
+// replayed if gradients are requested later.
 type prediction struct {
 	model *passes
 	pass  Pass
@@ -18,10 +18,10 @@ type prediction struct {
 var errOutputsGone = errors.New("nn: cannot compute gradients because the last forward pass ran in inference mode " +
 	"and did not save activations; call Forward with a new Pass before calling Backward")
 
-// repeat runs the prediction again, and lets each layer keep its output.
+// replay runs the forward pass again, this time saving each layer's activations.
 func (p *prediction) repeat() error {
 	m := p.model
-	if m.trace.active { // a layer of the program goes backward within its Forward
+	if m.trace.active { // a custom layer started a backward pass from within its Forward method
 		m.trace.err = errOutputsGone
 		return errOutputsGone
 	}
@@ -37,14 +37,14 @@ func (p *prediction) repeat() error {
 	return err
 }
 
-// recaller is the part of a layer that gets its input and output back after a
-// prediction. A program may go backward from there, as for a saliency map.
+// recomputer is embedded in layers to recompute the activations that an inference pass discarded. This lets a program
+// backpropagate after inference, for example to compute a saliency map.
 type recaller struct {
-	forgotten *prediction // that made the last Forward, or nil
-	failure   error       // of repeating it
+	forgotten *prediction // the pass to replay; nil if the activations are still valid
+	failure   error       // error from replaying the pass
 }
 
-// ranIn records the pass of a Forward.
+// recordForward records whether pass p will discard the layer's activations. A layer must call it from Forward.
 func (r *recaller) ranIn(p *Pass) {
 	*r = recaller{}
 	if p.lending() {
@@ -52,13 +52,13 @@ func (r *recaller) ranIn(p *Pass) {
 	}
 }
 
-// recall makes the input and output of the last Forward valid. Gradient can't
-// return the error, so Backward gets it again.
+// restoreActivations recomputes the input and output of the layer's last Forward call, if they were discarded. Errors
+// are sticky, so that Backward can report a failure that Gradient had no way to return.
 func (r *recaller) recall() error {
 	if r.forgotten != nil && r.failure == nil {
 		r.failure = r.forgotten.repeat()
 	}
-	if r.forgotten != nil && r.failure == nil { // the layer has left the net
+	if r.forgotten != nil && r.failure == nil { // the replay did not run this layer, so it was removed from the net
 		r.failure = errOutputsGone
 	}
 	return r.failure

@@ -88,7 +88,7 @@ func (r *Regressor) Predict(ctx context.Context, b *batch.Batch, values []float3
 
 func (r *Regressor) input() string { return cmp.Or(r.Input, "input") }
 
-// run returns the outputs of the net, without padding.
+// forward runs the network on b's input column, and returns the outputs for each row that is not padding.
 func (r *Regressor) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
 	column, err := columnOf(b, r.input(), "Regressor.Input")
 	if err != nil {
@@ -97,8 +97,8 @@ func (r *Regressor) run(ctx context.Context, b *batch.Batch, train bool) (Matrix
 	return r.passes.run(ctx, r.Net, b, column, train)
 }
 
-// compare runs the net and returns the sum of the losses of all rows. It sets dy
-// to the gradient of their mean, times scale.
+// lossAndGradient runs the network on b, and returns the sum of the per-row losses. It stores the gradient of the
+// mean loss, multiplied by scale, in r.dy.
 func (r *Regressor) compare(ctx context.Context, b *batch.Batch, train bool, scale float64) (total float64, err error) {
 	column, err := columnOf(b, cmp.Or(r.Target, "target"), "Regressor.Target")
 	if err != nil {

@@ -50,12 +50,12 @@ func resNet(channels, height, width, classes int, stages ...int) []Layer {
 	return b.finish()
 }
 
-// builder collects the layers of a ResNet.
+// resNetBuilder assembles a ResNet layer by layer.
 type builder struct {
 	net                     []Layer
-	channels, height, width int // of the input of the next layer
+	channels, height, width int // input dimensions for the next layer
 	classes                 int
-	fanOut                  bool // of all convolutions
+	fanOut                  bool // whether convolutions use Kaiming fan-out initialization
 }
 
 func newBuilder(channels, height, width, classes int) *builder {
@@ -68,8 +68,8 @@ func newBuilder(channels, height, width, classes int) *builder {
 
 func (b *builder) add(layers ...Layer) { b.net = append(b.net, layers...) }
 
-// convNorm returns a convolution and its BatchNorm, and sets the sizes of b to
-// their output.
+// newConvNorm returns a Conv2D followed by a BatchNorm, and updates the builder's current dimensions to match their
+// output.
 func (b *builder) convNorm(convName, normName string, out, kernel, stride int) []Layer {
 	conv := &Conv2D{
 		Name: convName, In: b.channels, Out: out, Height: b.height, Width: b.width,
@@ -80,7 +80,7 @@ func (b *builder) convNorm(convName, normName string, out, kernel, stride int) [
 	return []Layer{conv, &BatchNorm{Name: normName, Channels: out}}
 }
 
-// block adds torchvision's BasicBlock.
+// addBasicBlock appends a residual block equivalent to torchvision's BasicBlock.
 func (b *builder) block(name string, out, stride int) {
 	block := new(Residual)
 	if stride > 1 || out != b.channels {
@@ -93,7 +93,7 @@ func (b *builder) block(name string, out, stride int) {
 	b.add(block, new(ReLU))
 }
 
-// finish adds the pooling and the linear layer, and returns the net.
+// finish appends global average pooling and the final linear layer, and returns the complete network.
 func (b *builder) finish() []Layer {
 	b.add(&GlobalAvgPool{Height: b.height, Width: b.width}, &Linear{Name: "fc", In: b.channels, Out: b.classes})
 	return b.net

@@ -70,7 +70,7 @@ func (s *Score) Sum(ctx context.Context, g trainer.AllGatherer) (Score, error) {
 	return sum, nil
 }
 
-// class returns the tally of a class. It extends Classes if needed.
+// tallyFor returns a pointer to the Tally for class, growing s.Classes if necessary.
 func (s *Score) class(class int) *Tally {
 	for len(s.Classes) <= class {
 		s.Classes = append(s.Classes, Tally{})

@@ -7,19 +7,20 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// shape is the shape of a row. The zero shape is unknown, and fits every layer.
-// It is a value, so that checking it allocates nothing.
+// shape describes the dimensions of one sample. The zero value means unknown, and is accepted by every layer. The
+// dimensions are stored inline, so that shape checks do not allocate.
 type shape struct {
 	values int
 	n      int    // number of dimensions
-	dims   [6]int // the first n
+	dims   [6]int // only the first ndim entries are used
 
-	// A flat row from outside may be an image, but features are separate values, as
-	// the outputs of a Linear. grouped is a BatchNorm that has taken several features
-	// for each channel. That is right only if a later layer takes the row as an image
-	// with those channels, as in a generator. So that layer decides.
+	// isFeatures marks a vector of independent features, such as a Linear layer's output, as opposed to a flat input
+	// that might be an image.
 	features bool
-	grouped  *BatchNorm
+	// groupedBy is the BatchNorm, if any, that treated the features as channels of several values each. That is
+	// valid only if a later layer reads them as an image with the same channels, as in a GAN's generator, so
+	// the check is deferred to that layer.
+	grouped *BatchNorm
 }
 
 func flat(values int) shape { return shape{values: values, n: 1, dims: [6]int{values}} }
@@ -34,7 +35,7 @@ func planar(channels, height, width int) shape {
 	return shape{values: channels * height * width, n: 3, dims: [6]int{channels, height, width}}
 }
 
-// shapeOf returns the shape of a column's rows.
+// newShape returns the shape with the given dimensions. A shape with more than 6 dimensions is flattened.
 func shapeOf(dims []int) shape {
 	s := flat(batch.Field{Shape: dims}.Values())
 	if len(dims) > 1 && len(dims) <= len(s.dims) {
@@ -48,7 +49,7 @@ func (s shape) known() bool { return s.n > 0 }
 // String returns the dimensions, as in [3 32 32].
 func (s shape) String() string { return fmt.Sprint(s.dims[:s.n]) }
 
-// check returns an error unless a layer that takes the shape want can take s.
+// check returns an error if input shape s is incompatible with want, the shape that the named layer expects.
 func (s shape) check(layer string, want shape) error {
 	switch {
 	case !s.known():
@@ -61,8 +62,8 @@ func (s shape) check(layer string, want shape) error {
 	return s.checkGroups(want)
 }
 
-// checkGroups returns an error if a BatchNorm has made other channels of the
-// features than those of want.
+// checkChannelGrouping returns an error if an earlier BatchNorm split this feature vector into a different number of
+// channels than want has.
 func (s shape) checkGroups(want shape) error {
 	l := s.grouped
 	if l == nil || want.n > 1 && want.dims[0] == l.Channels {
@@ -76,16 +77,16 @@ func (s shape) checkGroups(want shape) error {
 		l.name(), l.Channels, channels)
 }
 
-// reshapable returns s for a layer from another package, which may take features
-// as an image.
+// forCustomLayer returns s without the restrictions that apply to feature vectors, because a custom layer may reshape
+// its input into an image.
 func (s shape) reshapable() shape {
 	s.features = false
 	s.grouped = nil
 	return s
 }
 
-// channels returns the number of channels for a layer that takes any number of
-// them, each of height×width values.
+// inferChannels returns the number of channels in s, given that each channel is a height×width image. It returns an
+// error, naming layer, if s does not have that layout.
 func (s shape) channels(layer string, height, width int) (int, error) {
 	if min(height, width) < 1 {
 		return 0, fmt.Errorf("layer %s: Height (%d) and Width (%d) must both be at least 1", layer, height, width)
@@ -97,8 +98,8 @@ func (s shape) channels(layer string, height, width int) (int, error) {
 	return channels, s.check(layer, planar(channels, height, width))
 }
 
-// hasChannels reports whether a row consists of that many channels, one after
-// the other. Each value may be a channel of its own.
+// hasChannels reports whether s can be interpreted as a channels-first layout with the given number of channels. One
+// channel per element is always accepted.
 func (s shape) hasChannels(channels int) bool {
 	switch {
 	case s.n <= 1, channels == s.values:
@@ -109,9 +110,9 @@ func (s shape) hasChannels(channels int) bool {
 	return shape{values: s.values, n: 2, dims: [6]int{channels, s.values / channels}}.merges(s)
 }
 
-// fits reports whether two shapes with the same number of values describe the
-// same layout. [3 32 32] fits [3072] and [3 1024], and [1 28 28] fits [28 28 1].
-// [32 32 3] doesn't fit [3 32 32].
+// isCompatible reports whether s and t, which must have the same number of elements, describe the same memory layout.
+// For example, [3 32 32] is compatible with [3072] and [3 1024], but not with [32 32 3]; and [1 28 28] is compatible
+// with [28 28 1].
 func (s shape) fits(t shape) bool {
 	if s.n == t.n {
 		return s.merges(t) && t.merges(s)
@@ -119,8 +120,8 @@ func (s shape) fits(t shape) bool {
 	return s.merges(t) || t.merges(s)
 }
 
-// merges reports whether s is t with some neighboring dimensions merged.
-// Dimensions of 1 don't count.
+// isFlatteningOf reports whether s can be obtained from t by merging adjacent dimensions, ignoring dimensions of size
+// 1.
 func (s shape) merges(t shape) bool {
 	ours, theirs := s.products(), t.products()
 	for _, product := range ours[:s.n] {
@@ -131,7 +132,7 @@ func (s shape) merges(t shape) bool {
 	return true
 }
 
-// products returns the products of the first 1, 2, … dimensions.
+// cumulativeProducts returns an array whose element i is the product of dimensions 0 through i.
 func (s shape) products() [6]int {
 	for i := 1; i < s.n; i++ {
 		s.dims[i] *= s.dims[i-1]
@@ -139,9 +140,10 @@ func (s shape) products() [6]int {
 	return s.dims
 }
 
-// advice returns the end of an error for a layer that can't take s.
+// mismatchHint returns advice to append to a shape mismatch error, for a layer that expects the given number of
+// channels. It suggests transposing the input if s appears to be channels-last.
 func (s shape) advice(channels int) string {
-	squares := s.n == 3 && s.dims[1] == s.dims[2] && s.dims[0] != s.dims[1] // so the channels are first
+	squares := s.n == 3 && s.dims[1] == s.dims[2] && s.dims[0] != s.dims[1] // the last two dimensions form a square image
 	if s.n > 1 && s.dims[s.n-1] == channels && !squares {
 		return "; the input must be channels-first, so set Images.Planar in the pipeline or transpose the arrays"
 	}

@@ -7,20 +7,21 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// survey is what a model knows about its net. The program may change the net
-// between passes, so each pass lists the layers again. The slower work is
-// repeated only if that list or the parameters have changed.
+// netCache caches the results of analyzing and validating a network. The program may modify the network between
+// passes, so every pass lists the layers again, but the slower checks are repeated only if the layers or parameters
+// have changed.
 type survey struct {
-	layers    []Layer // those that are pointers; others may not be comparable
+	layers    []Layer // pointer-typed layers only, because other types may not be comparable
 	scratch   []Layer
-	exclusive []any // the layers that only one pass at a time can use
+	exclusive []any // stateful layers, which only one pass may use at a time
 
-	checked bool             // whether err is the result for layers and params
-	params  []*trainer.Param // at that check
-	err     error            // of checkLayers
+	checked bool             // whether err is up to date for layers and params
+	params  []*trainer.Param // the parameters at the time err was computed
+	err     error            // cached result of checkLayers
 }
 
-// update lists the layers of net.
+// update refreshes the cached list of net's layers, and invalidates the cached validation result if they have
+// changed.
 func (s *survey) update(net []Layer) error {
 	s.scratch = s.scratch[:0]
 	err := walk(net, func(l Layer) error {
@@ -43,7 +44,7 @@ func (s *survey) update(net []Layer) error {
 	return nil
 }
 
-// check returns the result of checkLayers for the net of the last update.
+// check returns the result of checkLayers(net), from the cache if possible. Call update with the same net first.
 func (s *survey) check(net []Layer, params []*trainer.Param) error {
 	if !s.checked || !slices.Equal(params, s.params) {
 		s.err = checkLayers(net)
@@ -53,9 +54,9 @@ func (s *survey) check(net []Layer, params []*trainer.Param) error {
 	return s.err
 }
 
-// holdsMatrix reports whether a type has a Matrix among its fields. Such a layer
-// keeps its input or output there. Other layers may have only constants, such as
-// the means of the channels, and then ranks can share them.
+// containsMatrix reports whether type t is or contains a Matrix, which indicates that a layer of that type stores
+// activations. A layer without one may hold only constants, such as channel means, and so can be shared between
+// ranks.
 func holdsMatrix(t reflect.Type) bool {
 	matrix := reflect.TypeFor[Matrix]()
 	switch t.Kind() {

@@ -42,24 +42,27 @@ func SyncBatchNorm(net []Layer, g trainer.AllGatherer) []Layer {
 	return net
 }
 
-// batchNorm returns l. A layer that embeds a BatchNorm has this method too.
+// batchNorm returns l. Through method promotion, it lets SyncBatchNorm find a BatchNorm that is embedded in a custom
+// layer.
 func (l *BatchNorm) batchNorm() *BatchNorm { return l }
 
-// unreached is a layer with statistics that SyncBatchNorm could not reach.
+// unreached wraps a custom layer that contains BatchNorm layers which SyncBatchNorm could not reach. It makes
+// training fail rather than silently use unsynchronized statistics.
 type unreached struct {
 	Layer
 	means []*trainer.Param
 }
 
-// Layers returns the layer that l has replaced.
+// Layers returns the wrapped layer.
 func (l *unreached) Layers() []Layer { return []Layer{l.Layer} }
 
-// Forward fails in training if the statistics are those of one rank.
+// Forward runs the wrapped layer. In training, it returns an error unless each hidden BatchNorm has a Group or is
+// frozen.
 func (l *unreached) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if !p.Train {
 		return l.Layer.Forward(p, x)
 	}
-	if !p.traced() { // the program's own model runs the pass
+	if !p.traced() { // a custom model is running the pass
 		p.trace = new(trace)
 		p.trace.begin(shape{})
 		defer p.trace.end()

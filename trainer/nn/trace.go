@@ -8,18 +8,18 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/claim"
 )
 
-// trace records what the layers of this package do in a forward pass. So they
-// are checked even inside a layer that doesn't name them.
+// trace records the built-in layers that run during a forward pass, and the shapes of their outputs. This allows them
+// to be validated even when they are hidden inside a custom layer.
 type trace struct {
 	active bool               // whether the forward pass is running
-	layers []shaped           // those that have run
-	shapes map[*float32]shape // of the matrices, by their first value
-	err    error              // the first error in a Gradient, which can't return it
-	input  shape              // of the net, until the first Conv2D has run
-	holder *claim.Holder      // of the model; nil if the program's own model runs the pass
-	warned bool               // of the layout of the input
+	layers []shaped           // layers that have run so far; recorded only in training
+	shapes map[*float32]shape // row shape of each matrix, keyed by the address of its data
+	err    error              // error from a Gradient method, which cannot return one
+	input  shape              // the network's input shape; cleared by the first Conv2D
+	holder *claim.Holder      // holds the model's locks on its layers; nil for a custom model
+	warned bool               // whether the warning about the input layout has been logged
 
-	prediction *prediction // the running one; nil if each layer keeps its output
+	prediction *prediction // the current inference pass; nil if activations are being saved
 	outputs    outputs
 }
 
@@ -42,10 +42,11 @@ func (t *trace) end() {
 
 func (p *Pass) traced() bool { return p != nil && p.trace != nil && p.trace.active }
 
-// enter checks that l can take x, and returns the shape of its output.
+// enterLayer is called at the start of a built-in layer's Forward method. It checks that l is not already in use and
+// that x is a valid input, and returns l's output shape.
 func (p *Pass) enter(l shaped, x Matrix) (shape, error) {
 	if p.traced() && p.trace.holder != nil {
-		// The model hasn't claimed l if it is hidden in a layer that is no Container.
+		// The model has not claimed l yet if l is hidden inside a custom layer that does not implement Container.
 		if err := p.trace.holder.TryClaim(l); err != nil {
 			return shape{}, fmt.Errorf("nn: %w", err)
 		}
@@ -63,9 +64,9 @@ func (p *Pass) enter(l shaped, x Matrix) (shape, error) {
 	return l.output(p.shapeOf(x))
 }
 
-// warnOfLayout warns once if the first convolution can't take the input of the
-// net, but gets as many values from a layer of another package. That layer may
-// have moved the channels, so it is no error.
+// warnIfWrongLayout warns once if l is the first convolution, and the network's input has the size that l expects but
+// a different layout, such as channels-last. It applies when x comes from a custom layer. That layer may have
+// transposed the data, so the mismatch is not an error.
 func (p *Pass) warnOfLayout(l *Conv2D, x Matrix) {
 	if !p.traced() {
 		return
@@ -84,8 +85,8 @@ func (p *Pass) warnOfLayout(l *Conv2D, x Matrix) {
 	}
 }
 
-// shapeOf returns the shape of the rows of x. Rows that a layer from another
-// package has made are flat. A matrix without rows fits every layer.
+// shapeOf returns the recorded shape of x's rows. It returns a flat shape if none was recorded, as for a custom
+// layer's output, and an unknown shape if x has no rows.
 func (p *Pass) shapeOf(x Matrix) shape {
 	if x.Rows == 0 {
 		return shape{values: x.Cols}
@@ -99,7 +100,7 @@ func (p *Pass) shapeOf(x Matrix) shape {
 	return flat(x.Cols)
 }
 
-// note records that the rows of x have the shape s.
+// recordShape records that the rows of x have shape s.
 func (p *Pass) note(x Matrix, s shape) {
 	if p.traced() && len(x.Data) > 0 {
 		p.trace.shapes[&x.Data[0]] = s

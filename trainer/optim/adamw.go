@@ -34,7 +34,7 @@ type AdamW struct {
 	memory
 }
 
-// The names of the states.
+// Keys of AdamW's first and second moment estimates in the optimizer state, as in PyTorch.
 const (
 	average = "exp_avg"
 	squared = "exp_avg_sq"
@@ -112,8 +112,8 @@ func (s *AdamWStep) onHost() {
 	}
 }
 
-// descend computes v - rate·m/(√s + small). vek32 can't be used here: its
-// square roots and quotients are approximate, and differ between processors.
+// applyAdamUpdate subtracts rate·m/(√s + eps) from v, element by element. It avoids package vek32, whose square root
+// and division are approximate and vary between processors.
 func descend(v, m, s []float32, rate, small float32) {
 	m, s = m[:len(v)], s[:len(v)]
 	for i := range v {

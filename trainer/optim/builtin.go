@@ -18,7 +18,8 @@ func init() {
 	}
 }
 
-// view implements builtin.Optimizer.
+// ddpHandle implements builtin.Optimizer. Each DDP has a separate handle to its SGD or AdamW, which lets the
+// optimizer track which DDP owns its state.
 type view struct {
 	memory   *memory
 	schedule *Schedule
@@ -48,14 +49,16 @@ func (v *view) FixRate(step int) float64 {
 	return v.memory.fixed.rate
 }
 
-// fixedRate is a rate that the ranks have compared. With it, a schedule is called once for an update.
+// cachedRate stores the learning rate that the ranks compared for an update, so that the optimizer uses the same
+// value without calling the schedule again.
 type fixedRate struct {
 	set  bool
 	step int
 	rate float64
 }
 
-// rate returns the learning rate of an update.
+// learningRate returns the cached learning rate for step if there is one, and otherwise evaluates schedule. In both
+// cases, it clears the cache.
 func (m *memory) rate(step int, schedule Schedule) float64 {
 	fixed := m.fixed
 	m.fixed = fixedRate{}

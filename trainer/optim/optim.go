@@ -1,10 +1,9 @@
-// Package optim implements the optimizers SGD and AdamW, gradient clipping and
-// learning rate schedules, with PyTorch's formulas. Give each rank an [SGD] or an
-// [AdamW] of its own, with a [Schedule] such as [Constant] or [Cosine]. The other
-// types, except for [Clip], are for those who implement a device.
+// Package optim implements the optimizers SGD and AdamW, gradient clipping and learning rate schedules, with
+// PyTorch's formulas. Create a separate [SGD] or [AdamW] for each rank, with a [Schedule] such as [Constant] or
+// [Cosine]. Apart from [Clip], the other types are needed only to implement a [Device].
 //
-// Every operation rounds to float32, so updates are bitwise identical on all
-// processors, regardless of how the parameters are partitioned.
+// Every operation rounds to float32, so updates are bitwise identical on all processors, regardless of how the
+// parameters are partitioned.
 package optim
 
 import (
@@ -63,13 +62,13 @@ type Run struct {
 	Decay    float64 // 0 means none
 }
 
-// memory is what an optimizer keeps between updates.
+// optimizerBase holds the state that SGD and AdamW keep between updates.
 type memory struct {
-	state map[string]trainer.Floats // nil before the first update
+	state map[string]trainer.Floats // state vectors by name, such as "momentum"; nil before the first update
 	norm  float64
-	runs  []Run // of the last update; the next one reuses the slice
+	runs  []Run // ranges with equal weight decay; the slice is reused across updates
 
-	owner *view // of the DDP whose state it is, or nil
+	owner *view // identifies the DDP that owns state; nil if none does
 	fixed fixedRate
 }
 
@@ -81,8 +80,8 @@ func (m *memory) Norm() float64 { return m.norm }
 // Update. The next Update changes it.
 func (m *memory) State() map[string]trainer.Floats { return maps.Clone(m.state) }
 
-// span returns the state of that name, in the memory of like and with its
-// length. It allocates zeros if there is none.
+// stateVector returns the named optimizer state, such as the momentum, on the same device as values. If the state
+// does not exist yet, it allocates a zeroed vector of the same length as values.
 func (m *memory) span(name string, like trainer.Floats) (trainer.Floats, error) {
 	now, ok := m.state[name]
 	if ok && now.Device() == like.Device() {
@@ -97,7 +96,7 @@ func (m *memory) span(name string, like trainer.Floats) (trainer.Floats, error) 
 			return fresh, fmt.Errorf("optim: failed to allocate memory for optimizer state %q: %w", name, err)
 		}
 	}
-	if ok { // Restore has left it in host memory
+	if ok { // Restore left the state in host memory
 		if err := fresh.Write(now.Host); err != nil {
 			return fresh, fmt.Errorf("optim: failed to restore optimizer state %q: %w", name, err)
 		}
@@ -109,8 +108,9 @@ func (m *memory) span(name string, like trainer.Floats) (trainer.Floats, error) 
 	return fresh, nil
 }
 
-// restore replaces the state by a copy. If the state lies on a device, it stays in its
-// place there; otherwise the next update moves it to its device.
+// restore replaces the optimizer's state with a copy of state, which must be empty or contain exactly the given
+// names. Existing device buffers are overwritten in place. Otherwise the copy stays in host memory until the next
+// update moves it to the parameters' device.
 func (m *memory) restore(optimizer string, state map[string][]float32, names ...string) error {
 	for _, name := range slices.Sorted(maps.Keys(state)) {
 		if !slices.Contains(names, name) {
@@ -153,7 +153,7 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 	return nil
 }
 
-// settings are the fields that SGD and AdamW have in common.
+// settings holds the hyperparameters that SGD and AdamW have in common.
 type settings struct {
 	lr          Schedule
 	weightDecay float64
@@ -161,8 +161,8 @@ type settings struct {
 	clip        Clip
 }
 
-// begin checks an update, and returns its common part and the learning rate. If
-// it fails, nothing has changed.
+// prepareStep validates u, and computes the inputs that both SGD and AdamW need: a Step with the gradient scaling,
+// clipping and weight decay, and the learning rate. On error, the parameters and state vectors are unchanged.
 func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, err error) {
 	if err := m.check(u); err != nil {
 		return Step{}, 0, err
@@ -194,7 +194,7 @@ func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, e
 	return Step{Value: u.Value, Grad: u.Grad, Runs: m.runs, Scale: float32(scale), Bound: float32(s.clip.Value)}, rate, nil
 }
 
-// plan joins neighboring parameters that have the same decay.
+// buildDecayRuns sets m.runs to the ranges of params, merging adjacent ranges that have the same weight decay.
 func (m *memory) plan(parts []trainer.ParamRange, s settings) {
 	m.runs = m.runs[:0]
 	for _, p := range parts {
@@ -242,7 +242,7 @@ func (m *memory) check(u trainer.Update) error {
 	return nil
 }
 
-// notNegative returns an error if x is below 0 or NaN.
+// checkNonNegative returns an error, naming field, if x is negative or NaN.
 func notNegative(field string, x float64) error {
 	if x >= 0 {
 		return nil
@@ -250,9 +250,10 @@ func notNegative(field string, x float64) error {
 	return fmt.Errorf("optim: invalid %s %v: must be non-negative", field, x)
 }
 
-// measure returns the norm of the gradients, after Scale.
+// gradientNorm returns the L2 norm of u's gradients after scaling by u.Scale. It returns an error if a gradient is
+// NaN or infinite.
 func measure(u trainer.Update) (float64, error) {
-	var sums []float64 // from the device
+	var sums []float64 // per-parameter sums of squares, if computed on a device
 	if d := u.Value.Device(); d != nil {
 		var err error
 		if sums, err = d.(Device).Squares(u.Grad, u.Params); err != nil {
@@ -274,9 +275,8 @@ func measure(u trainer.Update) (float64, error) {
 	return math.Abs(u.Scale) * math.Sqrt(total), nil
 }
 
-// squares returns the sum of squares. In float64 the square of a float32 can't
-// overflow. Four separate sums are faster, since additions don't wait for each
-// other.
+// sumSquares returns the sum of the squares of x, computed in float64 to avoid overflow. It uses four independent
+// accumulators, so that the CPU can overlap the additions.
 func squares(x []float32) float64 {
 	var a, b, c, d float64
 	for ; len(x) >= 4; x = x[4:] {
@@ -289,19 +289,18 @@ func squares(x []float32) float64 {
 	return a + b + (c + d)
 }
 
-// block is the number of values updated at a time, so that they stay in the
-// cache.
+// blockSize is the number of parameter values to update at a time, chosen so that they stay in the CPU cache.
 const block = 1024
 
-// piece is a range of values in host memory.
+// paramBlock is a range [from, to) of parameter values and their gradients in host memory.
 type piece struct {
 	from, to    int
-	value, grad []float32 // grad is scaled and limited
+	value, grad []float32 // grad has already been scaled and clipped
 	decay       float64
 }
 
-// pieces yields the blocks of an update in host memory. After each block it
-// sets the gradients to zero.
+// blocks iterates over the parameters to update, in blocks of at most blockSize values. It scales and clips each
+// block's gradients before yielding it, and zeroes them afterwards. The values must be in host memory.
 func (s *Step) pieces(yield func(piece) bool) {
 	for _, r := range s.Runs {
 		for from := r.From; from < r.To; from += block {

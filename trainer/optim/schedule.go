@@ -9,7 +9,7 @@ import (
 // updates before it.
 type Schedule func(step int) float64
 
-// at returns the rate of an update. A nil schedule has PyTorch's default.
+// rateAt returns the learning rate for step. A nil Schedule returns PyTorch's default of 0.001.
 func (s Schedule) at(step int) float64 {
 	if s == nil {
 		return 0.001

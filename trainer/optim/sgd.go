@@ -28,7 +28,7 @@ type SGD struct {
 	memory
 }
 
-// momentum is the name of the state.
+// momentumKey is the key of the momentum buffer in SGD's state.
 const momentum = "momentum"
 
 // Update changes the parameters in u.Params. Other parameters keep their
@@ -60,7 +60,7 @@ func (o *SGD) Update(u trainer.Update) error {
 // SGDStep is an update by SGD.
 type SGDStep struct {
 	Step
-	Momenta        trainer.Floats // of all values; empty if Momentum is 0
+	Momenta        trainer.Floats // momentum of each value; empty if Momentum is 0
 	Rate, Momentum float32
 	Nesterov       bool
 }

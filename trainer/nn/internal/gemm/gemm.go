@@ -1,4 +1,6 @@
-// Package gemm multiplies matrices with one of several libraries.
+// Package gemm multiplies float32 matrices for package nn. An [Engine] is one implementation: OpenBLAS, AVX2 assembly
+// ("vek") or pure Go. It creates [Multiplier] values, which compute the products. As in BLAS, T in a method name
+// marks a transposed operand, and N an operand that is not transposed.
 package gemm
 
 import (
@@ -6,9 +8,9 @@ import (
 	"sync/atomic"
 )
 
-// Multiplier computes the three products that layers need. Matrices are
-// row-major and must not overlap or be empty. A Multiplier has its own scratch
-// memory, and is not safe for concurrent use. Equal inputs give equal bits.
+// Multiplier computes the matrix products that the forward and backward passes need. Matrices are row-major, and must
+// not overlap or be empty. Results are bitwise deterministic. A Multiplier holds scratch memory, and is not safe for
+// concurrent use.
 type Multiplier interface {
 	// NT computes c = a·bᵀ. c is m×n, a is m×k and b is n×k.
 	NT(c, a, b []float32, m, n, k int)
@@ -18,11 +20,11 @@ type Multiplier interface {
 	TN(c, a, b []float32, m, n, k int)
 }
 
-// Engine is a library for matrix products.
+// Engine is a matrix multiplication backend, such as OpenBLAS.
 type Engine struct {
-	Name    string // with the version and the kind of processor, if known
+	Name    string // library name, with its version and target CPU if known
 	New     func() Multiplier
-	threads func(int) // sets the number of threads of a product
+	threads func(int) // sets the number of threads used for each multiplication
 }
 
 var chosen atomic.Pointer[Engine]
@@ -68,8 +70,7 @@ func named(name string) (*Engine, error) {
 	return nil, fmt.Errorf("unknown BLAS library %q: must be openblas, vek or go", name)
 }
 
-// Grow returns a slice of n undefined values. It reuses buf if that is large
-// enough.
+// Grow returns a slice of length n with unspecified contents. It reuses buf if buf has enough capacity.
 func Grow(buf []float32, n int) []float32 {
 	if cap(buf) < n {
 		return make([]float32, n)

@@ -5,9 +5,8 @@ func plain() *Engine {
 	return &Engine{"go", func() Multiplier { return loops{newTeam(threads)} }, func(n int) { threads = n }}
 }
 
-// loops is a Multiplier in plain Go. It works on all machines, and tests
-// compare the others with it. Each loop body computes four independent sums or
-// reads four rows, which makes the compiled code faster.
+// goGemm is a portable Multiplier written in pure Go, and the reference implementation in tests. For speed, its inner
+// loops process four rows at a time.
 type loops struct{ *team }
 
 func (g loops) NT(c, a, b []float32, m, n, k int) {
@@ -22,8 +21,8 @@ func (g loops) TN(c, a, b []float32, m, n, k int) {
 	g.run(args{c, a, b, m, n, k, nil}, m, loopsTN)
 }
 
-// loopsNT computes four columns of c = a·bᵀ. Their rows of b stay in the cache
-// for all rows of a. At the end, the last row is used several times.
+// goNT computes columns 4i through 4i+3 of c = a·bᵀ, so that the corresponding rows of b stay in the CPU cache while
+// it iterates over a. Column indices past the end of c are clamped to the last column.
 func loopsNT(p *args, i int) {
 	n, k, j := p.n, p.k, 4*i
 	j1, j2, j3 := min(j+1, n-1), min(j+2, n-1), min(j+3, n-1)
@@ -53,8 +52,7 @@ func loopsTN(p *args, i int) {
 	addRows(p.c[i*p.n:][:p.n], p.a[i:], p.m, p.b, p.k)
 }
 
-// addRows adds k rows of b to c, each multiplied by its factor. Factors are
-// stride values apart.
+// addRows adds a linear combination of the first k rows of b to the vector c. Row l is weighted by factor[l*stride].
 func addRows(c, factor []float32, stride int, b []float32, k int) {
 	n, l := len(c), 0
 	for ; l+4 <= k; l += 4 {

@@ -56,12 +56,10 @@ var openBLAS = sync.OnceValues(func() (*Engine, error) {
 	return &Engine{fmt.Sprintf("%s (%s)", name, core()), func() Multiplier { return new(openGemm) }, func(n int) { threads(int32(n)) }}, nil
 })
 
-// openGemm holds the arguments of sgemm_. It uses the Fortran interface, in
-// which all arguments are pointers, so that a call allocates only the list of
-// arguments.
+// openGemm is a Multiplier that calls OpenBLAS's sgemm_, and its fields hold the arguments for that call. It uses the
+// Fortran interface, which takes every argument by pointer, so that a call allocates only the argument list.
 //
-// Fortran matrices are column-major: it sees ours transposed. So openGemm
-// computes cᵀ = bᵀ·aᵀ.
+// Fortran is column-major, so it sees row-major matrices as transposed. To compensate, openGemm computes cᵀ = bᵀ·aᵀ.
 type openGemm struct {
 	m, n, k, lda, ldb, ldc int32
 	alpha, beta            float32
@@ -83,8 +81,7 @@ func (g *openGemm) TN(c, a, b []float32, m, n, k int) {
 	g.call(c, b, a)
 }
 
-// set sets the arguments for c = beta·c + op(a)·op(b), with column-major
-// matrices.
+// setArgs stores the sgemm_ arguments for computing c = beta·c + op(a)·op(b) on column-major matrices.
 func (g *openGemm) set(m, n, k int, transA, transB byte, lda, ldb int, beta float32) {
 	*g = openGemm{int32(m), int32(n), int32(k), int32(lda), int32(ldb), int32(m), 1, beta, [1]byte{transA}, [1]byte{transB}}
 }

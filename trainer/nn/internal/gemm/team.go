@@ -5,23 +5,23 @@ import (
 	"sync/atomic"
 )
 
-// args holds the arguments of a product.
+// args holds the operands, dimensions and scratch memory of one matrix multiplication.
 type args struct {
 	c, a, b []float32
 	m, n, k int
 	scratch []float32
 }
 
-// team computes a product in parts, on several threads. The parts don't depend
-// on the number of threads, so the result doesn't either. The goroutines end
-// with the product. Starting them allocates no memory.
+// taskRunner runs the tasks of a matrix multiplication in parallel. The division into tasks is independent of the
+// thread count, so the result is too. Goroutines are started for each multiplication, without allocating, and exit
+// when it completes.
 type team struct {
 	threads int
 	args    args
-	part    func(p *args, i int) // computes part i
+	part    func(p *args, i int) // runs task i
 	parts   int64
-	next    atomic.Int64 // the next part
-	help    func()       // computes parts in a goroutine of its own
+	next    atomic.Int64 // index of the next unclaimed task
+	help    func()       // body of each helper goroutine, created once to avoid allocations
 	helpers sync.WaitGroup
 }
 
@@ -34,11 +34,12 @@ func newTeam(threads int) *team {
 	return t
 }
 
-// minTimes is the number of multiplications from which a product uses several
-// threads. Measured: a smaller one gains nothing.
+// parallelThreshold is the minimum number of scalar multiplications (m·n·k) for which multiple threads are used. In
+// benchmarks, smaller matrix products did not benefit.
 const minTimes = 4_000_000
 
-// run calls part(&p, i) for each i below parts.
+// run calls task for each i in [0, numTasks), in parallel if the matrices are large enough, and waits for all calls
+// to finish.
 func (t *team) run(p args, parts int, part func(p *args, i int)) {
 	t.args, t.part, t.parts = p, part, int64(parts)
 	t.next.Store(0)
@@ -50,10 +51,10 @@ func (t *team) run(p args, parts int, part func(p *args, i int)) {
 	}
 	t.work()
 	t.helpers.Wait()
-	t.args = args{} // keeps no matrix in memory
+	t.args = args{} // let the matrices be garbage collected
 }
 
-// work computes parts until there are none left.
+// work claims and runs tasks until none are left.
 func (t *team) work() {
 	for i := t.next.Add(1) - 1; i < t.parts; i = t.next.Add(1) - 1 {
 		t.part(&t.args, int(i))

@@ -7,8 +7,8 @@ import (
 	"github.com/viterin/vek/vek32"
 )
 
-// vek returns an Engine in Go assembly for AVX2 and FMA. Its results have the
-// same bits as those of github.com/viterin/vek, but it is faster.
+// vek returns an Engine implemented in Go assembly with AVX2 and FMA. It is faster than github.com/viterin/vek, and
+// produces bitwise identical results.
 func vek() (*Engine, error) {
 	if !lib.Info().Acceleration {
 		return nil, errors.New("the vek backend requires a processor with AVX2 and FMA and does not support macOS; " +
@@ -18,7 +18,8 @@ func vek() (*Engine, error) {
 	return &Engine{"vek (AVX2)", func() Multiplier { return &vekGemm{team: newTeam(threads)} }, func(n int) { threads = n }}, nil
 }
 
-// vekGemm computes c in tiles, because the sums of a tile fit in the registers.
+// vekGemm is the AVX2 Multiplier. It computes the result in tiles that are small enough for their accumulators to fit
+// in registers.
 type vekGemm struct {
 	*team
 	a, scratch []float32
@@ -26,8 +27,8 @@ type vekGemm struct {
 
 const (
 	tileRows = 4
-	tileCols = 16 // also the number of columns in a part of a product
-	packRows = 16 // number of rows of c from which it is worth to copy columns of b together
+	tileCols = 16 // also the number of columns that each parallel task computes
+	packRows = 16 // minimum number of rows in c for which packing b's columns pays off
 )
 
 func (g *vekGemm) NT(c, a, b []float32, m, n, k int) {
@@ -36,8 +37,8 @@ func (g *vekGemm) NT(c, a, b []float32, m, n, k int) {
 	g.run(args{c, a, b, m, n, k, g.scratch}, (n+tileCols-1)/tileCols, vekDots)
 }
 
-// vekDots computes tileCols columns of c = a·bᵀ, in tiles of two columns. The
-// rows of a are wide.
+// vekDots computes the i-th group of tileCols columns of c = a·bᵀ, two columns at a time. The rows of a must be
+// zero-padded to a multiple of 32 elements.
 func vekDots(p *args, i int) {
 	from, to, k := i*tileCols, min((i+1)*tileCols, p.n), wide(p.k)
 	scratch := p.scratch[from*k:]
@@ -63,7 +64,8 @@ func vekDots(p *args, i int) {
 	}
 }
 
-// total adds values in the order of vek32.Dot.
+// horizontalSum adds up the eight partial sums in s. It uses the same order as vek32.Dot, so that rounding is
+// identical.
 func total(s *[8]float32) float32 {
 	return (s[0] + s[4] + (s[2] + s[6])) + (s[1] + s[5] + (s[3] + s[7]))
 }
@@ -80,14 +82,14 @@ func (g *vekGemm) TN(c, a, b []float32, m, n, k int) {
 	g.add(c, g.a, b, m, n, k)
 }
 
-// add computes c += a·b. The number of rows of a is a multiple of tileRows.
+// mulAdd computes c += a·b. The matrix a must be padded to a multiple of tileRows rows.
 func (g *vekGemm) add(c, a, b []float32, m, n, k int) {
 	parts := (n + tileCols - 1) / tileCols
 	g.scratch = Grow(g.scratch, parts*tileCols*k)
 	g.run(args{c, a, b, m, n, k, g.scratch}, parts, vekAdd)
 }
 
-// vekAdd computes tileCols columns of c += a·b.
+// vekAdd computes the i-th group of tileCols columns of c += a·b.
 func vekAdd(p *args, i int) {
 	from := i * tileCols
 	cols := min(tileCols, p.n-from)
@@ -105,7 +107,7 @@ func vekAdd(p *args, i int) {
 			addTile(&c[0], a, &b[0], p.n, width, p.k)
 			continue
 		}
-		var tile [tileRows * tileCols]float32 // c has no room for all of it
+		var tile [tileRows * tileCols]float32 // a full tile would extend past the edge of c
 		addTile(&tile[0], a, &b[0], tileCols, width, p.k)
 		for i := range rows {
 			for j := range cols {
@@ -115,14 +117,14 @@ func vekAdd(p *args, i int) {
 	}
 }
 
-// addTile computes c += a·b for a tile of c. a has rows of k values. widthC and
-// widthB are the distances between rows of c and b.
+// addTile computes c += a·b for one tileRows×tileCols tile of c. Each row of a has k elements.
+// The row strides of c and b are widthC and widthB.
 //
 //go:noescape
 func addTile(c, a, b *float32, widthC, widthB, k int)
 
-// dotTile multiplies 4 rows of a by 2 rows of b. Each product is the total of 8
-// sums. All rows have k values, a multiple of 32.
+// dotTile computes the dot products of 4 rows of a with 2 rows of b, and stores each as 8 partial sums.
+// The row length k must be a multiple of 32.
 //
 //go:noescape
 func dotTile(sums *[tileRows][2][8]float32, a, b *float32, k int)
@@ -130,9 +132,8 @@ func dotTile(sums *[tileRows][2][8]float32, a, b *float32, k int)
 // wide rounds n up to a multiple of 32.
 func wide(n int) int { return (n + 31) &^ 31 }
 
-// pad returns a matrix whose rows of n values are padded with zeros to width
-// values. It adds rows of zeros until their number is a multiple of rows. The
-// result is in buf, or is the matrix itself if that needs no padding.
+// pad zero-pads a matrix with n columns, so that it has width columns and a multiple of rowMultiple rows. It stores
+// the result in *buf and returns it, or returns matrix itself if no padding is needed.
 func pad(buf *[]float32, matrix []float32, n, width, rows int) []float32 {
 	have := len(matrix) / n
 	want := (have + rows - 1) / rows * rows
