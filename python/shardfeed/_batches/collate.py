@@ -32,7 +32,7 @@ _NUMERIC_KINDS = "biufc"  # NumPy's dtype.kind codes for bool, int, unsigned int
 
 
 def like_torch(samples: Sequence[Any], stack: Stack) -> Any:
-    """Return what torch's default_collate returns."""
+    """Collate samples into the same result as torch's default_collate."""
     return torch_collator(stack)(samples)
 
 
@@ -205,7 +205,10 @@ class Columns:
 
 
 def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Batch:
-    """Collate the rows of a bucket, padding per-token columns and adding attention_mask. `column` has the tokens."""
+    """Collate the rows of a bucket, padding per-token columns and adding attention_mask.
+
+    column is the name of the token column.
+    """
     all_have_tokens = all(isinstance(row, Mapping) and column in row for row in rows)
     if not all_have_tokens:  # A transform has removed the column, or returned rows that are not dicts.
         return join(rows, stack)
@@ -249,7 +252,7 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
         batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(boundaries)
         batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(boundaries).max())
 
-    # Multi-dimensional positions, such as (time, height, width) for images, need a layout of their own. Copy them
+    # Multi-dimensional positions, such as (time, height, width) for images, need a different layout. Copy them
     # before _flatten, which could mistake their axes for tokens.
     multi_axis_positions = _positions_by_axis(batch) if has_own_positions else None
     if flatten:
@@ -293,7 +296,10 @@ def _document_starts(marks: Any, column: str, step_within_document: int) -> NDAr
 
 
 def _positions_by_axis(batch: Batch) -> NDArray[Any] | None:
-    """Return multi-dimensional position_ids as [axes, batch, length], as transformers expects, or None for others."""
+    """Return position_ids with shape [axes, batch, length], as transformers expects.
+
+    Return None unless the batch's position_ids is a three-dimensional array.
+    """
     positions: Any = batch.get("position_ids")
     if not _is_array(positions) or numpy.ndim(positions) != 3:
         return None
@@ -347,7 +353,7 @@ def _begins_with_number(value: object) -> bool:
 
 
 def _as_numeric_array(values: Any, dtype: str | None = None) -> Any:
-    """Return numbers, or equally long lists of them, as one array. Return None for anything else."""
+    """Convert numbers, or equal-length lists of numbers, to an array. Return None for other values."""
     try:
         array = numpy.asarray(values)
     except ValueError:

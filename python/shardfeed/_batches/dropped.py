@@ -26,7 +26,7 @@ class Drops(NamedTuple):
 
 
 def decode(encoded: bytes) -> tuple[DroppedRow, ...]:
-    """Decode the result of encodeDropped in Go."""
+    """Decode the JSON list of dropped rows that Go's encodeDropped produces."""
     return tuple(map(DroppedRow._make, json.loads(encoded))) if encoded else ()
 
 

@@ -19,14 +19,14 @@ from .containers import leaves, map_leaves
 if TYPE_CHECKING:
     import torch
 
-LARGE = 1 << 16  # The minimum size in bytes of a large column: see is_minor.
+LARGE = 1 << 16  # The minimum size in bytes of a large column: see is_cheap_to_copy.
 
 _ALIGNMENT = 256  # In bytes. This matches the alignment of CUDA allocations.
 _SMALL = 1 << 14  # All tensors of up to this many bytes are in the same size class.
 
 
 def is_dense(value: object) -> bool:
-    """Report whether a value is an ordinary CPU tensor, which its bytes, dtype and shape describe completely."""
+    """Report whether value is an ordinary CPU tensor, fully described by its bytes, dtype and shape."""
     torch = sys.modules.get("torch")
     if torch is None or not isinstance(value, torch.Tensor):
         return False
@@ -38,7 +38,7 @@ def is_dense(value: object) -> bool:
 
 
 def is_plain(value: object) -> bool:
-    """Report whether a value is a dense tensor that isn't empty and isn't of a subclass."""
+    """Report whether value is a non-empty dense CPU tensor whose type is exactly torch.Tensor."""
     import torch
 
     return type(value) is torch.Tensor and is_dense(value) and value.numel() > 0

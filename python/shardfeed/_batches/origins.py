@@ -25,7 +25,7 @@ _CALL = -1  # the file index of an entry that refers to a call of a batched tran
 
 
 class Origin(NamedTuple):
-    """Where a document is stored: the name or number of its source, its file, and its row there."""
+    """The location of a document: its source's name or index, its file, and its row in that file."""
 
     source: str | int
     file: str | None

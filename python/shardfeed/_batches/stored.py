@@ -22,7 +22,7 @@ class StoredList(list[Any]):
 
 
 class _StoredNumber:
-    """The base of the numbers that know their stored type."""
+    """Base class for numbers that carry the dtype they had in the file."""
 
     stored: str  # The name of the NumPy dtype.
     column: str | None  # The source column. For a Code, that column defines the class names.

@@ -38,7 +38,10 @@ class Allowed:
         return Allowed, (None, self.key, self.rows)
 
     def found(self) -> Allowed:
-        """Compute the set if necessary, and return a copy that contains it. This only works in the main process."""
+        """Return a copy with its row bitmap filled in, computing the bitmap on first use.
+
+        This only works in the main process.
+        """
         if self._found is None and self._find is not None:
             self._found = self._find()
         return Allowed(None, self.key, self._found)
@@ -63,18 +66,21 @@ def set_of(indices: Any, rows: int) -> bytes:
 
 
 def allows(rows: bytes, row: int) -> bool:
-    """Report whether a bitmap contains a row."""
+    """Report whether the bitmap includes the given row index."""
     return rows == ALL or bool(rows[row >> 3] >> (row & 7) & 1)
 
 
 def rows_after(row: int, length: int, allowed: bytes) -> Iterator[int]:
-    """Yield the allowed rows after a bad row, wrapping around. Go's Pipeline.Replacements does this for files."""
+    """Yield the row indices after `row` that are set in the `allowed` bitmap, wrapping around at length.
+
+    These are the candidates to replace a bad row. For files, Go's Pipeline.Replacements chooses them.
+    """
     others = (other % length for other in range(row + 1, row + length))
     return (other for other in others if allows(allowed, other))
 
 
 def may_skip(row: int | str, skipped: Collection[int | str], limit: int) -> bool:
-    """Report whether skipping a row stays within the limit. Each distinct row counts only once."""
+    """Report whether row can be skipped without exceeding the limit on distinct skipped rows."""
     return row in skipped or len(skipped) < limit
 
 
@@ -90,5 +96,5 @@ def samples_in(payload: bytearray) -> list[int]:
 
 
 def too_many(limit: int) -> str:
-    """Return the suffix for the error message of a bad row that exceeds the limit."""
+    """Return the text to append to an error message when the skip_bad limit is exceeded."""
     return f" (the number of bad rows exceeds skip_bad={limit})"

@@ -27,14 +27,15 @@ _ENVIRONMENT_ERRNOS = {
     ).split()
 }
 
-# Exception classes are matched by name, because those of libraries often do not derive from the built-in ones.
+# Exception classes are matched by name, because library exceptions often do not derive from the built-in ones.
 _ENVIRONMENT_CLASSES = re.compile(
     "MemoryError|OutOfMemory|ResourceExhausted|AcceleratorError|Time[dD]?[oO]ut|^timeout$|DeadlineExceeded|"
     "Connect(ion\\w*)?Error|NetworkError|^gaierror$|IncompleteRead|^ImportError$|UncompletedJob|BrokenExecutor|"
     "Cancell?ed|Interrupt|Exit$|^BdbQuit$"
 )
 
-# These names mean an outage or unusable credentials only in their own package. Subclasses match too.
+# Exception class names that indicate an outage or invalid credentials, but only in the package under which they are
+# listed. Subclasses match too.
 _HTTPX_CLASSES = {"RemoteProtocolError", "ProxyError"}
 _CLIENT_CLASSES = {
     "aiohttp": {"ClientPayloadError"},
@@ -61,15 +62,16 @@ _CLIENT_CLASSES = {
     "urllib3": {"ProtocolError", "ProxyError", "EmptyPoolError"},
 }
 
-# Object storage reports these with status 400 or 403. AccessDenied is not among them, because S3 also returns it for
-# a missing object if the caller may not list the bucket.
+# Error codes that object stores return with HTTP status 400 or 403. AccessDenied is excluded, because S3 also
+# returns it for a missing object if the caller may not list the bucket.
 _STORAGE_ERRORS = re.compile(
     r"\b(ExpiredToken(Exception)?|InvalidToken|TokenRefreshRequired|InvalidAccessKeyId|InvalidClientTokenId|"
     r"SignatureDoesNotMatch|AuthenticationFailed|RequestExpired|Request has expired|RequestTimeTooSkewed|"
     r"RequestTimeout|Throttling(Exception)?)\b"
 )
 
-# pyarrow raises a plain OSError. The response to a HEAD request has no body, so an expired token is only a status 400.
+# Matches object store failures that pyarrow raises as a plain OSError. A HEAD response has no body, so an expired
+# token shows up only as HTTP status 400.
 _ARROW_MESSAGES = re.compile(
     r"AWS Error (NETWORK_CONNECTION|SERVICE_UNAVAILABLE|INTERNAL_FAILURE|SLOW_DOWN|THROTTLING|REQUEST_TIME|"
     r"REQUEST_EXPIRED|INVALID_ACCESS_KEY_ID|INVALID_CLIENT_TOKEN_ID|SIGNATURE_DOES_NOT_MATCH)|"
@@ -77,7 +79,7 @@ _ARROW_MESSAGES = re.compile(
     r"google::cloud::Status\((UNAVAILABLE|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|INTERNAL|UNAUTHENTICATED)"
 )
 
-# A status in a message of pyarrow, or of urllib3's Retry, which requests uses too.
+# Extracts the HTTP status from an error message from pyarrow or from urllib3's Retry, which requests also uses.
 _STATUS_IN_MESSAGE = re.compile(r"AWS Error \w+ \(HTTP status (\d+)\)|too many (\d+) error responses")
 
 # C extensions often raise a plain RuntimeError or OSError, which can only be recognized by its message.
@@ -110,9 +112,9 @@ def is_wrong_thread(error: BaseException) -> bool:
 
 
 def as_exception(error: BaseException) -> Exception:
-    """Convert a BaseException from user code, such as a panic in a Rust extension, to an ordinary Exception.
+    """Convert a BaseException from user code, such as a Rust extension's panic, to an ordinary Exception.
 
-    Those that are meant to stop the program or task, such as KeyboardInterrupt, are re-raised instead.
+    Exceptions that are meant to stop the program or task, such as KeyboardInterrupt, are re-raised instead.
     """
     if isinstance(error, Exception):
         return error
@@ -144,7 +146,10 @@ def is_from_signal(error: BaseException) -> bool:
 
 
 def _is_environment_error(error: BaseException) -> bool:
-    """Report whether this exception, ignoring its causes, comes from the environment."""
+    """Report whether error indicates a system failure, such as a network outage, rather than bad data.
+
+    Chained exceptions are not examined.
+    """
     if is_of_reader(error) or _has_environment_class(error):
         return True
     if vars(error).get("returncode") == _KILLED:
@@ -155,7 +160,7 @@ def _is_environment_error(error: BaseException) -> bool:
 
 
 def _has_environment_class(error: BaseException) -> bool:
-    """Report whether the name of the exception's class, or of a base class, indicates an environment error."""
+    """Report whether the name of error's class or of a base class indicates a system or network failure."""
     if isinstance(error, (ValueError, LookupError)):
         return False
     return any(
@@ -169,13 +174,13 @@ def _package_of(kind: type) -> str:
 
 
 def _has_environment_response(error: BaseException) -> bool:
-    """Report whether the HTTP response in a client's error shows an outage or bad credentials."""
+    """Report whether the HTTP response attached to error indicates an outage or invalid credentials."""
     attributes = vars(error)
     response = attributes.get("response")
     if isinstance(response, dict):
         status = response.get("ResponseMetadata", {}).get("HTTPStatusCode")
         if status == 400 and attributes.get("operation_name") == "HeadObject":
-            return True  # This is how an expired token looks in a response without a body.
+            return True  # A HEAD response has no body, so this is the only sign of an expired token.
         details = response.get("Error")
         text = str(details.get("Code")) if isinstance(details, dict) else ""
     else:
@@ -190,7 +195,7 @@ def _has_environment_response(error: BaseException) -> bool:
 
 
 def _own_status(error: BaseException) -> object:
-    """Return the attribute in which an error may have an HTTP status."""
+    """Return the exception's `code` or `status` attribute, where client libraries store the HTTP status."""
     if _package_of(type(error)) in ("gcsfs", "google"):
         return getattr(error, "code", None)
     return vars(error).get("code" if isinstance(error, OSError) else "status")
@@ -228,7 +233,10 @@ def _with_causes(error: BaseException) -> Iterator[BaseException]:
 
 
 def _is_cause(context: BaseException | None, error: BaseException) -> bool:
-    """Report whether context, the __context__ of error, caused it, and was not merely being handled at the time."""
+    """Report whether context, which is error.__context__, actually caused error.
+
+    It may instead be an unrelated exception that was being handled when error was raised.
+    """
     if context is None:
         return False
     if context.__traceback__ is None:

@@ -197,7 +197,7 @@ class Dataset(_Base):
         return self._read_column(name)
 
     def _read_column(self, name: str) -> Any:
-        """Read an existing column, as one array if possible, and otherwise row by row."""
+        """Read all values of the named column, as a NumPy array if possible and as a list otherwise."""
         stored = [column for column in self._table["stored"] if _within(column["name"], name)]
         files = _only_column(self._files, name, stored)
         dataset = Dataset._of(files, self._table)
@@ -391,7 +391,7 @@ class Dataset(_Base):
         return feed
 
     def _read(self, indices: Iterable[SupportsIndex]) -> list[Any]:
-        """Return the items at the given indices. An item is a row, or a list of rows after bucket()."""
+        """Return the rows at the given indices. For a bucketed Dataset, each item is a list of rows."""
         numbers = row_numbers(indices, self._table["rows"])
         if self._table["buckets"]:
             return [self._rows(self._ask(methodcaller("resolve", [bucket]))[0]) for bucket in numbers]
@@ -403,7 +403,10 @@ class Dataset(_Base):
         return [self._row_or_replacement(rows, k, number) for k, number in enumerate(numbers)]
 
     def _fetch(self, numbers: list[int]) -> Sequence[dict[str, Any]]:
-        """Request rows from the reader process. The result is lazy: a bad row raises an error when accessed."""
+        """Fetch rows by index from the reader process, as a lazily decoded sequence.
+
+        An unreadable row raises an error when it is accessed.
+        """
         options = self._files.options
         # Random crops and flips are seeded by the epoch, which a Dataset does not know. Draw one from the global random
         # number generator, which loaders seed.
@@ -418,7 +421,10 @@ class Dataset(_Base):
         return decode(payload)
 
     def _replaces_rows(self) -> bool:
-        """Report whether this Dataset replaces its own bad rows. holdout.py calls this."""
+        """Report whether this Dataset replaces unreadable rows with readable ones (the skip_bad option).
+
+        holdout.py calls this method.
+        """
         return "_files" in vars(self) and bool(self._files.options.get("skip_bad")) and not self._table["buckets"]
 
     def _ask(self, call: Callable[[Table], _Answer]) -> _Answer:
@@ -440,7 +446,10 @@ class Dataset(_Base):
                 self._close_feed()
 
     def _row_or_replacement(self, rows: Sequence[dict[str, Any]], k: int, number: int) -> dict[str, Any]:
-        """Return rows[k], whose dataset index is number. If it is bad and skip_bad allows, return the next good row."""
+        """Return rows[position], or a replacement row if it is unreadable and skip_bad allows skipping it.
+
+        row_index is the row's index in the dataset. The replacement is the next readable row that is not held out.
+        """
         others = None
         while True:
             try:
@@ -467,7 +476,7 @@ class Dataset(_Base):
 if TYPE_CHECKING:
 
     class Buckets(Dataset):
-        """The result of bucket: each item is a list of rows."""
+        """The type that Dataset.bucket returns. Each item is a list of rows."""
 
         def __getitem__(self, index: SupportsIndex) -> list[dict[str, Any]]: ...
 
@@ -562,7 +571,7 @@ def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: obje
 
 
 def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: object) -> Operation:
-    """Describe an operation on Datasets, Streams and paths."""
+    """Build the Operation node that applies the named operation to the given Datasets, Streams or paths."""
     if isinstance(sets, (str, bytes, Mapping, set)) or hasattr(sets, "select"):
         raise TypeError(f"{name}() expects a list of Datasets, but got {type(sets).__name__}.")
     parts = []
@@ -589,7 +598,10 @@ def _opened(files: Operation) -> Dataset:
 
 
 def _row_feed(files: Files) -> Table:
-    """Open the files in the reader process for reading by index, and record which files it found."""
+    """Open the files for random access in the reader process, and return the handle.
+
+    A snapshot of the file listing is stored in `files`, so that later opens read the same files.
+    """
     feed = Table(
         {**files.request(), "AsRows": True, "OwnSampler": True, "Keep": "files"},
         files.folder,
@@ -607,14 +619,17 @@ def is_plain(data: Any) -> bool:
 
 
 def end_process_of(data: object) -> None:
-    """Close the files of all Datasets inside data, which may be a wrapper such as Subset. Reading reopens them."""
+    """Close the files of every Dataset in data, which may be a Subset or ConcatDataset.
+
+    The next read reopens them.
+    """
     for part in parts_of(data):
         if isinstance(part, Dataset) and "_feed" in vars(part):  # a subclass may not have called the constructor
             part._close_feed()
 
 
 def _within(column: str, name: str) -> bool:
-    """Report whether column is name itself, or a nested field such as "name.field"."""
+    """Report whether column equals name or is a nested field under it, such as "name.field"."""
     return column == name or column.startswith(name + ".")
 
 
@@ -637,7 +652,11 @@ def _is_list(column: ColumnInfo) -> bool:
 
 
 def _only_column(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
-    """Restrict files to the named column, and remove the options that only apply to other columns."""
+    """Return a dataset description that reads only the named column, if it can be read alone.
+
+    Options that only apply to other columns are removed. stored describes the column, or its nested fields, in the
+    files.
+    """
     if name in files.options.get("matrices", {}):  # A matrix may be built from any of the other columns.
         return files
     images = files.options.get("images")

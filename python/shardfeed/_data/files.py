@@ -51,7 +51,7 @@ class Files:
 
     @cached_property
     def warned(self) -> set[str]:
-        """The warnings already shown. Every new reader process sends them again, so they must be deduplicated."""
+        """The warnings shown so far, kept to suppress duplicates from newly started reader processes."""
         return set()
 
     def shown_path(self) -> str:
@@ -61,19 +61,19 @@ class Files:
         return start + separator + re.split(ends, rest)[0]
 
     def text(self) -> str:
-        """Describe the data for repr, without its options, which may be long."""
+        """Return a short description for repr. The options are omitted because they can be long."""
         return f"Dataset({self.shown_path()!r})"
 
     def leaves(self) -> list[Files]:
-        """Return the leaves of this tree, in the order of its request."""
+        """Return the leaf nodes of this dataset tree, in the order they are sent to the reader process."""
         return [self]
 
     def streams(self) -> list[Any]:
-        """Return the leaves that are Streamed."""
+        """Return the leaf nodes of this dataset tree that describe a Stream."""
         return [leaf for leaf in self.leaves() if leaf.is_streamed]
 
     def kept(self) -> list[str]:
-        """Return the columns that were listed in pack(keep=...)."""
+        """Return the column names that were passed as the keep argument of pack()."""
         return []
 
     def changed(self, **options: object) -> Files:

@@ -1,8 +1,8 @@
 """Prevent skip_bad from replacing a bad training row with a held-out row, such as a validation row.
 
-A Dataset with skip_bad chooses replacements inside dataset[i]. It cannot see that it is wrapped in a Subset, as after
-random_split, or that the sampler yields only some rows. The loader can, so it reads each batch inside a Holdout
-context, and the Dataset calls allowed_in to get the rows that it may use.
+A Dataset with skip_bad chooses replacements inside dataset[i]. It cannot see that it is wrapped in a Subset, as
+after random_split, or that the sampler yields only part of the rows. The loader can, so it reads each batch inside
+a Holdout context, and the Dataset calls allowed_replacements to get the rows that it may use.
 
 Sets of rows are bitmaps, as defined in bad_rows.py.
 """
@@ -27,7 +27,7 @@ _current: BySample[Holdout] = BySample()
 
 
 def replaces_rows(data: Any) -> bool:
-    """Report whether data is a Dataset with skip_bad, or a Subset or ConcatDataset that has one."""
+    """Report whether data is, or wraps, a Dataset that replaces unreadable rows (the skip_bad option)."""
     if is_concatenation(data):
         return any(map(replaces_rows, data.datasets))
     if is_subset(data):
@@ -36,12 +36,15 @@ def replaces_rows(data: Any) -> bool:
 
 
 def innermost(data: Any) -> Any:
-    """Return the Dataset within any Subsets."""
+    """Strip any Subset wrappers from data and return the underlying dataset."""
     return innermost(data.dataset) if is_subset(data) else data
 
 
 def allowed_in(dataset: Sized) -> bytes:
-    """Return the set of rows that may replace a bad row of dataset in the current context."""
+    """Return a bitmap of the rows in dataset that may be used in place of an unreadable row.
+
+    Outside a Holdout context, all rows are allowed.
+    """
     holdout = _current.get()
     return ALL if holdout is None else holdout.rows_of(dataset)
 
@@ -57,7 +60,7 @@ class Holdout:
         self._data = data
         self._sampled = sampled
         self._is_needed = replaces_rows(data)
-        self._found: dict[int, bytes] = {}  # Caches the results of rows_of, by id(dataset).
+        self._found: dict[int, bytes] = {}  # Caches the results of allowed_rows, by id(dataset).
 
     def __enter__(self) -> None:
         if self._is_needed:
@@ -68,14 +71,20 @@ class Holdout:
             _current.replace(self._before)
 
     def call_in_thread(self, function: Callable[..., object], *args: object) -> object:
-        """Call a function within this context, from a thread that may also run between the loader's batches."""
+        """Call function(*args) with this context active, on behalf of a background thread.
+
+        The thread may also run between the loader's batches.
+        """
         if not self._is_needed:
             return function(*args)
         with copy.copy(self):  # Use a copy, because the loader's thread may have entered this object already.
             return function(*args)
 
     def rows_of(self, dataset: Sized) -> bytes:
-        """Return the set of a Dataset's rows that the loader may read, or ALL if it isn't within the data."""
+        """Return a bitmap of the rows in dataset that the loader may read.
+
+        Return ALL if dataset is not found inside the loader's data.
+        """
         if id(dataset) not in self._found:
             sets = list(_reachable(dataset, self._data, self._sampled))
             masks = [_mask(rows, len(dataset)) for rows in sets]  # A ConcatDataset may contain dataset twice.
@@ -84,7 +93,7 @@ class Holdout:
 
 
 def _mask(rows: bytes, length: int) -> NDArray[numpy.bool_]:
-    """Return a set of rows as an array of booleans."""
+    """Unpack a row bitmap into a boolean array of the given length."""
     if rows == ALL:
         return numpy.ones(length, bool)
     return numpy.unpackbits(numpy.frombuffer(rows, "uint8"), count=length, bitorder="little").view(bool)

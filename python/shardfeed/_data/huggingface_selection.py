@@ -93,7 +93,7 @@ def _is_read(name: str, columns: Iterable[object] | None) -> bool:
 
 
 def _is_plain(array: pyarrow.Array, in_list: bool = False) -> bool:
-    """Report whether an array has neither nulls nor lists in lists."""
+    """Report whether an Arrow array is free of nulls and of variable-length lists nested in lists."""
     kind = array.type
     if array.null_count:
         return False

@@ -64,22 +64,22 @@ class Operation(Files):
         return f"mix({sources}, [{weights}]" + (f", length={length})" if length else ")")
 
     def leaves(self) -> list[Files]:
-        """Return the leaves of all inputs, in order."""
+        """Return the leaf nodes under all of this operation's inputs, in order."""
         return [leaf for part in self._of for leaf in part.leaves()]
 
     def kept(self) -> list[str]:
-        """Return the columns listed in pack(keep=...) anywhere in this tree."""
+        """Return the column names passed to pack(keep=...) in this operation or any of its inputs."""
         return [*self._arguments.get("Keep", ()), *(name for part in self._of for name in part.kept())]
 
     def changed(self, **options: object) -> Files:
-        """Return a copy with the given options overridden in every leaf."""
+        """Return a copy with the given options overridden in every source dataset."""
         other = copy(self)
         other._of = [part.changed(**options) for part in self._of]
         other.options = _merge_options(other._of)
         return other
 
     def remember(self, snapshots: Iterator[str]) -> None:
-        """Give each leaf its snapshot, the reader process's record of which files it found."""
+        """Store the file listing snapshots from the reader process, consuming one for each leaf node."""
         for part in self._of:
             part.remember(snapshots)
 
@@ -127,7 +127,10 @@ def _merge_options(parts: Sequence[Files]) -> dict[str, Any]:
 
 
 def vector(name: str, values: object) -> NDArray[Any]:
-    """Convert a list, array, tensor or iterator to a 1-D array, which may share its memory. name is for errors."""
+    """Convert a list, array, tensor or iterator to a 1-D array, which may share memory with the input.
+
+    name identifies the argument in error messages.
+    """
     if isinstance(values, range):
         return numpy.arange(values.start, values.stop, values.step)
     if isinstance(values, (set, frozenset)):
@@ -142,7 +145,7 @@ def vector(name: str, values: object) -> NDArray[Any]:
 
 
 def floats(name: str, values: object) -> NDArray[numpy.float32 | numpy.float64]:
-    """Return numbers as a new array of floats."""
+    """Copy values into a new 1-D float array. name identifies the argument in error messages."""
     array = vector(name, values)
     if array.dtype.kind not in "biuf":
         raise TypeError(f"Expected {name} to contain numbers, but got values such as {array[:3].tolist()}.")
@@ -150,7 +153,10 @@ def floats(name: str, values: object) -> NDArray[numpy.float32 | numpy.float64]:
 
 
 def lengths(values: object) -> NDArray[numpy.float32 | numpy.float64]:
-    """Return row lengths as a new float array. None becomes NaN, which the reader process reports with its row."""
+    """Copy row lengths into a new float array.
+
+    None becomes NaN, so that the reader process can report which row has no length.
+    """
     name = "the column of lengths"
     array = vector(name, values)
     if array.dtype == object and all(value is None or isinstance(value, Real) for value in array):
@@ -194,7 +200,7 @@ def packing(
 
 
 def bucket_size(size: object) -> dict[str, Any]:
-    """Return the argument for the size of a bucket, which may be fractional."""
+    """Validate the tokens argument of Dataset.bucket, an int or a float, and return it as a request field."""
     if not isinstance(size, (float, numpy.floating)):
         return {"Length": integer("tokens", size, 1)}
     if not 0 < size < math.inf:
@@ -203,7 +209,7 @@ def bucket_size(size: object) -> dict[str, Any]:
 
 
 def source_names(sets: Iterable[object]) -> list[str]:
-    """Return the names of a mixture's sources."""
+    """Validate the source names passed to mix(), and return them as a list."""
     for name in sets:
         is_valid_unicode = isinstance(name, str) and name == name.encode(errors="replace").decode()
         if not is_valid_unicode or not name:
@@ -215,7 +221,7 @@ def source_names(sets: Iterable[object]) -> list[str]:
 
 
 def weights_of(names: list[str], weights: object) -> NDArray[numpy.float32 | numpy.float64]:
-    """Return the weights of some sources, from a list or from a dict by name."""
+    """Return the mixing weights as an array ordered like names. weights is a list, or a dict keyed by name."""
     if not isinstance(weights, Mapping):
         return floats("weights", weights)
     if set(weights) != set(names):
@@ -227,7 +233,10 @@ def weights_of(names: list[str], weights: object) -> NDArray[numpy.float32 | num
 
 
 def selection(indices: object, length: int, source: str) -> NDArray[numpy.int32 | numpy.int64]:
-    """Return indices, a mask or a slice as a new array of integers."""
+    """Convert indices, a boolean mask or a slice to a new array of row indices.
+
+    length is the dataset's row count, and source names the dataset in error messages.
+    """
     array = vector("the selection", range(length)[indices] if isinstance(indices, slice) else indices)
     if array.dtype == bool:
         if len(array) != length:
@@ -267,10 +276,10 @@ def class_numbers(values: object) -> Any:
 
 
 def describe(data: object, options: Mapping[str, object], copy_selection: bool = False) -> Files:
-    """Return the tree for a path or a Hugging Face dataset.
+    """Return the dataset description (a Files or an Operation) for a path or a Hugging Face dataset.
 
-    Where possible, a filtered or shuffled Hugging Face dataset becomes a select operation on its original files. With
-    copy_selection, its rows are copied to the cache instead.
+    Where possible, a filtered or shuffled Hugging Face dataset becomes a select operation on its original files.
+    With copy_selection, its rows are copied to the cache instead.
     """
     if type(data).__module__ != "datasets.arrow_dataset" or copy_selection:
         return Files(data, options)

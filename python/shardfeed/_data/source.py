@@ -61,7 +61,10 @@ class Source:
         tensors: bool,
         order: str,
     ) -> None:
-        """given contains the reading options that were passed to the Loader. batched is False for batch_size=None."""
+        """Validate the Loader's arguments, and choose how to read and collate the data.
+
+        given contains the reading options that were passed to the Loader. batched is False for batch_size=None.
+        """
         transforms = transform.values() if isinstance(transform, Mapping) else [transform]
         for function in [*transforms, collate_rows, collate_fn]:
             if function is not None and not callable(function):
@@ -120,7 +123,7 @@ class Source:
         self._configure_padding(options, tensors)
 
     def _configure_padding(self, options: Mapping[str, Any], tensors: bool) -> None:
-        """Validate the padding options, and switch join to collating by column where that is required."""
+        """Validate the padding options, and select the column-wise collate function if it is needed."""
         multiple = options.get("pad_multiple")
         uses_default_collate = self.has_code and self.collator is None
         if self.files and self.files.groups:  # The rows are packed or bucketed.
@@ -153,12 +156,15 @@ class Source:
 
     @property
     def transforms(self) -> list[StreamTransform]:
-        """The transforms of the Streams, in the order of their numbers in the request."""
+        """The transforms of all Streams in the data, indexed by the IDs that the reader process uses."""
         return transforms_of(self.files)
 
     @property
     def makes_rows(self) -> bool:
-        """Whether a Stream's transform produces unpacked rows, whose columns the reader process does not know."""
+        """Whether the rows come from a Stream's transform and are not packed afterwards.
+
+        In that case, the reader process does not know their columns.
+        """
         return self.files is not None and self.files.groups != "pack" and bool(self.transforms)
 
     def _use_custom_dataset(self, data: object, options: dict[str, object], collate_fn: Collator | None) -> None:
@@ -196,7 +202,10 @@ class Source:
         return collator if self._batched else partial(_single, collator, self._tensors)
 
     def with_collate_fn(self, collate_fn: Collator | None) -> Source:
-        """Return this source, or a new one if the program has assigned another collator to loader.collate_fn."""
+        """Return a Source that uses collate_fn, which the user may have assigned to loader.collate_fn.
+
+        Return self if the function is unchanged, or if the data is read from files.
+        """
         if self.files or collate_fn is self._collate_fn:
             return self
         other = copy(self)
@@ -228,7 +237,10 @@ class Source:
         return request
 
     def opened(self, table: dict[str, Any]) -> None:
-        """Finish the setup once the files are open: validate the transform against the columns, and finalize join."""
+        """Finish the setup after the files are opened: validate the transform and choose the collate function.
+
+        table is the dataset metadata from the reader process.
+        """
         if self.files is None:
             return
         if self.dataset is None:
@@ -260,7 +272,10 @@ class Source:
             )
 
     def use_native(self, table: dict[str, Any]) -> None:
-        """Set native_columns for native=True. Raise ValueError if the option would have no effect."""
+        """Select the image columns whose transforms may run in Go, as requested by native=True.
+
+        The result is stored in native_columns. Raise ValueError if no column qualifies.
+        """
         if self.files is None:
             raise ValueError(
                 f"native=True requires a dataset that shardfeed reads from files, but got {type(self.data).__name__}. "
@@ -299,20 +314,23 @@ class Source:
 
 
 def _single(collate_fn: Collator | None, tensors: bool, samples: Sequence[object]) -> object:
-    """Return the only sample, as DataLoader does with batch_size=None."""
+    """Convert a single sample without batching it, as DataLoader does with batch_size=None."""
     if collate_fn is None and tensors:
         collate_fn = sys.modules["torch"].utils.data.default_convert
     return samples[0] if collate_fn is None else collate_fn(samples[0])
 
 
 def _is_list_of_paths(data: Any) -> bool:
-    """Report whether the data may be a list of files. Other sequences aren't indexed, as that runs the user's code."""
+    """Report whether data is a list or tuple whose first item could be a file path.
+
+    Arbitrary sequences are not inspected, because indexing them would run user code.
+    """
     is_list = plain_type(data) in (list, tuple) or type(data).__name__ == "ListConfig"
     return is_list and len(data) > 0 and isinstance(data[0], (str, os.PathLike))
 
 
 def _names_data_files(data: Any) -> bool:
-    """Report whether the data is a list that begins with the path of an existing file of rows."""
+    """Report whether data is a list whose first item is the path of an existing data file, such as a CSV."""
     return _is_list_of_paths(data) and bool(_TABLE_FILE.search(str(data[0]).lower())) and os.path.isfile(data[0])
 
 

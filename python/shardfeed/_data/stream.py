@@ -92,13 +92,13 @@ class Stream:
 
     @classmethod
     def _of(cls, files: Files) -> Stream:
-        """Return the Stream for an operation on streams."""
+        """Create a Stream from the description of an operation such as mix or pack."""
         stream = cls.__new__(cls)
         stream._open(files)
         return stream
 
     def _open(self, files: Files) -> None:
-        """Have the reader process list the files and validate the options, without running any transform."""
+        """Ask the reader process to list the files and validate the options. No transform is run."""
         stored = files
         if transforms_of(files):
             # These options apply to the transform's output, so they cannot be checked against the stored columns.
@@ -185,7 +185,7 @@ class Stream:
             )
 
         def bucket(self, *arguments: object, **keywords: object) -> NoReturn:
-            """Raise TypeError: the lengths of the rows are unknown."""
+            """Raise TypeError, because a Stream's row lengths are not known in advance."""
             raise TypeError(
                 "A Stream does not support bucket() because its row lengths are not known in advance. Use pack() "
                 "instead, or open the data with shardfeed.Dataset(path), which supports bucket()."

@@ -102,7 +102,7 @@ class Streamed(Files):
 
 
 def pattern_of(paths: Sequence[object]) -> str:
-    """Return a brace pattern that names all the paths, such as data/{a.jsonl,b.jsonl}."""
+    """Return a brace pattern that expands to the given paths, such as data/{a.jsonl,b.jsonl}."""
     names = sorted(map(path_of, paths))
     if not names:
         raise ValueError("The list of files is empty. Pass at least one file to Stream.")
@@ -127,7 +127,10 @@ def pattern_of(paths: Sequence[object]) -> str:
 
 
 def transforms_of(files: Files | None) -> list[StreamTransform]:
-    """Return the transforms of all Streams in files, ordered by their index."""
+    """Return the transform of each Stream in the dataset description, skipping Streams without one.
+
+    A transform's position in the list is its index in requests to the reader process.
+    """
     transforms = [stream.transform() for stream in files.streams()] if files else []
     return [transform for transform in transforms if transform is not None]
 

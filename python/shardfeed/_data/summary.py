@@ -26,7 +26,7 @@ def name_of(data: object) -> str:
 
 
 def counted(count: int, noun: str) -> str:
-    """Return a text such as "1 row" or "2,000 rows"."""
+    """Format a count with its noun, such as "1 row" or "2,000 rows"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 

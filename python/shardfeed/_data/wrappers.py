@@ -10,46 +10,49 @@ from .._base.hints import Index, UserDataset
 
 
 def is_subset(data: object) -> bool:
-    """Report whether data is a Subset. A subclass that lacks the attribute dataset doesn't count."""
+    """Report whether data is a torch Subset that has a `dataset` attribute (subclasses may omit it)."""
     return isinstance(data, torch_class("Subset")) and hasattr(data, "dataset")
 
 
 def is_concatenation(data: object) -> bool:
-    """Report whether data is a ConcatDataset. A subclass that lacks the attribute datasets doesn't count."""
+    """Report whether data is a ConcatDataset that has a `datasets` attribute (subclasses may omit it)."""
     return isinstance(data, torch_class("ConcatDataset")) and hasattr(data, "datasets")
 
 
 def inner_datasets(data: UserDataset) -> Sequence[UserDataset]:
-    """Return the Datasets directly within a Subset or ConcatDataset. Any other Dataset has none."""
+    """Return the datasets that a Subset or ConcatDataset directly wraps, or [] for any other dataset."""
     if is_subset(data):
         return [data.dataset]
     return list(data.datasets) if is_concatenation(data) else []
 
 
 def nested_datasets(data: UserDataset) -> Iterator[UserDataset]:
-    """Yield the data itself, and all Datasets within its Subsets and ConcatDatasets."""
+    """Yield data and, recursively, every dataset that it wraps through Subset or ConcatDataset."""
     yield data
     for dataset in inner_datasets(data):
         yield from nested_datasets(dataset)
 
 
 def parts_of(data: UserDataset) -> Iterator[UserDataset]:
-    """Yield the Datasets within any Subsets and ConcatDatasets, or else the data itself."""
+    """Yield the underlying datasets after unwrapping every Subset and ConcatDataset."""
     return (dataset for dataset in nested_datasets(data) if not inner_datasets(dataset))
 
 
 def inner_row(data: UserDataset, index: Index) -> tuple[UserDataset, Index] | None:
-    """Return the Dataset and index that a Subset or ConcatDataset reads for an index, or None for any other Dataset."""
+    """Map an index into a Subset or ConcatDataset to (wrapped dataset, index in that dataset).
+
+    Return None for any other type of dataset.
+    """
     if is_subset(data):
         return data.dataset, data.indices[index]
     return row_of_concatenation(data, index) if is_concatenation(data) else None
 
 
 def row_of_concatenation(concatenation: UserDataset, index: Index) -> tuple[UserDataset, Index]:
-    """Return the part of a ConcatDataset that has a row, and the row's index in that part."""
+    """Map an index into a ConcatDataset to (child dataset, index in that child)."""
     ends = concatenation.cumulative_sizes
     if index < 0:
-        index = index + len(concatenation)  # += would change an index that is a tensor
+        index = index + len(concatenation)  # += would modify a tensor index in place
     if index < 0:
         raise IndexError(index)
     part = bisect.bisect_right(ends, index)
@@ -58,5 +61,8 @@ def row_of_concatenation(concatenation: UserDataset, index: Index) -> tuple[User
 
 
 def torch_class(name: str, module: str = "torch.utils.data") -> type | tuple[()]:
-    """Return a class of torch for isinstance, or (), which matches nothing, if its module is not imported."""
+    """Look up a torch class for an isinstance check, without importing torch.
+
+    If the module is not imported, return an empty tuple, which matches nothing.
+    """
     return getattr(sys.modules.get(module), name, ())

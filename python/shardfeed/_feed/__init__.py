@@ -22,9 +22,9 @@ batches 4 and 5, Feed.take reports only the buffers of 4 and 5 as free. A forked
 their buffers also stay reserved until the child exits.
 
 Calls. Everything else, such as fetching statistics or the rows of a step, is a JSON request and its response on a
-separate socket (Calls, in calls.py). Each worker has its own socket. Warnings arrive before the response, and error_of
-converts a failure to FileNotFoundError, ValueError or OSError. An interrupted call closes its socket, because the next
-call would otherwise read the rest of the response.
+separate socket (Calls, in calls.py). Each worker has its own socket. Warnings arrive before the response, and
+decode_failure converts a failure to FileNotFoundError, ValueError or OSError. An interrupted call closes its socket,
+because the next call would otherwise read the rest of the response.
 
 Rows. When user code needs individual rows, the reader process encodes each as a pickle of plain values, and rows.py
 decodes it. Images may stay encoded until their pixels are used (lazy_images.py). For shardfeed.write, an image also

@@ -1,9 +1,9 @@
-"""Notice when user code tries to remove metadata from an image that doesn't show any.
+"""Detect when user code tries to remove metadata from an image that was delivered without it.
 
-An image is "bare" if Go has decoded it and sent only the pixels. Its info, Pillow's metadata dict, is empty even if the
-file has EXIF data. But shardfeed.write may store the original file, including that data. A program that calls
-info.pop("exif", None), or sees that there is no "exif", concludes that the image is clean. BareInfo records such calls,
-so that shardfeed.write can strip that metadata from the file.
+An image is "bare" if Go has decoded it and sent only the pixels. Its info, Pillow's metadata dict, is empty even
+if the file has EXIF data. But shardfeed.write may store the original file, including that data. A program that
+calls info.pop("exif", None), or sees that there is no "exif", concludes that the image is clean. BareInfo records
+these calls, so that shardfeed.write can strip that metadata from the file.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ ALL_METADATA = "*"  # in a set of removed keys, this stands for all keys
 
 
 class BareInfo(dict[Any, Any]):
-    """The info of a bare image. It behaves as a plain dict, but records the metadata to strip."""
+    """The Image.info dict of an image that Go decoded. It records which metadata user code tries to remove."""
 
-    removed: frozenset[str] = frozenset()  # the keys that the program has removed, plus "exif" if it looked for that
+    removed: frozenset[str] = frozenset()  # The keys that user code has removed, plus "exif" if it looked up that key.
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Pickle as a plain dict. originals.py saves `removed` separately."""
+        """Pickle as a plain dict. The set of removed keys is saved separately, by originals.py."""
         return dict, (dict(self),)
 
     def __contains__(self, key: object) -> bool:

@@ -49,14 +49,14 @@ RequestFields = Mapping[str, object]  # fields of Go's feed.Request or feed.Call
 
 
 class ColumnInfo(TypedDict, total=False):
-    """A column, as Go's feed.Column describes it."""
+    """The metadata of one column. It mirrors Go's feed.Column."""
 
     name: str
     type: str  # the name of the NumPy dtype
     shape: list[int]  # the shape of one row; it begins with -1 if rows differ in length
     kind: str  # such as "number", "string" or "image"
     pad: bool
-    unit: int  # for a column of times, the nanoseconds in its unit
+    unit: int  # for time columns, the length of one unit in nanoseconds
     fields: dict[str, str]  # for a nested column, the dtype of each numeric field, by dotted name
 
 
@@ -81,10 +81,13 @@ class Caller(ABC):
 
     @abstractmethod
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
-        """Return the result of a call, or raise its error. If warn is set, it receives the call's warnings."""
+        """Send a request and return the response body, or raise the error that the reader process reports.
+
+        If warn is set, it is called with each warning.
+        """
 
     def call(self, request: RequestFields) -> Any:
-        """Return the result of a call that is answered in JSON."""
+        """Send a request and return its parsed JSON response."""
         return json.loads(self.exchange(request))
 
     def rows(
@@ -106,7 +109,7 @@ class Caller(ABC):
             warnings: If set, warnings are appended to this list instead of being shown.
             files: The columns whose images may be sent as encoded files (rows.Undecoded).
             allowed: A bitmap of the rows that may replace the rows of a missing file. Empty means all rows.
-            unchecked: Whether JPEG files may be sent without being decoded or validated: see rows.unchecked.
+            unchecked: Whether JPEG files may be sent undecoded and unvalidated: see rows.find_unchecked_images.
         """
         request = {
             "Rows": {"Epoch": epoch, "Index": index, "Samples": samples},
@@ -117,7 +120,10 @@ class Caller(ABC):
         return self.exchange(request, None if warnings is None else warnings.append)
 
     def replacements(self, epoch: int, row: int, allowed: bytes, warnings: list[str]) -> Iterator[int]:
-        """Yield candidates to replace a bad row, best first. allowed is a bitmap of the rows to choose from."""
+        """Yield the indices of rows that can replace an unreadable row, in order of preference.
+
+        allowed is a bitmap of the rows to choose from.
+        """
         for attempt in itertools.count():
             request = {
                 "Replacement": {"Epoch": epoch, "Sample": row, "Try": attempt},
@@ -129,11 +135,14 @@ class Caller(ABC):
             yield other
 
     def origins(self, samples: Sequence[int], warnings: list[str]) -> bytes:
-        """Return the source, file and row that each sample came from, encoded for origins.Origins."""
+        """Fetch the source, file and row of each sample, in the binary format that the Origins class decodes."""
         return bytes(self.exchange({"Origins": samples}, warnings.append))
 
     def resolve(self, samples: Sequence[int]) -> tuple[list[int], list[int] | None]:
-        """Map sampler indices to row indices and their sources. After bucket(), one index maps to several rows."""
+        """Map sampler indices to row indices, and return those with the source dataset of each row.
+
+        For a bucketed dataset, one sampler index maps to several rows.
+        """
         step = self.call({"Resolve": {"Samples": samples}})
         return step["Samples"] or [], step["Sources"]
 
@@ -146,7 +155,7 @@ class Calls(Caller):
 
     def __init__(self, end: socket.socket, warned: set[str]) -> None:
         self.warned = warned
-        end.settimeout(None)  # the program may have set a default
+        end.settimeout(None)  # override any socket.setdefaulttimeout()
         self.socket = end
         self._pid = os.getpid()
         self._lock = threading.Lock()
@@ -180,7 +189,10 @@ class Calls(Caller):
         return self._exchange(_EncodedRequest(request), warn, use_timeout)
 
     def _exchange(self, message: _EncodedRequest, warn: Warn | None, use_timeout: bool) -> bytearray:
-        """Make one call. use_timeout applies the timeout set by limit(), and also enables self.meanwhile."""
+        """Send an encoded request and return the response body, or raise the reported error.
+
+        use_timeout applies the timeout from set_timeout(), and also enables the self.meanwhile callback.
+        """
         with self._lock, self._closing_on_error():
             kind, data = self._round_trip(message, warn, use_timeout)
         if kind == _FAILURE:
@@ -197,7 +209,7 @@ class Calls(Caller):
         return int(self._exchange(message, warnings.append, use_timeout=False))
 
     def send(self, pieces: Sequence[bytes | memoryview]) -> None:
-        """Send several buffers in order, without joining them first. jobs.py sends its results this way."""
+        """Write the buffers to the socket in order, without concatenating them first."""
         with self._closing_on_error():
             # One sendmsg call usually sends everything. The loop skips the bytes that it sent, and sends the rest.
             fits_one_call = sum(map(len, pieces)) <= MOST_BYTES
@@ -208,18 +220,21 @@ class Calls(Caller):
                 to_skip = max(0, to_skip - len(piece))
 
     def receive(self) -> bytearray:
-        """Return the body of the next response. jobs.py receives its jobs this way."""
+        """Wait for the next message from the reader process and return its body."""
         with self._closing_on_error():
             _, size = _HEADER.unpack(receive_exactly(self.socket, _HEADER.size))
             return receive_exactly(self.socket, size)
 
     @contextmanager
     def _closing_on_error(self) -> Iterator[None]:
-        """Close the socket after any exception. If Go has closed its end, raise Ended instead of that exception."""
+        """Close the socket if the with block raises an exception.
+
+        If the reader process has closed the connection, raise Ended in place of that exception.
+        """
         try:
             yield
         except BaseException as error:
-            self.socket.close()  # otherwise the next call would read the rest of this answer
+            self.socket.close()  # otherwise the next call would read the rest of this response
             if has_hung_up(error):
                 raise Ended("The reader process exited unexpectedly. The machine may be out of memory.") from None
             raise
@@ -285,14 +300,14 @@ class _EncodedRequest:
         self.text = json.dumps(request, default=self._refer).encode()
 
     def _refer(self, value: object) -> dict[str, int]:
-        """Keep an array for send_array, and return the object that stands for it in the JSON."""
+        """Register a NumPy array to be sent separately, and return its JSON placeholder."""
         if not isinstance(value, numpy.ndarray):
             raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
         self._arrays.append(value)
         return {"Number": len(self._arrays) - 1, "Len": len(value)}
 
     def send_array(self, to: socket.socket, number: int) -> None:
-        """Send the values of an array as int64 or float64."""
+        """Send the array with the given index over the socket, as int64 or float64 values."""
         array = self._arrays[number]
         dtype = "float64" if array.dtype.kind == "f" else "int64"
         for at in range(0, len(array), _ARRAY_PIECE):
@@ -300,7 +315,7 @@ class _EncodedRequest:
 
 
 def timeout_fields(timeout: float) -> dict[str, int]:
-    """Return the fields of a request for a timeout in seconds, which may be 0."""
+    """Convert a timeout in seconds to request fields for the reader process. 0 means no timeout was set."""
     if not timeout:
         return {}
     # Never shorten the reader process's own I/O timeout. It prefetches, so it should keep retrying through an outage
@@ -325,7 +340,7 @@ def awaited(calls: Calls, pid: int, **fields: object) -> str:
 
 
 def timeout_error(who: str, timeout: float, is_open: bool, cause: str) -> RuntimeError:
-    """Return the error of a Loader or a Dataset that has waited too long."""
+    """Build the exception for a Loader or Dataset that timed out while opening or reading data."""
     activity = "reading files" if is_open else "opening the dataset"
     detail = f" It was waiting for {cause}." if cause else ""
     return RuntimeError(
@@ -341,12 +356,12 @@ def error_of(failure: dict[str, str]) -> Exception:
     else:
         error = _ERRORS[failure["kind"]](failure["error"])
     if not failure.get("of_row"):
-        vars(error)["_of_reader"] = True  # tells is_of_reader that no single row is to blame
+        vars(error)["_of_reader"] = True  # marks the error for is_reader_error: no single row caused it
     return error
 
 
 def is_of_reader(error: BaseException) -> bool:
-    """Report whether an exception was caused by the reader process, storage or a resume, rather than by a bad row."""
+    """Report whether error was caused by the reader process, storage or resuming, rather than by bad data."""
     return isinstance(error, (Ended, ResumeWarning)) or "_of_reader" in vars(error)
 
 

@@ -32,7 +32,7 @@ class FileRow(int):
 
     @staticmethod
     def number(path: int, sample: int) -> int:
-        """Return the value of a FileRow. path is an index into the write's paths."""
+        """Combine the index of an input path and a row's 64-bit ID within that path into one integer."""
         return path << _SAMPLE_BITS | sample
 
     @property
@@ -59,7 +59,10 @@ class HeldRows(Sequence[FileRow]):
 
     @classmethod
     def of(cls, number: int, path: int, sample: int, count: int, file: str, names: list[str] | None) -> HeldRows:
-        """Return a handle to count consecutive rows. path and sample identify the first: see FileRow.number."""
+        """Return a handle to `count` consecutive rows in the block whose ID is `number`.
+
+        path and sample identify the first row: see FileRow.number.
+        """
         first = FileRow.number(path, sample)
         return cls(number, range(first, first + count), file, names)
 
@@ -81,7 +84,7 @@ class HeldFiles:
     """The image files of one block of rows, which Go sends only on demand.
 
     The first use of any image fetches the files of the whole block. The reader process discards them when the next
-    block is requested on the same socket. Call keep() before that if an image may be used later.
+    block is requested on the same socket. Call prefetch() before that if an image may be used later.
     """
 
     def __init__(self, fetch: Callable[[], bytearray]) -> None:
@@ -90,12 +93,12 @@ class HeldFiles:
         self._lock = threading.Lock()
 
     def image(self, span: tuple[int, int], *image_options: Any) -> Any:
-        """Return a lazily opened image. span is the byte range of its file within the result of fetch."""
+        """Return a lazily opened image. span is its byte range within the block's concatenated image files."""
         _unfetched.add(self)
         return originals.image_of(lambda: bytes(memoryview(self._fetched())[span[0] : span[1]]), *image_options)
 
     def _fetched(self) -> bytearray:
-        """Return the bytes of all the block's files. Only the first call asks Go for them."""
+        """Return the block's concatenated image files, fetching them from the reader process on first use."""
         with self._lock:
             fetch, self._fetch = self._fetch, None  # try only once: a later call might get the files of other rows
             if fetch is not None:
@@ -109,7 +112,7 @@ class HeldFiles:
             return self._files
 
     def keep(self) -> None:
-        """Fetch the files now if an image still needs them."""
+        """Fetch the image files now if any lazily opened image still depends on them."""
         if self in _unfetched:
             with suppress(OSError):  # the error matters only if an image is used, and _fetched raises one then
                 self._fetched()
@@ -120,7 +123,7 @@ _unfetched: weakref.WeakSet[HeldFiles] = weakref.WeakSet()
 
 
 def _keep_all() -> None:
-    """Fetch all outstanding files before a fork, since the child can't fetch them."""
+    """Fetch all pending image files before a fork, because the child cannot use the parent's socket."""
     for files in list(_unfetched):
         files.keep()
 

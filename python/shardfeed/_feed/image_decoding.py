@@ -1,8 +1,8 @@
-"""Open and decode image files with Pillow, in the way that a Dataset's rows show them.
+"""Open and decode image files with Pillow, matching the images that a Dataset returns.
 
-Images are usually rotated upright according to their orientation, an EXIF value from 1 to 8, and may be converted to
-RGB. A Dataset decodes most RGB images in Go, and the rest with Pillow. The two differ slightly, so read_header
-predicts which of them is used.
+Images are usually rotated upright according to their orientation, an EXIF value from 1 to 8, and may be converted
+to RGB. A Dataset decodes most RGB images in Go, and the rest with Pillow. The two decoders differ slightly, so
+read_header predicts which one is used.
 
 "Info" means Image.info, Pillow's metadata dict. The parameter `where` describes the file for error messages.
 """
@@ -45,7 +45,7 @@ class Turning(Enum):
 
 
 class Header(NamedTuple):
-    """The facts about an image that are known without decoding it.
+    """The properties of an image that are known without decoding it.
 
     mode, size and info describe the image that user code receives, after rotation and mode conversion.
     """
@@ -55,7 +55,7 @@ class Header(NamedTuple):
     size: tuple[int, int]
     orientation: int  # the EXIF orientation that is applied; 1 changes nothing
     info: Info
-    is_as_opened: bool  # whether the result of Image.open can be given to user code as it is
+    is_as_opened: bool  # whether the result of Image.open can be passed to user code unmodified
 
 
 def decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
@@ -84,13 +84,16 @@ def loaded(image: Image, where: str) -> Image:
     """Decode an opened image and return it. Any failure is raised as an OSError."""
     try:
         image.load()
-    except Exception as error:  # Pillow's decoders raise many types
+    except Exception as error:  # Pillow's decoders raise many exception types
         raise OSError(f"{where}: {error}") from error
     return image
 
 
 def converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
-    """Return an image turned upright, with this info and mode. This may change the given image."""
+    """Apply an EXIF orientation to image, replace its info dict, and convert it to the given mode.
+
+    The input image may be modified.
+    """
     if orientation != 1:
         image = image.transpose(pillow().Image.Transpose[_TRANSPOSITIONS[orientation]])
     image.info = info
@@ -98,7 +101,10 @@ def converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
 
 
 def opened_with_metadata(file: bytes, where: str) -> ImageFile:
-    """Open an image file with all its metadata. This decodes the whole file if metadata may follow the pixels."""
+    """Open an image file and read all of its metadata.
+
+    If metadata may be stored after the pixel data, the whole image is decoded.
+    """
     image = opened(file, where)
     if image.format == "PNG":
         has_all_metadata = not image_info.has_late_metadata(file)
@@ -110,7 +116,10 @@ def opened_with_metadata(file: bytes, where: str) -> ImageFile:
 
 
 def read_header(file: bytes, where: str, rgb: bool, turning: Turning) -> Header:
-    """Return the Header of a file that will be rotated according to turning, and converted to RGB if rgb is true."""
+    """Return the format, mode, size and metadata that an image file will have once it is decoded.
+
+    rgb enables conversion to RGB. turning is the rule for rotating the image upright.
+    """
     image = opened_with_metadata(file, where)
     mode = "RGB" if rgb else image.mode
     # Go and Pillow read the orientation differently, so work out which of them a Dataset would use.
@@ -131,13 +140,13 @@ def read_header(file: bytes, where: str, rgb: bool, turning: Turning) -> Header:
 
 
 def _as_in_rows(file: bytes) -> Header:
-    """Return the Header that a file would have when read by a Dataset, which converts only JPEG files to RGB."""
+    """Return the Header that an image file has when a Dataset reads it. Only JPEGs are converted to RGB."""
     is_jpeg = file.startswith(b"\xff\xd8")
     return read_header(file, "the image's file", rgb=is_jpeg, turning=Turning.AS_ROWS)
 
 
 def reads_back(file: bytes, header: Header) -> bool:
-    """Report whether reading the file through a Dataset gives the mode, size and orientation in header."""
+    """Report whether a Dataset would decode file with the same mode, size and orientation as header."""
     try:
         stored = _as_in_rows(file)
     except OSError:
@@ -146,7 +155,7 @@ def reads_back(file: bytes, header: Header) -> bool:
 
 
 def read_again(image: Any) -> bytes | None:
-    """Return the file that the image was opened from, if it is still there."""
+    """Return the contents of the file that a Pillow image was opened from, or None if it is unavailable."""
     stream = getattr(image, "fp", None)
     with suppress(OSError, ValueError):  # The file may have been closed or moved.
         if stream is not None:
@@ -162,7 +171,7 @@ def read_again(image: Any) -> bytes | None:
 
 
 def are_equal(image: Image, other: Image) -> bool:
-    """Report whether two images look the same."""
+    """Report whether two images have the same mode, size, pixels, palette and transparency."""
     if (image.mode, image.size) != (other.mode, other.size) or image.tobytes() != other.tobytes():
         return False
     if image.mode in ("P", "PA") and image.getpalette("RGBA") != other.getpalette("RGBA"):

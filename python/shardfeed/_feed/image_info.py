@@ -29,8 +29,9 @@ _ALIASES = {RAW_EXIF: "exif", XMP_TEXT: "xmp"}  # Maps PNG's keys to the usual k
 _BINARY = ("exif", "xmp", "icc_profile", "comment", "photoshop")  # The metadata keys whose values may be binary.
 # Valid EXIF data without any tags.
 _NO_TAGS = EXIF_PREFIX + b"MM\0*\0\0\0\x08" + bytes(6)
-_INTEROP_DIRECTORY = 0xA005  # the tag that points to a directory nested in the camera's tags
-_DIRECTORIES = (0x8769, 0x8825)  # the EXIF tags that point to the camera's tags and to the GPS tags
+# The EXIF tag that points to the interoperability directory, which is nested in the camera directory.
+_INTEROP_DIRECTORY = 0xA005
+_DIRECTORIES = (0x8769, 0x8825)  # The EXIF tags that point to the camera directory and the GPS directory.
 _XMP_ORIENTATION = re.compile(rb'tiff:Orientation="[0-9]"|<tiff:Orientation>[0-9]</tiff:Orientation>')
 # Pillow's modes for each color space that an ICC profile can name in its header.
 _MODES_BY_COLOR_SPACE = {
@@ -50,12 +51,12 @@ def as_bytes(value: str | bytes) -> bytes:
 
 
 def without(info: Info, name: str) -> Info:
-    """Return a copy of an info without one kind of metadata. The name "exif" also removes its alias in PNG files."""
+    """Return a copy of an Image.info dict without the named entry or its PNG-specific alias."""
     return {key: value for key, value in info.items() if _ALIASES.get(key, key) != name}
 
 
 def _raw_metadata(info: Info) -> Info:
-    """Return the metadata of an info under its original keys. Empty values and settings such as dpi are left out."""
+    """Return the non-empty metadata entries of an Image.info dict, excluding settings such as dpi."""
     return {key: value for key, value in info.items() if value and (key in _BINARY or _is_text_metadata(value))}
 
 
@@ -64,7 +65,7 @@ def _is_text_metadata(value: object) -> bool:
 
 
 def _canonical(entries: Info) -> Info:
-    """Return the entries with PNG's text forms of EXIF and XMP moved to the keys exif and xmp."""
+    """Return a copy of entries with the PNG-specific EXIF and XMP entries converted to "exif" and "xmp"."""
     result = {key: value for key, value in entries.items() if key not in _ALIASES}
     if XMP_TEXT in entries:
         result.setdefault("xmp", entries[XMP_TEXT])
@@ -77,34 +78,38 @@ def _canonical(entries: Info) -> Info:
 
 
 def metadata(info: Info) -> Info:
-    """Return the entries of an info that are metadata. EXIF and XMP have the keys exif and xmp."""
+    """Return the metadata in an Image.info dict, with EXIF and XMP under the keys "exif" and "xmp"."""
     return _canonical(_raw_metadata(info))
 
 
 def changes(before: Info, after: Info) -> Info:
-    """Return the metadata that differs between two infos, with its new values. A removed entry has the value None."""
+    """Return the new value of each metadata entry that differs between two Image.info dicts.
+
+    A removed entry maps to None.
+    """
     old, new = _raw_metadata(before), _raw_metadata(after)
     changed = {key: new.get(key) for key in {**old, **new} if old.get(key) != new.get(key)}
-    # A TIFF file's tags are not in its info. with_edits signals that some were deleted by adding an empty exif entry.
+    # A TIFF file's tags are not in its info. info_with_exif_edits signals deleted tags by adding an empty exif
+    # entry.
     if after.get("exif") == b"" and "exif" not in before:
         changed["exif"] = None
     return _canonical(changed)
 
 
 def _parsed(info: Info) -> Exif | None:
-    """Parse the EXIF data of an info as Image.getexif does. Return None if Pillow can't parse it."""
+    """Parse the EXIF data in an Image.info dict as Image.getexif does. Return None if it is corrupt."""
     image = pillow().Image.Image()
     image.info = {key: value for key, value in info.items() if value}
     try:
         exif: Exif = image.getexif()
         exif.get(ORIENTATION)  # Pillow parses tags lazily, so trigger any error now.
-    except Exception:  # the parser raises many types
+    except Exception:  # the parser raises many exception types
         return None
     return exif
 
 
 def exif_in(info: Info) -> Exif:
-    """Return the EXIF tags of an info. The result is empty if the EXIF data is broken."""
+    """Return the EXIF tags in an Image.info dict. The result is empty if the EXIF data is corrupt."""
     exif: Exif = _parsed(info) or pillow().Image.Exif()
     return exif
 
@@ -138,7 +143,7 @@ def go_orientation(info: Info) -> int:
 
 
 def oriented(entries: Info, orientation: int) -> Info:
-    """Return the exif and xmp entries, rewritten so that EXIF has the given orientation and XMP has none."""
+    """Return new "exif" and "xmp" entries, with the EXIF orientation set and the XMP orientation removed."""
     result = {}
     if entries.get("xmp"):
         result["xmp"] = _XMP_ORIENTATION.sub(b"", as_bytes(entries["xmp"]))
@@ -149,7 +154,7 @@ def oriented(entries: Info, orientation: int) -> Info:
 
 
 def _exif_with(data: Any, orientation: int) -> bytes:
-    """Return EXIF data with this orientation. The other tags are kept if Pillow can read and write them."""
+    """Return EXIF bytes with the orientation tag set, preserving other tags if Pillow can re-encode them."""
     if data and not isinstance(data, bytes):
         data = data.tobytes() if hasattr(data, "tobytes") else as_bytes(data)  # It may be an Exif object.
     exif = _parsed({"exif": data})
@@ -168,7 +173,7 @@ def _exif_with(data: Any, orientation: int) -> bytes:
 
 
 def upright(info: Info, orientation: int) -> Info:
-    """Return the info for an image that has been rotated upright, with the applied orientation removed.
+    """Return the Image.info dict for an image that was rotated upright, with the orientation removed.
 
     Corrupt EXIF data is replaced with empty EXIF data, so that Image.getexif does not fail.
     """
@@ -193,7 +198,7 @@ def upright(info: Info, orientation: int) -> Info:
 
 
 def info_for_transform(image: Image, orientation: int, mode: str) -> Info:
-    """Return the info that a transform sees after the image is rotated by orientation and converted to mode.
+    """Return the Image.info dict that a transform sees after the image is rotated and converted to mode.
 
     The color profile is dropped if it does not match that mode, as after a conversion from CMYK to RGB.
     """
@@ -206,7 +211,7 @@ def info_for_transform(image: Image, orientation: int, mode: str) -> Info:
 
 
 def profile_fits(profile: bytes | None, mode: str, if_unknown: bool = True) -> bool:
-    """Report whether an ICC profile, if there is one, describes the colors of a mode.
+    """Report whether an ICC profile's color space matches a Pillow mode. A missing profile always matches.
 
     if_unknown is the result for a profile whose color space isn't in _MODES_BY_COLOR_SPACE.
     """
@@ -265,7 +270,7 @@ def _expanded_tags(exif: Any, original: Exif) -> dict[int, Any]:
 
 
 def png_chunks(file: bytes) -> Iterator[tuple[bytes, int, int]]:
-    """Yield the type, start and end of each whole chunk of a PNG file."""
+    """Yield the type, start offset and end offset of each complete chunk in a PNG file."""
     start = 8  # Skip the PNG signature.
     kind = b""
     while kind != b"IEND":
@@ -279,7 +284,7 @@ def png_chunks(file: bytes) -> Iterator[tuple[bytes, int, int]]:
 
 
 def has_late_metadata(png: bytes) -> bool:
-    """Report whether a PNG file has metadata after its pixels, which Pillow finds only when it decodes those."""
+    """Report whether a PNG file has metadata after its pixel data, where Pillow finds it only on decoding."""
     is_after_pixels = False
     for kind, _, _ in png_chunks(png):
         is_after_pixels = is_after_pixels or kind == b"IDAT"

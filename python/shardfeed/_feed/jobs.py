@@ -19,7 +19,7 @@ _SIZE = struct.Struct("=q")
 
 
 class Job(NamedTuple):
-    """Some rows that Go asks a worker to transform."""
+    """A group of rows that the reader process sends to a worker to be transformed."""
 
     transform: int  # the index of the transform to run
     packed: bool  # whether Go will pack the tokens of the output rows (documents) into sequences
@@ -29,7 +29,8 @@ class Job(NamedTuple):
     seeds: list[int]  # the random seed of each row
     payload: memoryview | bytearray  # the encoded rows, which rows.decode reads
     is_trial: bool = False  # whether the job only serves to discover the output columns
-    origins: bool = False  # whether an invalid __input__, the key by which an output names its input row, is an error
+    # Whether to raise an error for an invalid __input__, the key that links an output row to its input row.
+    origins: bool = False
     optional: Sequence[str] = ()  # the token columns that a document may lack
 
 
@@ -63,13 +64,16 @@ def encode(description: Mapping[str, object], columns: Sequence[Column]) -> list
 
 
 def send(calls: Calls, result: Sequence[bytes | memoryview]) -> None:
-    """Send the result of the last job, which also asks for the next job. Before the first job, result is empty."""
+    """Send the previous job's result to the reader process, which also requests the next job.
+
+    To request the first job, pass an empty result.
+    """
     size = sum(map(len, result))
     calls.send([_SIZE.pack(size), *result])
 
 
 def receive(calls: Calls) -> Job:
-    """Wait for the job that send has asked for."""
+    """Wait for the next job from the reader process. It must first be requested with send()."""
     answer = memoryview(calls.receive())
     text, rest = _split_first(answer)
     seeds, payload = _split_first(rest)
@@ -89,7 +93,7 @@ def receive(calls: Calls) -> Job:
 
 
 def _split_first(message: memoryview) -> tuple[memoryview, memoryview]:
-    """Return the first size-prefixed part of a message, and the remainder after that part's padding."""
+    """Split off the first length-prefixed section of message. Return it and the rest, skipping padding."""
     end = 8 + _SIZE.unpack_from(message)[0]  # the size itself takes 8 bytes
     padding = -end % 8
     return message[8:end], message[end + padding :]

@@ -32,20 +32,20 @@ def program() -> str:
 
 
 def check_before_forks() -> None:
-    """Run the cached version check of the Go program now, so that forked workers do not each repeat it."""
+    """Check the Go executable's version and cache the result, so that forked workers need not repeat it."""
     with suppress(OSError):  # A worker that needs the program will raise the error itself.
         program()  # Looking up the path includes the check.
 
 
 def usable_folder(folder: str) -> str | None:
-    """Return folder if it can be a working directory. Otherwise return None, which means the current directory."""
+    """Return folder if it is usable as a working directory, or None to keep the current directory."""
     return folder if os.access(folder, os.X_OK) else None
 
 
 def launch(
     folder: str, *flags: str, environment: dict[str, str] | None = None
 ) -> tuple[subprocess.Popen[bytes], socket.socket]:
-    """Run `shardfeed feed` in the directory folder, and return the process and its control socket."""
+    """Start the `shardfeed feed` subprocess in folder, and return the process and its control socket."""
     system.require_unix()
     system.allow_more_files()
     command = program()
@@ -86,15 +86,15 @@ def send(to: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] =
 
 
 def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
-    """Open a new connection for calls. This is safe in forked processes.
+    """Open a new connection to the reader process. This is safe in forked processes.
 
-    One end of a new socket pair is sent over the control socket `to`, attached to the given message. `warned` has the
+    One end of a new socket pair is sent over control_socket, attached to the given message. `warned` contains the
     warnings that were already shown, so that the connection does not repeat them.
     """
     ours, theirs = frames.socket_pair()
     with theirs, suppress(OSError):  # If the process has exited, the first call will report it.
         send(to, message, [theirs.fileno()])
-        # macOS may shut down a socket in transit if no process has it open, so keep `theirs` open until the reader
+        # macOS may shut down a socket in transit if no process has it open, so keep remote_end open until the reader
         # process acknowledges it.
         if not system.is_linux():
             arrival = select.poll()
@@ -104,7 +104,7 @@ def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
 
 
 def died(process: subprocess.Popen[bytes], advice: str) -> RuntimeError:
-    """Wait for a process that has closed its socket, and return an error that says how it ended."""
+    """Wait for a disconnected reader process to exit, and return an error with its exit status or signal."""
     status = process.wait()
     how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
     return RuntimeError(
@@ -114,9 +114,10 @@ def died(process: subprocess.Popen[bytes], advice: str) -> RuntimeError:
 
 
 def kill(process: subprocess.Popen[bytes]) -> None:
-    """Kill a process, and wait up to two seconds for it to end.
+    """Kill a process, and wait up to two seconds for it to exit.
 
-    A process that is blocked on a hung mount can't end until the mount answers. The module subprocess reaps it later.
+    A process that is blocked on a hung mount cannot exit until the mount responds. The subprocess module reaps it
+    later.
     """
     process.kill()
     with suppress(subprocess.TimeoutExpired):

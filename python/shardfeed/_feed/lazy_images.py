@@ -19,7 +19,7 @@ from typing import Any, NoReturn
 
 from .._base import lazy_pixels
 
-MakeImage = Callable[[Any, str, tuple[int, int]], Any]  # takes bytes, a mode and a size
+MakeImage = Callable[[Any, str, tuple[int, int]], Any]  # Creates an image from its bytes, mode and size.
 
 
 @dataclass(eq=False)
@@ -36,19 +36,19 @@ class Content:
     pixels: Any = None
 
     def image(self) -> Any:
-        """Return an ordinary image."""
+        """Return a regular Pillow image, decoding the file first if necessary."""
         if self.pixels is None:
             self.decode([self])
         return ordinary(self.pixels, self.mode, self.size)
 
     def get(self) -> object:
-        """Return a new core, which is Pillow's pixel buffer. lazy_pixels calls this when the pixels are first used."""
+        """Return a new Pillow pixel buffer (Image.im). A lazy image calls this on first access to its pixels."""
         return self.image().im
 
 
 @cache
 def pillow() -> Any:
-    """Return the package PIL."""
+    """Import and return the PIL package, or raise an ImportError that explains how to install it."""
     try:
         import PIL.Image
         import PIL.ImageOps
@@ -61,7 +61,7 @@ def pillow() -> Any:
 
 
 def ordinary(pixels: Any, mode: str, size: tuple[int, int]) -> Any:
-    """Return an image with a copy of some pixels."""
+    """Create a regular (non-lazy) Pillow image from a copy of the raw pixel data."""
     return pillow().Image.frombytes(mode, size, pixels)
 
 
@@ -77,9 +77,9 @@ def encoded_image(data: object, mode: str, size: tuple[int, int]) -> NoReturn:
 
 
 def lazy(content: Content) -> Any:
-    """Return an image that becomes an ordinary one when it is used.
+    """Return a Pillow image that decodes content when its pixels are first accessed.
 
-    This relies on Pillow's internals, so with an unknown version of Pillow, the image is decoded now.
+    This relies on Pillow's internals, so with an unknown version of Pillow, the image is decoded immediately.
     """
     empty = pillow().Image.Image()  # comes first because knows_version requires Pillow to be imported
     if not lazy_pixels.knows_version():
@@ -90,7 +90,7 @@ def lazy(content: Content) -> Any:
 
 
 def content_of(value: Any) -> Content | None:
-    """Return the Content of an unmodified lazy image, or None for any other value."""
+    """Return the encoded data behind an unmodified, lazily decoded image, or None for any other value."""
     content = lazy_pixels.promise_of(value) if type(value).__module__ == "PIL.Image" else None
     if type(content) is not Content:
         return None

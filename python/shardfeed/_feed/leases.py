@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class _Lease(weakref.ref):  # type: ignore[type-arg]
-    """A reference to a buffer, with its label."""
+    """A weak reference to a buffer, with the label by which the caller identifies the buffer."""
 
     __slots__ = ("label",)
     label: Any
@@ -50,18 +50,18 @@ class Leases:
         _instances.add(self)
 
     def add(self, buffer: object, label: Any) -> int:
-        """Begin a lease, which lasts while anything refers to the buffer. Return the number of active leases."""
+        """Track buffer under the given label until it is garbage collected. Return the number of live buffers."""
         lease = _Lease(buffer, self._dropped.append)
         lease.label = label
         self._leases[id(lease)] = lease
         return len(self._leases) - len(self._dropped)
 
     def labels(self) -> list[Any]:
-        """Return the labels of all leases that ended() has not returned yet."""
+        """Return the labels of all tracked buffers that collect_released() has not yet returned."""
         return [lease.label for lease in list(self._leases.values())]
 
     def ended(self) -> list[Any]:
-        """Return the labels of the leases that have ended since the last call."""
+        """Return the labels of the buffers that have become free since the last call, and stop tracking them."""
         # A finalizer or signal handler may re-enter this method, so waiting for the lock could deadlock.
         if self._ending.locked():
             return []
@@ -80,7 +80,7 @@ class Leases:
             return labels
 
     def _forget_exited_forks(self) -> None:
-        """Remove the forks that have exited, and queue their waiting leases to be checked again."""
+        """Stop tracking child processes that have exited, and requeue the buffers they had kept reserved."""
         forks = {fork.pipe.fileno(): fork for fork in self._forks if fork.pipe is not None}
         poll = select.poll()
         for descriptor in forks:
@@ -90,10 +90,10 @@ class Leases:
             self._dropped.extend(forks[descriptor].waiting)
 
     def _add_fork(self) -> _Fork | None:
-        """Add a _Fork for the child that is about to start, and return it. Return None if it inherits no buffers."""
-        if not self._ending.locked():  # As in ended(), waiting for the lock could deadlock.
+        """Record which buffers the child of an upcoming fork will inherit. Return None if there are none."""
+        if not self._ending.locked():  # As in collect_released(), waiting for the lock could deadlock.
             with self._ending:
-                self._forget_exited_forks()  # Close old pipes here too, in case ended() is never called.
+                self._forget_exited_forks()  # Close old pipes here too, in case collect_released() is never called.
         # These strong references keep the buffers alive until the fork is in the list.
         buffers = {key: lease() for key, lease in list(self._leases.items())}
         fork = _Fork({key for key, buffer in buffers.items() if buffer is not None})
@@ -129,12 +129,12 @@ def _before_fork() -> None:
 
 
 def _in_parent() -> None:
-    """Drop the parent's write end of the pipe, the lifeline, so that the pipe closes when the child ends."""
+    """Close the parent's write end of the pipe, so that the read end reports EOF when the child exits."""
     _forking.lifeline = None
 
 
 def _in_child() -> None:
-    """Keep the write end of the pipe open while this child lives, so that the parent doesn't reuse the buffers."""
+    """Keep the pipe's write end open until this child exits, so the parent does not reuse shared buffers."""
     _lifelines.append(getattr(_forking, "lifeline", None))
     _instances.clear()  # only the parent may free the inherited buffers
 

@@ -41,16 +41,16 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 KEY = "shardfeed"  # the key of our _Entry in an image's info
-# write can also reuse the file of an image that user code opened, if it has one of these formats.
+# shardfeed.write can also reuse the file of an image that user code opened, if it has one of these formats.
 OPENED_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")
 
 _LINK = "_shardfeed_file"  # the name of the image attribute that stores the _Link
-# For an image without a known file, this attribute stores the info that it had when write first copied it.
+# For an image without a known file, this attribute stores its info from when shardfeed.write first copied it.
 _INHERITED = "_shardfeed_info"
 
 
 class _Link(NamedTuple):
-    """The private attribute that ties an image to its file."""
+    """A reference from an image to its source file, stored in a private attribute of the image."""
 
     original: Original
     is_bare: bool = False  # whether Go has decoded the image, so that its info lacks the file's metadata
@@ -67,29 +67,34 @@ class ReleasedEntry(image_info.OwnText):
     """Replaces _Entry when an unfinished write of v0.2.0 or v0.3.0 is resumed: see _writing/released/images.py."""
 
     def untouched(self, image: Image) -> Any:
-        """Implement the module-level function untouched() as those releases did."""
+        """Return the source file of an image that was neither decoded nor edited, or None.
+
+        Subclasses implement this with the rules of v0.2.0 and v0.3.0.
+        """
         raise NotImplementedError
 
 
 class Original:
-    """The file that an image was read from, and the way to decode it.
+    """The source file of an image, and the settings for decoding it.
 
-    It also acts as the "promise" of a lazy image: the object that supplies the pixels on first use (see lazy_pixels).
+    It also acts as the "promise" of a lazy image: the object that supplies the pixels on first use (see
+    lazy_pixels).
     """
 
     def __init__(
         self, file: bytes | Callable[[], bytes], where: str, rgb: bool, turning: Turning = Turning.AS_ROWS
     ) -> None:
-        """file is the bytes, or a function that fetches them on first use.
+        """Wrap an image file, given as bytes or as a function that fetches the bytes on first use.
 
-        rgb enables conversion to RGB. turning is the rule for rotating the image upright according to its metadata.
+        rgb enables conversion to RGB. turning is the rule for rotating the image upright according to its
+        metadata.
         """
         self._file = file
         self._where = where
         self._rgb = rgb
         self.turning = turning
         self._header: Header | None = None
-        self._decoded: Image | None = None  # never given to the user's code, which might change it
+        self._decoded: Image | None = None  # never exposed to user code, which might modify it
 
     def __reduce__(self) -> tuple[object, ...]:
         return Original, (self.file, self._where, self._rgb, self.turning)
@@ -104,7 +109,7 @@ class Original:
         return self._file
 
     def image(self) -> Image:
-        """Return a new unopened image for this file."""
+        """Return a new Pillow image that does not open this file until one of its attributes is accessed."""
         image: Image = object.__new__(_unopened_class())
         object.__setattr__(image, _LINK, _Link(self))
         return image
@@ -116,7 +121,7 @@ class Original:
         return self._header
 
     def opened(self) -> Image:
-        """Return a new ordinary image, which is undecoded if possible."""
+        """Open the file as a new Pillow image, deferring the decoding of its pixels if possible."""
         header = self.header()
         image: Any
         if header.is_as_opened:  # the result of Image.open needs no rotation or conversion
@@ -152,14 +157,15 @@ class Original:
         return self._decoded
 
     def get(self) -> object:
-        """Return a new core, which is Pillow's pixel buffer. lazy_pixels calls this when the pixels are first used."""
+        """Return a new Pillow pixel buffer (Image.im). A lazy image calls this on first access to its pixels."""
         return self.decoded().copy().im
 
     def has_pixels_of(self, image: Image, is_its_file: bool = False) -> bool:
-        """Report whether an image still has the pixels of this file.
+        """Report whether the pixels of image still match this file.
 
-        The comparison is skipped for an image that came from this file and was never decoded. Pass is_its_file=True if
-        user code opened the image from this file, in which case the image has no _Link to show that.
+        The comparison is skipped for an image that came from this file and was never decoded. Pass
+        is_source_file=True if user code opened the image from this file, in which case the image has no _Link to
+        show that.
         """
         header = self.header()
         if image.mode != header.mode or image.size != header.size:
@@ -175,7 +181,7 @@ class Original:
             return False
 
     def changes_in(self, image: Image) -> Info:
-        """Return the metadata entries in which an image differs from the file. Removed entries are None."""
+        """Return the metadata entries of image that differ from this file's. Removed entries map to None."""
         return image_info.changes(self.header().info, info_of(image))
 
 
@@ -183,7 +189,7 @@ class Original:
 
 
 class _Unopened:
-    """The methods of an unopened image. Any attribute access turns the object into an ordinary image."""
+    """The methods of a lazily opened image. Any attribute access turns the object into a regular image."""
 
     def __getattribute__(self, name: str) -> Any:
         if name == "__class__":  # isinstance and == read this, and should not open the file.
@@ -205,13 +211,13 @@ class _Unopened:
 
 @functools.cache
 def _unopened_class() -> type:
-    """Return a subclass of Pillow's Image with _Unopened's methods. It is created lazily, as Pillow is optional."""
+    """Return the Image subclass for lazily opened images. It is built on demand, as Pillow is optional."""
     methods = {name: member for name, member in vars(_Unopened).items() if callable(member)}
     return type("Image", (pillow().Image.Image,), methods)
 
 
 def unopened(value: object) -> Original | None:
-    """Return the Original of an image that hasn't opened its file, or None for any other value."""
+    """Return the source file of a lazy image that has not been opened yet, or None for any other value."""
     if type(value).__getattribute__ is not _Unopened.__getattribute__:
         return None
     link: _Link = object.__getattribute__(value, _LINK)
@@ -219,7 +225,7 @@ def unopened(value: object) -> Original | None:
 
 
 def _open_in_place(value: object) -> object:
-    """Turn an unopened image into an ordinary one, in place. Other values are returned unchanged."""
+    """Turn a not-yet-opened lazy image into a regular Pillow image, in place. Other values pass through."""
     original = unopened(value)
     if original is not None:
         image = original.opened()
@@ -232,7 +238,10 @@ def _open_in_place(value: object) -> object:
 
 
 def image_of(file: bytes | memoryview | Callable[[], bytes], where: str, rgb: bool, is_checked: bool = False) -> Image:
-    """Return an unopened image for write. With is_checked, a corrupt file raises OSError immediately."""
+    """Return a lazily opened image for shardfeed.write.
+
+    If is_checked is true, the file is decoded immediately, so that a corrupt file raises OSError here.
+    """
     original = Original(file if callable(file) else bytes(file), where, rgb)
     if is_checked:
         original.decoded()
@@ -240,21 +249,24 @@ def image_of(file: bytes | memoryview | Callable[[], bytes], where: str, rgb: bo
 
 
 def in_place_of_go(file: memoryview, where: str) -> Image:
-    """Decode a JPEG file on behalf of Go, when Go lacks libjpeg-turbo. Like Go, return RGB pixels and no metadata."""
+    """Decode a JPEG file with Pillow, as a fallback for when the reader process lacks libjpeg-turbo.
+
+    Like the Go decoder, return RGB pixels and no metadata.
+    """
     image = Original(bytes(file), where, True).decoded().copy()
     image.info = {}
     return image
 
 
 def as_in_datasets(file: bytes, where: str) -> Image:
-    """Return an unopened image that decodes as it would in the Hugging Face datasets library."""
+    """Return a lazily opened image that is decoded the same way as in the Hugging Face datasets library."""
     return Original(file, where, False, Turning.AS_PILLOW).image()
 
 
 def remembering(file: memoryview, rgb: bool, image: Image) -> Image:
-    """Link a decoded image from a Dataset row to its file, and return the image.
+    """Link a decoded image from a Dataset row to its source file, and return the image.
 
-    Unlike linked, this adds no _Entry to the info, so images derived from it cannot be traced to the file.
+    Unlike link_to_file, this adds no _Entry to the info, so derived images cannot be traced to the file.
     """
     vars(image)[_LINK] = _Link(Original(bytes(file), "the image's file", rgb), is_bare=not image.info)
     if not image.info:
@@ -263,7 +275,7 @@ def remembering(file: memoryview, rgb: bool, image: Image) -> Image:
 
 
 def linked(image: Image, original: Original) -> Image:
-    """Link an image, and any images that Pillow later derives from it, to a file. Return the image."""
+    """Record original as the source file of image and of any images derived from it. Return image."""
     vars(image)[_LINK] = _Link(original)
     entry = image.info[KEY] = _Entry("original")
     entry.original = original
@@ -274,7 +286,7 @@ def linked(image: Image, original: Original) -> Image:
 
 
 def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
-    """Capture the state that a copy of an image needs, so that write stores the same file for the copy.
+    """Capture the state that a copy of image needs for shardfeed.write to store the same file for it.
 
     Return (info, attributes), which with_memory applies to the copy. info is None unless the EXIF data was edited.
     attributes are the private attributes that link the image to its file.
@@ -293,13 +305,16 @@ def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
 
 
 def _has_reusable_buffer(image: Image) -> bool:
-    """Report whether an image is still undecoded, and was opened from an in-memory file that write can store."""
+    """Report whether image is still undecoded and backed by an in-memory file that can be stored as is."""
     is_in_memory = getattr(image, "fp", None) is not None and not getattr(image, "filename", "")
     return is_in_memory and image.format in OPENED_FORMATS and not lazy_pixels.has_core(image)
 
 
 def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> Image:
-    """Apply the state that memory_of captured to a copy of the image."""
+    """Restore the edited metadata and the source file link on a copied image, and return the image.
+
+    info and attributes are the results of capture_link_state.
+    """
     if info is not None:
         image.info = info
     vars(image).update(attributes)
@@ -309,16 +324,19 @@ def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> 
 
 
 def inherited_by(image: Image) -> Info:
-    """Return the earliest recorded info of an image without a known file, or else its current info."""
+    """Return the metadata that image had when it was first copied, or else its current metadata.
+
+    The earlier metadata is only recorded for images without a known source file.
+    """
     inherited: Info | None = vars(image).get(_INHERITED)
     return dict(image.info) if inherited is None else inherited
 
 
 def _removed(image: Image, link: _Link) -> frozenset[str]:
-    """Return the metadata keys that write must strip from the file of a bare image.
+    """Return the metadata keys to strip from the source file of an image that was decoded without metadata.
 
-    These are the keys that user code tried to remove. "exif" also counts if the code only looked for it, because the
-    empty info made the image seem free of EXIF data.
+    These are the keys that user code tried to remove. "exif" also counts if the code only looked for it, because
+    the empty info made the image seem free of EXIF data.
     """
     if not link.is_bare:
         return frozenset()
@@ -329,7 +347,11 @@ def _removed(image: Image, link: _Link) -> frozenset[str]:
 
 
 def info_of(image: Image) -> Info:
-    """Return an image's info with the user's edits. For a bare image, add the file's remaining metadata."""
+    """Return a copy of image.info that includes the user's EXIF edits.
+
+    If Go decoded the image without its metadata, add the source file's metadata, except for keys that the user
+    removed.
+    """
     info = image_info.with_edits(image)
     link = vars(image).get(_LINK)
     if link is None or not link.is_bare:
@@ -375,20 +397,20 @@ def is_image(value: object) -> bool:
 
 
 def is_image_type(kind: type) -> bool:
-    """Report whether a type is a Pillow image. Unlike is_image, this reads no attribute of an unopened image."""
+    """Report whether cls is a Pillow image class. Unlike is_image, this accesses no instance attributes."""
     if kind is dict:  # a shortcut for the most common type
         return False
     return issubclass(kind, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
 def _linked_original(image: Image) -> Original | None:
-    """Return the file of this very image. Unlike original_of, return None for a derived image, such as a crop."""
+    """Return the source file that image was directly read from, or None for a derived image such as a crop."""
     link: _Link | None = vars(image).get(_LINK)
     return None if link is None else link.original
 
 
 def original_of(image: Image) -> Original | None:
-    """Return the file that an image, or one that it is derived from, was read from."""
+    """Return the source file of image, or of the image it was derived from. Return None if it is unknown."""
     original = unopened(image) or _linked_original(image)
     if original is not None:
         return original
@@ -397,7 +419,7 @@ def original_of(image: Image) -> Original | None:
 
 
 def _is_undecoded(image: Image) -> bool:
-    """Report whether an image is still undecoded, and decoding it would give exactly its file's first frame."""
+    """Report whether image is still undecoded and would decode to the unmodified first frame of its file."""
     if type(lazy_pixels.promise_of(image)) is Original:
         return True
     if lazy_pixels.has_core(image) or image.tell() != 0:
@@ -409,9 +431,9 @@ def _is_undecoded(image: Image) -> bool:
 
 
 def untouched(image: Image) -> Any:
-    """Return the Original of an image that was neither decoded nor edited, or else None.
+    """Return the source file of an image that was neither decoded nor edited, or None otherwise.
 
-    Original.image then makes an equal image, so the caller can copy it without decoding it.
+    Original.image then creates an equal image, so the caller can copy the image without decoding it.
     """
     original = unopened(image)
     if original is not None:
@@ -429,7 +451,7 @@ def untouched(image: Image) -> Any:
 
 
 def unchanged(value: Any) -> Original | None:
-    """Return the Original of an image whose pixels and metadata are unmodified, or None for any other value."""
+    """Return the source file of an image whose pixels and metadata are unmodified, or None otherwise."""
     original = unopened(value)
     if original is not None or not is_image(value):
         return original

@@ -25,20 +25,23 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 def raise_error(message: str, lacks_library: bool = False) -> NoReturn:
     """Raise the error that the reader process sent in place of a value."""
     if lacks_library:
-        # A missing library is not the row's fault. error_of marks the error so that skip_bad does not skip it.
+        # A missing library is not the row's fault. decode_failure marks the error so that skip_bad does not skip it.
         raise error_of({"kind": "data", "error": message})
     raise OSError(message)
 
 
 def tensor(dtype: str, data: bytes, *shape: int) -> Any:
-    """Return a NumPy array. NumPy lacks bfloat16, so that dtype gives a torch tensor if the program uses torch."""
+    """Build a NumPy array from raw bytes.
+
+    NumPy has no built-in bfloat16, so that dtype produces a torch tensor if torch is imported.
+    """
     if dtype == "bfloat16":
         return image_options.bfloat16(tensor("int16", data, *shape), "torch" in sys.modules)
     return numpy.frombuffer(data, dtype).reshape(shape).copy()
 
 
 def duration(count: int, nanoseconds: int) -> timedelta:
-    """Return a duration of count units of `nanoseconds` each. For example, duration(5, 10**9) is five seconds."""
+    """Convert a number of time units, each unit_ns nanoseconds long, to a timedelta."""
     if count * nanoseconds % 1000:
         warn(
             "Nanoseconds are truncated to microseconds when times are converted to Python objects. To keep full "
@@ -48,7 +51,7 @@ def duration(count: int, nanoseconds: int) -> timedelta:
 
 
 def timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
-    """Return the datetime that is count units after the Unix epoch.
+    """Return the datetime that is count * unit_ns nanoseconds after the Unix epoch.
 
     zone is a time zone name, an offset such as "+01:00", or "" for a naive datetime.
     """
@@ -73,7 +76,7 @@ def nested(*fields: tuple[Any, ...]) -> Any:
 
 
 def _insert(whole: Any, path: list[str], value: Any) -> Any:
-    """Insert value at path in the nested value whole, and return the result. If whole is None, it is created."""
+    """Insert value at path in a nested container, creating the container if it is None. Return the result."""
     if not path:
         return value.item() if isinstance(value, numpy.generic) else value
     key, rest = path[0], path[1:]
@@ -117,7 +120,8 @@ def image_from_file(
         if interpolation:
             resample = getattr(pil.Image, interpolation.upper())
         else:
-            may_be_mask = len(image.getbands()) == 1 or image.mode == "PA"  # interpolation would invent class numbers
+            # Interpolating a segmentation mask would produce wrong class indices.
+            may_be_mask = len(image.getbands()) == 1 or image.mode == "PA"
             resample = pil.Image.NEAREST if may_be_mask else pil.Image.BILINEAR
 
         frame_width, frame_height = frame

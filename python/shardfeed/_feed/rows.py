@@ -36,7 +36,7 @@ _Payload = Union[bytes, bytearray, memoryview]
 
 
 class Undecoded(NamedTuple):
-    """An image that has yet to be decoded and turned upright."""
+    """An image file that still has to be decoded and rotated upright."""
 
     file: memoryview
     convert_to_rgb: bool  # if false, the image keeps its own color mode
@@ -70,7 +70,10 @@ def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str
 
 
 def each(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Iterator[Any]:
-    """Yield each row of a payload, or the exception for a bad row. This is faster than decode()."""
+    """Yield each decoded row of payload, or the exception if a row fails to decode.
+
+    This is faster than iterating over the result of decode().
+    """
     rows = _Rows(payload, _Unpickler, make_image)
     load = rows.load_function(0)
     for k in range(len(rows)):
@@ -83,7 +86,7 @@ def each(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.enco
 
 
 def all_good(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> list[Any] | None:
-    """Return all rows of a payload, or None if any row is bad. This is faster than each()."""
+    """Decode all rows of payload, or return None if any row fails. This is faster than iter_rows()."""
     rows = _Rows(payload, _Unpickler, make_image)
     load = rows.load_function(0)
     try:
@@ -108,20 +111,23 @@ def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, An
 
 
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
-    """Return each row's Undecoded in a column, or None if it has none. No image is decoded, and no row raises."""
+    """Return each row's still-encoded image in the given column, or None for rows without one.
+
+    No image is decoded, and unreadable rows do not raise an error.
+    """
     rows = _Rows(payload, _EncodedImageUnpickler)  # this unpickler turns a bad row into None
     values = [row[column] if row else None for row in rows]
     return [value if isinstance(value, Undecoded) else None for value in values]
 
 
 def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str, tuple[int, int]]]:
-    """Return the (bytes, mode, size) of each "unchecked" image, keyed by its byte range in the payload."""
+    """Return (bytes, mode, size) for each unvalidated JPEG in payload, keyed by its byte range."""
     files = {}
 
     def note(span: tuple[int, int], mode: str, size: tuple[int, int]) -> None:
         files[span] = memoryview(payload)[span[0] : span[1]], mode, size
 
-    list(_Rows(payload, _EncodedImageUnpickler, note))  # Unpickling the rows calls note for each such image.
+    list(_Rows(payload, _EncodedImageUnpickler, note))  # Unpickling the rows calls collect for each "unchecked" image.
     return files
 
 
@@ -156,18 +162,18 @@ class _Rows(Sequence[dict[str, Any]]):
         return self._open_unpickler(k, k + 1).load()
 
     def _open_unpickler(self, first: int, end: int) -> _Unpickler:
-        """Return an unpickler for the rows from first up to end. If end is -1, it reads through the last row."""
+        """Return an unpickler for rows [first, end). If end is -1, it reads through the last row."""
         unpickler = self._unpickler_type(io.BytesIO(self._payload[self._offsets[first] : self._offsets[end]]))
         unpickler.payload = self._payload
         unpickler.make_image = self._make_image
         return unpickler
 
     def has_attachments(self) -> bool:
-        """Report whether the payload has attachments, which come before its pickles."""
+        """Report whether the payload contains binary attachments, such as image files, before the pickled rows."""
         return self._offsets[0] > 0
 
     def piece(self, first: int, end: int) -> _Rows:
-        """Return a copy of some rows. They must have no attachments."""
+        """Copy rows [first, end) into a new payload. The rows must not refer to binary attachments."""
         offsets = self._offsets[first : end + 1]
         pickles = self._payload[offsets[0] : offsets[-1]]
         trailer = array("q", [offset - offsets[0] for offset in offsets])
@@ -175,7 +181,10 @@ class _Rows(Sequence[dict[str, Any]]):
         return _Rows(b"".join([pickles, trailer]), self._unpickler_type, self._make_image)
 
     def load_function(self, first: int) -> Callable[[], Any]:
-        """Return a function that decodes one row per call, starting at first. It is unusable after an error."""
+        """Return a function that decodes the next row on each call, starting at row index `first`.
+
+        The function must not be called again after it raises an error.
+        """
         return self._open_unpickler(first, -1).load
 
 
@@ -216,7 +225,7 @@ class _StreamUnpickler(pickle.Unpickler):
     make_image: lazy_images.MakeImage
 
     def find_class(self, module: str, name: str) -> Any:
-        """Look up a class or function, but substitute make_image for the placeholder that pickled images call."""
+        """Resolve a pickled global, replacing the encoded_image placeholder with self.make_image."""
         loaded = super().find_class(module, name)
         return self.make_image if loaded is lazy_images.encoded_image else loaded
 
@@ -272,7 +281,10 @@ class _EncodedImageUnpickler(_Unpickler):
 
 
 def add_object(kind: str, make: Callable[..., Any]) -> None:
-    """Register the function that makes one more kind of object, so that this module needn't import it."""
+    """Register the factory that builds row values of the given kind during unpickling.
+
+    This lets other modules add kinds without being imported here.
+    """
     _OBJECTS[kind] = make
 
 

@@ -28,14 +28,14 @@ class _SharedProcess:
     """
 
     def __init__(self, folder: str, key: tuple[object, ...]) -> None:
-        self._key = key  # in _shared_processes
+        self._key = key  # this object's key in _shared_processes
         self.pid = os.getpid()  # the Python process that owns the Go process
-        self.table_numbers: set[int] = set()  # of the open tables
-        self.idle: deque[Calls] = deque()  # sockets that no thread uses now
+        self.table_numbers: set[int] = set()  # the IDs of the open tables
+        self.idle: deque[Calls] = deque()  # connections that no thread is using
         self.process, self.socket = launch(folder, f"--tables-of={self.pid}")
 
     def borrow(self) -> Calls:
-        """Return an idle socket, or a new one. The caller appends it to idle after its call."""
+        """Take an idle connection, or open a new one. The caller must return it to self.idle after use."""
         while True:
             try:
                 calls = self.idle.pop()  # Checking the length first would race with other threads.
@@ -53,7 +53,10 @@ class _SharedProcess:
             _shared_processes.pop(self._key, None)
 
     def remove(self, number: int) -> None:
-        """Close a table. A finalizer may call this at any time, so it takes no lock."""
+        """Close the dataset with the given ID, and kill the process if no open datasets remain.
+
+        A finalizer may call this at any time, so it takes no lock.
+        """
         self.table_numbers.discard(number)
         if self.table_numbers:
             with suppress(OSError):  # the process has died
@@ -67,19 +70,19 @@ class _SharedProcess:
 
 
 class Table(Caller):
-    """One Dataset's open data in the shared process.
+    """A handle to one Dataset that is open in the shared reader process.
 
-    Threads and forks may share a Table. Its calls raise Ended if the table was closed or the process has died. The
-    caller then has to open a new one.
+    Threads and forked processes may share a Table. Its calls raise Ended if the table was closed or the process
+    has died. The caller then has to open a new Table.
 
-    request describes the data to open, and folder is the directory for relative paths. warned has the warnings that
-    were already shown. timeout is in seconds, with 0 for no limit.
+    request describes the data to open, and folder is the directory for relative paths. warned contains the
+    warnings that were already shown. timeout is in seconds, with 0 for no limit.
     """
 
     def __init__(self, request: RequestFields, folder: str, warned: set[str], timeout: float = 0) -> None:
         self._warned = warned
         self._timeout = timeout
-        self.table: dict[str, Any] = {}  # the process's description of the data: see Go's feed.Table
+        self.table: dict[str, Any] = {}  # the dataset's metadata: see Go's feed.Table
         while True:
             self._number = next(_numbers)
             self._shared, is_new = _join(folder, self._number)
@@ -99,7 +102,7 @@ class Table(Caller):
                 raise
 
     def _open(self, request: RequestFields) -> None:
-        """Have the shared process open the data, and store its description in self.table."""
+        """Open the dataset in the shared reader process, and store its metadata in self.table."""
         calls = connect(self._shared.socket, self._warned, _OPEN, self._number)
         calls.limit(self._timeout, self._timed_out)
         with calls.socket:
@@ -115,7 +118,10 @@ class Table(Caller):
             self._shared.idle.append(calls)
 
     def _timed_out(self, cause: str) -> RuntimeError:
-        """Return the timeout error. cause is what the process was waiting for, or "" if it has not said so yet."""
+        """Build the exception for a call that timed out.
+
+        cause describes what the reader process was waiting for. If it is empty, the process is queried.
+        """
         if not cause:  # ask the process what it is waiting for
             calls = connect(self._shared.socket, self._warned, _SOCKET)
             cause = awaited(calls, self.process.pid, Table=self._number)
@@ -135,10 +141,10 @@ _joining = threading.RLock()
 
 
 def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
-    """Add a table to a shared process. Return that process, and whether it had to be started.
+    """Assign a table to a shared reader process. Return that process, and whether it was newly started.
 
-    A process keeps the working directory and the environment that it started with. So Datasets share one only if both
-    are the same.
+    A process keeps the working directory and the environment that it started with, so Datasets share a process
+    only if both match.
     """
     directory = None
     with suppress(OSError):  # If the directory is inaccessible, relative paths cannot work anyway.

@@ -23,12 +23,12 @@ def with_arrays(texts: list[bytes], convert: Callable[[Array], Any]) -> Any:
     """Parse a column of tagged JSON, and pass each array in it through convert.
 
     If every row is one array, and all have the same shape and type, return them stacked. Otherwise return a list.
-    An empty text is a null, and becomes None.
+    An empty byte string represents null, and becomes None.
     """
     arrays: list[Array] = []  # the arrays of all rows, before conversion
 
     def restore(members: dict[str, Any]) -> object:
-        """Return the value of one JSON object."""
+        """Convert a tagged JSON object back to the value it encodes. This is the object_hook for json.loads."""
         if "$$tensor" not in members:
             return members.get("$$arrays", members)  # unwraps a row, and leaves any other object as it is
         dtype, data, *shape = members["$$tensor"]

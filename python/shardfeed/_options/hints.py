@@ -1,6 +1,6 @@
-"""The types of the options, for editors and type checkers. Nothing imports this module at run time.
+"""Type annotations for the options, used by editors and type checkers but never imported at run time.
 
-tests/package/test_typing.py compares the names here with those that the run time accepts.
+tests/package/test_typing.py checks that the option names here match those accepted at run time.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ _Row_co = TypeVar("_Row_co", covariant=True)
 
 
 class HasRows(Protocol[_Row_co]):
-    """A Dataset. A subclass may have rows of its own type."""
+    """A Dataset, generic in its row type because a subclass may return custom rows."""
 
     def __getitem__(self, index: int, /) -> _Row_co: ...
 
 
 class HuggingFaceDataset(Protocol):
-    """A datasets.Dataset."""
+    """A structural type that matches Hugging Face's datasets.Dataset."""
 
     @property
     def column_names(self) -> Any: ...
@@ -41,7 +41,7 @@ class Names(Protocol):
 
 
 class Categorical(Protocol):
-    """A pandas.CategoricalDtype."""
+    """A structural type that matches pandas.CategoricalDtype."""
 
     @property
     def categories(self) -> Any: ...
@@ -81,7 +81,7 @@ class LoaderOptions(_SharedOptions, total=False):
 
 @dataclass
 class Options(_SharedOptions, total=False):
-    """The options of Dataset and Stream: those of reading.OPTIONS, and timeout."""
+    """The options that Dataset and Stream accept: every key of reading.OPTIONS, plus timeout."""
 
     columns: Names | None
     matrices: Mapping[str, Sequence[str] | None] | None

@@ -31,13 +31,13 @@ _TYPES = get_args(_TypeName)
 
 
 class Array(Protocol):
-    """An array, a tensor or a column of a table."""
+    """Any object that converts to a NumPy array, such as a tensor or a table column."""
 
     def __array__(self) -> Any: ...
 
 
 class _TorchType(Protocol):
-    """A torch.dtype."""
+    """A structural type that matches torch.dtype."""
 
     @property
     def is_floating_point(self) -> bool: ...
@@ -144,7 +144,7 @@ def _numbers(name: str, given: ArrayLike) -> list[float]:
 
 
 def config(images: object) -> dict[str, object]:
-    """Return the fields of Go's pipeline.Config for the option images."""
+    """Validate the images option, and convert it to fields of Go's pipeline.Config."""
     if isinstance(images, Images):
         return {"Images": _fields(images)}
     if not isinstance(images, Mapping) or not all(isinstance(each, Images) for each in images.values()):
@@ -166,7 +166,7 @@ def check_shorthand(options: Mapping[str, object]) -> None:
 
 
 def of(options: Mapping[str, Any], column: str) -> dict[str, Any]:
-    """Return the fields that the option images sets for a column."""
+    """Return the image settings for a column, as fields of Go's pipeline.Images, or {} if it has none."""
     images = options.get("images")
     own = images.get(column) if isinstance(images, Mapping) else images
     return {} if own is None else _fields(own)
@@ -217,12 +217,12 @@ def check_code(
 
 
 def allows_rgb_image(fields: Mapping[str, object]) -> bool:
-    """Report whether a column with these fields can yield RGB Pillow images."""
+    """Report whether a column with these image settings can yield RGB Pillow images."""
     return fields.get("Mode", "rgb") == "rgb" and fields.get("Type", "uint8") == "uint8" and not fields.get("Planar")
 
 
 def pixel_shape(fields: Mapping[str, Any], size: Sequence[int]) -> tuple[int, ...]:
-    """Return the shape of an image with this height and width."""
+    """Return the array shape of an image with the given settings. size is (height, width)."""
     channels = {"labels": (), "gray": (1,), "rgba": (4,)}.get(fields.get("Mode", ""), (3,))
     return (*channels, *size) if fields.get("Planar") else (*size, *channels)
 
@@ -240,6 +240,6 @@ def bfloat16(bits: Any, tensors: bool) -> Any:
 
 
 def array(data: memoryview, dtype: str, shape: tuple[int, ...]) -> Any:
-    """Return a copy of the pixels of a row."""
+    """Copy raw pixel data into a NumPy array, or into a torch tensor if dtype is bfloat16."""
     values = numpy.frombuffer(data, "int16" if dtype == "bfloat16" else dtype).reshape(shape).copy()
     return bfloat16(values, True) if dtype == "bfloat16" else values

@@ -18,7 +18,7 @@ from .sequences import is_sequence
 
 
 class Series(Protocol):
-    """A dict or a pandas.Series of values by column."""
+    """A dict or pandas.Series that maps column names to values."""
 
     def items(self) -> Iterable[tuple[Any, Any]]: ...
 
@@ -120,7 +120,7 @@ def check_names(options: Iterable[str], parameters: Iterable[str] = ("path", "ti
 
 
 def config_of(options: Mapping[str, object]) -> dict[str, Any]:
-    """Return the fields of Go's pipeline.Config for some options. None means the default."""
+    """Validate options and convert them to fields of Go's pipeline.Config. A None value selects the default."""
     check_names(options)
     options = image_options.from_omegaconf(options)
     image_options.check_shorthand(options)
@@ -147,7 +147,7 @@ def without_defaults(options: Mapping[str, object]) -> dict[str, Any]:
 
 
 def overridden(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return options with the overrides in given applied.
+    """Return a copy of options with overrides applied.
 
     images=Images(...) and the shorthand options, such as image_size, control the same settings, so either form
     overrides the other.

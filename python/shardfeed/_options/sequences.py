@@ -1,4 +1,4 @@
-"""Accept any sequence in place of a list, such as those of OmegaConf, which Hydra passes."""
+"""Accept any sequence in place of a list, such as the OmegaConf lists that Hydra passes."""
 
 from __future__ import annotations
 

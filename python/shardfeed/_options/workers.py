@@ -1,4 +1,4 @@
-"""Check the option num_workers, which Loader and DataLoader share."""
+"""Validate the num_workers option, which Loader and DataLoader share."""
 
 
 def is_auto(num_workers: object) -> bool:
