@@ -132,7 +132,8 @@ def is_from_signal(error: BaseException) -> bool:
     excluded, because programs use it to time out a slow row.
     """
     for frame, _ in traceback.walk_tb(error.__traceback__):
-        if frame.f_code.co_argcount < 2 and not frame.f_code.co_flags & inspect.CO_VARARGS:
+        accepts_two_arguments = frame.f_code.co_argcount >= 2 or frame.f_code.co_flags & inspect.CO_VARARGS
+        if not accepts_two_arguments:
             continue
         names, varargs_name, _, variables = inspect.getargvalues(frame)
         arguments = [variables.get(name) for name in names]

@@ -190,7 +190,8 @@ class Source:
         self.data = data
         self._collate_fn = collate_fn
         self.collator = self._collator(collate_fn)
-        if self.transform is None and self.collator is None and _names_data_files(data):
+        has_user_function = self.transform is not None or self.collator is not None
+        if not has_user_function and _names_data_files(data):
             warn(f"The batches will contain file names, because {_PATHS_ARE_SAMPLES}")
 
     def _collator(self, collate_fn: Collator | None) -> Collator | None:

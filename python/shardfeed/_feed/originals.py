@@ -456,7 +456,10 @@ def unchanged(value: Any) -> Original | None:
     if original is not None or not is_image(value):
         return original
     original = original_of(value)
-    if original is None or not original.has_pixels_of(value) or original.changes_in(value):
+    if original is None:
+        return None
+    is_modified = not original.has_pixels_of(value) or bool(original.changes_in(value))
+    if is_modified:
         return None
     header = original.header()
     if original.turning is Turning.AS_PILLOW and not reads_back(original.file, header):
