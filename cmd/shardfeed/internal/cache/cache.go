@@ -109,7 +109,7 @@ func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool)
 		name = redact.Path(name)
 		path, found := cachedir.Absolute(name), false
 		for _, e := range entries {
-			if name != "" && (filepath.Base(e.Dir) == name || cachedir.Absolute(e.Dir) == path || e.Source == name || filepath.Clean(e.Source) == filepath.Clean(path)) {
+			if name != "" && entryMatches(e, name, path) {
 				named[e.Dir], found = true, true
 			}
 		}
@@ -119,8 +119,19 @@ func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool)
 		}
 	}
 	return slices.DeleteFunc(entries, func(e cachedir.Described) bool {
-		return len(names) > 0 && !named[e.Dir] || onlyStale && e.Stale == ""
+		excludedByName := len(names) > 0 && !named[e.Dir]
+		excludedAsFresh := onlyStale && e.Stale == ""
+		return excludedByName || excludedAsFresh
 	}), nil
+}
+
+// entryMatches reports whether name refers to the directory or the source of cache entry e.
+// absPath is name as an absolute path.
+func entryMatches(e cachedir.Described, name, absPath string) bool {
+	if filepath.Base(e.Dir) == name || cachedir.Absolute(e.Dir) == absPath {
+		return true
+	}
+	return e.Source == name || filepath.Clean(e.Source) == filepath.Clean(absPath)
 }
 
 func printEntries(entries []cachedir.Described, where string) error {

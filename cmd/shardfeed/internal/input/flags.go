@@ -77,7 +77,8 @@ func (f *Flags) setFill(column, text string) error {
 		return nil
 	}
 	integer, isInteger := new(big.Int).SetString(text, 10)
-	if err != nil || isInteger && new(big.Float).SetInt(integer).Cmp(big.NewFloat(value)) != 0 {
+	losesPrecision := isInteger && new(big.Float).SetInt(integer).Cmp(big.NewFloat(value)) != 0
+	if err != nil || losesPrecision {
 		return fmt.Errorf("column %q: fill value %s cannot be represented exactly as a float64; use a number up to 2^53", column, text)
 	}
 	f.Fill[column] = value
@@ -95,7 +96,10 @@ func (f *Flags) Fills(c shards.Column) bool {
 	_, text := f.FillText[c.Name]
 	_, all := f.Fill["*"]
 	_, allText := f.FillText["*"]
-	return number || text || all || allText && (c.Kind == "string" || c.Kind == "binary")
+	acceptsText := c.Kind == "string" || c.Kind == "binary"
+	hasColumnValue := number || text
+	hasDefault := all || allText && acceptsText
+	return hasColumnValue || hasDefault
 }
 
 // cacheSizeValue implements the --cache-size flag. It stores the value in an environment variable so that child

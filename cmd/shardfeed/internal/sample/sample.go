@@ -252,7 +252,9 @@ func (o *options) printWhere() error {
 	stepText, rowText, _ := strings.Cut(o.where, ":")
 	step, stepErr := strconv.Atoi(stepText)
 	row, rowErr := strconv.Atoi(rowText)
-	if stepErr != nil || rowErr != nil || step < 0 || row < 0 {
+	isValidStep := stepErr == nil && step >= 0
+	isValidRow := rowErr == nil && row >= 0
+	if !isValidStep || !isValidRow {
 		return cli.Usagef("invalid --where %q: expected STEP:ROW with zero-based indices, such as 340:17", o.where)
 	}
 	sample, err := o.d.SampleAt(o.epoch, step, row)

@@ -16,7 +16,9 @@ import (
 // beginning. An existing checkpoint is an error unless --resume is set or the rank was restarted.
 func (o *options) findStart(train *images) (loop.Start, error) {
 	p, err := loop.FindStartOf(o.checkpoint, train)
-	if err == nil && p.Resumed && !o.resume && !restarted() {
+	hasCheckpoint := err == nil && p.Resumed
+	mayResume := o.resume || restarted()
+	if hasCheckpoint && !mayResume {
 		err = fmt.Errorf("directory %s already contains a checkpoint at step %d; "+
 			"add --resume to continue from it, or use a different --checkpoint directory", o.checkpoint, p.Updates)
 	}

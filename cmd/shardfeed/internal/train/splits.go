@@ -59,7 +59,9 @@ func (d dataSplit) String() string {
 // findSplits locates the training split in --data, and the candidate test splits in order of preference.
 func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []dataSplit, err error) {
 	chosen := o.input.Split
-	if dir := filepath.Join(o.data, "train"); exists(dir) && o.input.Config == "" && (chosen == "" || chosen == "*") {
+	selectsSplit := chosen != "" && chosen != "*"
+	hasSelection := selectsSplit || o.input.Config != ""
+	if dir := filepath.Join(o.data, "train"); exists(dir) && !hasSelection {
 		return dataSplit{dir, chosen}, o.testsBeside(ctx, chosen), nil
 	}
 	train = dataSplit{o.data, chosen}
@@ -181,10 +183,11 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 // split.
 func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []string) string {
 	table, err := o.input.Open(ctx, data.path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
-	if err != nil && ctx.Err() == nil && exists(data.path) && mayHoldAnything(data.path) {
-		return err.Error()
-	}
 	if err != nil {
+		isUnreadable := ctx.Err() == nil && exists(data.path)
+		if isUnreadable && mayHoldAnything(data.path) {
+			return err.Error()
+		}
 		return "" // inspectDataset reports the error
 	}
 	defer table.Close()
@@ -232,10 +235,11 @@ func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err
 	defer cli.Closing(&err, table.Close)
 	pixels, label := table.Columns()[0], table.Columns()[1]
 	s = imageSet{dataSplit: data, rows: table.Len(), shape: pixels.Shape, classes: label.Classes}
+	isSupportedLabelType := slices.Contains([]batch.Type{batch.Uint8, batch.Int32, batch.Int64}, label.Type)
 	switch {
 	case pixels.Kind != "image" && (pixels.Type != batch.Uint8 || pixels.Values() == 0):
 		return s, fmt.Errorf("%s: column %v: images must be fixed-size lists of uint8", path, pixels.Field)
-	case len(label.Shape) > 0 || label.Type != batch.Uint8 && label.Type != batch.Int32 && label.Type != batch.Int64:
+	case len(label.Shape) > 0 || !isSupportedLabelType:
 		return s, fmt.Errorf("%s: column %v: labels must be scalars of type uint8, int32 or int64", path, label.Field)
 	case s.rows == 0:
 		return s, fmt.Errorf("dataset %s has no rows", path)

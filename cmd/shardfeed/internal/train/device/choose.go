@@ -96,9 +96,9 @@ func checkGPUs(n int) error {
 
 // decide selects GPUs if gpuErr is nil. Otherwise it falls back to the CPU, or returns an error if d is "cuda".
 // numGPUs is the number of GPUs visible to this process, and localRanks is the number of ranks on this machine.
-func (d Flag) decide(n, here int, err error) (Choice, error) {
+func (d Flag) decide(n, here int, gpuErr error) (Choice, error) {
 	switch {
-	case err == nil:
+	case gpuErr == nil:
 		why := fmt.Sprintf("GPUs visible to this process: %d", n)
 		if whole, err := gpu.Count(); err == nil && whole < n {
 			why += fmt.Sprintf(" (MIG instances; physical GPUs: %d)", whole)
@@ -108,9 +108,9 @@ func (d Flag) decide(n, here int, err error) (Choice, error) {
 		}
 		return Choice{true, why}, nil
 	case d == "cuda":
-		return Choice{}, fmt.Errorf("--device cuda: %w; run shardfeed doctor for details", err)
+		return Choice{}, fmt.Errorf("--device cuda: %w; run shardfeed doctor for details", gpuErr)
 	default:
-		return Choice{Why: fmt.Sprintf("no GPU: %v", err)}, nil
+		return Choice{Why: fmt.Sprintf("no GPU: %v", gpuErr)}, nil
 	}
 }
 
@@ -120,10 +120,14 @@ func (d Flag) DefaultRanks() int {
 		return 0
 	}
 	n, err := gpu.Count()
-	if err == nil && n > 1 && d == "auto" && checkNCCL() != nil {
+	if d != "auto" {
+		return n
+	}
+	hasMultipleGPUs := err == nil && n > 1
+	if hasMultipleGPUs && checkNCCL() != nil {
 		n = 1
 	}
-	if d == "auto" && checkGPUs(n) != nil {
+	if checkGPUs(n) != nil {
 		return 0
 	}
 	return n
