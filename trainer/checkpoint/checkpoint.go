@@ -217,11 +217,14 @@ func find(dir, name string) (step int, err error) {
 	default:
 		err = fmt.Errorf("invalid checkpoint name %q: must be latest, best, or a name such as step-500", name)
 	}
-	if err == nil && len(steps) == 0 && isStep(filepath.Base(dir)) && hasState(dir) {
+	if err != nil {
+		return step, err
+	}
+	if len(steps) == 0 && isStep(filepath.Base(dir)) && hasState(dir) {
 		return none, fmt.Errorf("expected a directory of checkpoints, but %s is a single checkpoint; "+
 			"pass its parent directory instead, and use %s as the checkpoint name", dir, filepath.Base(dir))
 	}
-	if err == nil && step == none {
+	if step == none {
 		err = fmt.Errorf("directory %s has no checkpoint %q (available steps: %v): %w", dir, name, steps, fs.ErrNotExist)
 	}
 	return step, err

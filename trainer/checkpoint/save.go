@@ -289,9 +289,15 @@ func replaceable(dir, path string) error {
 	}
 	// Invalid JSON indicates a corrupt checkpoint, which may be replaced. Valid JSON without a format version was
 	// written by another program.
-	var file stateFile
 	text, err := read(filepath.Join(path, stateName), 1<<28)
-	if err != nil || json.Valid(text) && (json.Unmarshal(text, &file) != nil || file.Format < 1) {
+	if err != nil {
+		return foreign
+	}
+	if !json.Valid(text) {
+		return nil
+	}
+	var file stateFile
+	if json.Unmarshal(text, &file) != nil || file.Format < 1 {
 		return foreign
 	}
 	return nil
@@ -369,12 +375,25 @@ func (s saver) clean(dir string) error {
 				errs = append(errs, s.renameDir(path, home))
 				continue
 			}
-		} else if name, ok := strings.CutPrefix(e.Name(), temporary); !ok || !isStep(name) && name != Latest && name != Best && name != stateName {
+		} else if !isTempName(e.Name()) {
 			continue // not created by Save
 		}
 		errs = append(errs, s.do("remove", path, func() error { return discard(path) }))
 	}
 	return errors.Join(errs...)
+}
+
+// isTempName reports whether name is one that Save uses for a temporary file or directory.
+func isTempName(name string) bool {
+	target, ok := strings.CutPrefix(name, temporary)
+	if !ok {
+		return false
+	}
+	switch target {
+	case Latest, Best, stateName:
+		return true
+	}
+	return isStep(target)
 }
 
 var layout = owned.Match(regexp.QuoteMeta(modelName) + "|" + regexp.QuoteMeta(stateName))

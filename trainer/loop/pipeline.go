@@ -40,10 +40,8 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 	if err := checkRank("Data", p, g); err != nil {
 		return err
 	}
-	own, given := p.Sampler(), r.Order
-	if given.Order != nil && fmt.Sprint(given.Order) != fmt.Sprint(own.Order) || given.Global != 0 && given.Global != own.Global ||
-		given.Seed != 0 && given.Seed != own.Seed || given.Tail != sampler.Pad && given.Tail != own.Tail ||
-		given.Data != "" && given.Data != own.Data {
+	own := p.Sampler()
+	if ordersConflict(r.Order, own) {
 		return errors.New("loop: Run.Order does not match the sampler of the pipeline in Run.Data; omit Run.Order")
 	}
 	r.Order = own
@@ -56,7 +54,10 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 	}
 	if dropsLast(p) {
 		r.DropLast = true
-	} else if r.DropLast && hasStreams(p) && !p.(streamPipeline).Endless() && epochSteps(own, true) < own.Steps() {
+		return nil
+	}
+	truncatesStream := r.DropLast && hasStreams(p) && !p.(streamPipeline).Endless()
+	if truncatesStream && epochSteps(own, true) < own.Steps() {
 		if epochSteps(own, true) == 0 {
 			return errors.New("loop: Run.DropLast would discard the whole epoch, which is shorter than one global batch; " +
 				"use a longer epoch or a smaller batch, or disable DropLast")
@@ -65,6 +66,20 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 			"set the pipeline's Config.DropLast instead, which carries those rows over to the next epoch")
 	}
 	return nil
+}
+
+// ordersConflict reports whether requested sets a sampler option to a different value than actual has.
+// It ignores Rank, World and options that requested leaves at their defaults.
+func ordersConflict(requested, actual sampler.Distributed) bool {
+	switch {
+	case requested.Order != nil && fmt.Sprint(requested.Order) != fmt.Sprint(actual.Order),
+		requested.Global != 0 && requested.Global != actual.Global,
+		requested.Seed != 0 && requested.Seed != actual.Seed,
+		requested.Tail != sampler.Pad && requested.Tail != actual.Tail,
+		requested.Data != "" && requested.Data != actual.Data:
+		return true
+	}
+	return false
 }
 
 // checkTestPipeline returns an error if the evaluation pipeline p would drop samples, or is configured for the wrong

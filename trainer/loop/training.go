@@ -264,7 +264,8 @@ func (t *training) afterStep(ctx context.Context, epoch int) error {
 	}
 	updates := t.ddp.Steps()
 	periodic := t.saving.Every > 0 && updates%t.saving.Every == 0
-	if ended || periodic || updates == t.stop || t.ddp.Stopping() {
+	isLastUpdate := updates == t.stop || t.ddp.Stopping()
+	if ended || periodic || isLastUpdate {
 		if err := t.checkRows(ctx); err != nil {
 			return err
 		}

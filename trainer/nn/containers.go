@@ -164,7 +164,8 @@ func (l *Residual) output(in shape) (shape, error) {
 // sumShape returns the shape that results from adding the outputs of the main and shortcut paths, or an error if
 // their shapes are incompatible.
 func (l *Residual) sumOf(main, shortcut shape) (shape, error) {
-	if main.known() && shortcut.known() && (main.values != shortcut.values || !main.fits(shortcut)) {
+	bothKnown := main.known() && shortcut.known()
+	if bothKnown && (main.values != shortcut.values || !main.fits(shortcut)) {
 		name := "Residual"
 		if len(l.Main) > 0 {
 			name += " that starts with " + nameOf(l.Main[0])

@@ -44,7 +44,7 @@ func MLP(sizes ...int) []Layer {
 // to normalize. CNN panics if images are smaller than 16×16, or if there are no
 // channels or classes.
 func CNN(channels, height, width, classes int) []Layer {
-	if channels < 1 || height < 16 || width < 16 || classes < 1 {
+	if min(channels, classes) < 1 || min(height, width) < 16 {
 		panic(fmt.Sprintf("nn: invalid CNN arguments (%d channels, %d×%d pixels, %d classes): "+
 			"at least 1 channel, 16×16 pixels and 1 class are required", channels, height, width, classes))
 	}
