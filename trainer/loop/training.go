@@ -155,10 +155,8 @@ func (t *training) resume(ctx context.Context, start Start) error {
 // run executes the remaining training steps and the final evaluation, and verifies that all ranks end with the same
 // parameters.
 func (t *training) run(ctx context.Context) error {
-	if t.ddp.Steps() < t.stop {
-		if err := t.runSteps(ctx); err != nil {
-			return err
-		}
+	if err := t.runSteps(ctx); err != nil {
+		return err
 	}
 	if err := t.evaluateEnd(ctx); err != nil {
 		return err
@@ -168,11 +166,15 @@ func (t *training) run(ctx context.Context) error {
 
 // runSteps trains until the run's last update.
 func (t *training) runSteps(ctx context.Context) error {
+	asked := time.Now()
+	if t.ddp.Steps() >= t.stop {
+		t.result.Training = time.Nanosecond // programs divide by it to compute their speed
+		return nil
+	}
 	if data, ok := t.Data.(streamPipeline); ok {
 		data.Seek(t.at.Epoch, t.at.Step)
 	}
 	batches := t.feed(t.plan(), t.Data, nil)(ctx, t.at.Epoch, t.at.Step, t.Epochs)
-	asked := time.Now()
 	for b, err := range t.steps(batches) {
 		t.result.Wait += time.Since(asked)
 		if err == nil {
